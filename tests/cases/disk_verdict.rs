@@ -1,9 +1,10 @@
 //! Tests `stoa-loadgen disk` on a plain and a throttled disk: the verdict, exit code and profile,
-//! cleanup (also after an interrupt), and the power-cut check against a remote observer.
+//! cleanup (also after an interrupt), and devices mocked in `/sys`.
 #![allow(clippy::unwrap_used)]
 
+mod power_cut;
+
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
@@ -16,6 +17,34 @@ use testkit::volume::{LoopDisk, Volume};
 
 fn dir_on_disk() -> tempfile::TempDir {
     tempfile::tempdir_in(disk_dir()).unwrap()
+}
+
+/// The load generator in a mount namespace of its own, where `mock` takes the place of `path`.
+fn mocking(path: &str, mock: &Path) -> Command {
+    let mut command = Command::new("unshare");
+    let script = format!(r#"mount --bind "$0" {path} && exec "$@""#);
+    command.args(["--mount", "sh", "-c", &script]);
+    command.arg(mock).arg(loadgen().unwrap());
+    command
+}
+
+/// The exit code and the disk's report of a run of two seconds.
+fn brief_run(mut command: Command, dir: &Path, flags: &[&str]) -> (Option<i32>, Value) {
+    command.args(["disk", "--duration", "2s", "--json", "-", "--dir"]);
+    let output = command.arg(dir).args(flags).output().unwrap();
+    let json = serde_json::from_slice::<Value>(&output.stdout);
+    let mut json = json.unwrap_or_else(|_| panic!("{output:?}"));
+    (output.status.code(), json["disks"][0].take())
+}
+
+fn device_number(dir: &Path) -> String {
+    let dev = rustix::fs::stat(dir).unwrap().st_dev;
+    format!("{}:{}", rustix::fs::major(dev), rustix::fs::minor(dev))
+}
+
+fn has_finding(disk: &Value, name: &str) -> bool {
+    let findings = disk["findings"].as_array().unwrap();
+    findings.iter().any(|one| one["name"] == name)
 }
 
 /// Runs `stoa-loadgen disk` with the given command, on `dir`.
@@ -147,16 +176,8 @@ fn volatile_or_in_memory_overlay_is_unfit() {
         (memory.path(), "", "in-memory"),
     ] {
         let overlay = Overlay::mount(home, more);
-        let mut command = Command::new(loadgen().unwrap());
-        command.args(["disk", "--duration", "2s", "--json", "-", "--dir"]);
-        let output = command.arg(&overlay.0).output().unwrap();
-        let json: Value = serde_json::from_slice(&output.stdout).unwrap();
-        let findings = json["disks"][0]["findings"].as_array().unwrap();
-        assert!(
-            findings.iter().any(|one| one["name"] == name),
-            "{findings:?}"
-        );
-        assert_eq!(output.status.code(), Some(3));
+        let (code, disk) = brief_run(Command::new(loadgen().unwrap()), &overlay.0, &[]);
+        assert!(code == Some(3) && has_finding(&disk, name), "{disk:#}");
     }
 }
 
@@ -167,9 +188,11 @@ fn ctrl_c_reports_results_and_cleans_up() {
     let out = tempfile::tempdir().unwrap();
     let json = out.path().join("disk.json");
     let mut command = Command::new(loadgen().unwrap());
-    command
-        .args(["disk", "--duration", "60s", "--dir"])
-        .arg(dir.path());
+    command.args(["disk", "--duration", "60s", "--dir"]).args([
+        dir.path(),
+        "--dir".as_ref(),
+        dir.path(),
+    ]);
     command
         .arg("--json")
         .arg(&json)
@@ -184,6 +207,7 @@ fn ctrl_c_reports_results_and_cleans_up() {
     assert_eq!(status.code(), Some(5), "too little for a verdict");
     let json: Value = serde_json::from_str(&fs::read_to_string(json).unwrap()).unwrap();
     assert_eq!(json["interrupted"], true);
+    assert_eq!(json["disks"][1]["inconclusive"], true, "never reached");
     assert!(rate(&json["disks"][0], "overwrite-fdatasync", 1) > 0.0);
     assert!(is_empty(dir.path()), "left something behind");
 }
@@ -209,94 +233,71 @@ fn wait_until(child: &mut Child, mut is_so: impl FnMut() -> bool) {
 fn loop_device_on_tmpfs_is_unfit() {
     let memory = Volume::mount(1600).unwrap();
     let disk = LoopDisk::mount(memory.path(), 1500).unwrap();
-    let out = Command::new(loadgen().unwrap())
-        .args(["disk", "--duration", "2s", "--dir"])
-        .arg(disk.path())
-        .output()
-        .unwrap();
-    let said = String::from_utf8_lossy(&out.stdout).into_owned();
-    assert_eq!(out.status.code(), Some(3), "{said}");
-    assert!(said.contains("in memory"), "{said}");
+    let (code, disk) = brief_run(Command::new(loadgen().unwrap()), &disk.path(), &[]);
+    assert_eq!((code, has_finding(&disk, "in-memory")), (Some(3), true));
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn power_cut_verify_uses_observer() {
-    let dir = dir_on_disk();
-    let program = loadgen().unwrap();
-    let mut observer = Command::new(&program)
-        .args(["disk", "power-cut-observer", "--listen", "127.0.0.1:0"])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut line = String::new();
-    BufReader::new(observer.stdout.as_mut().unwrap())
-        .read_line(&mut line)
-        .unwrap();
-    let address = line.split([' ', ';']).nth(2).unwrap().to_owned();
-    let run = |command: &str, more: &[&str]| {
-        let mut run = Command::new(&program);
-        run.args(["disk", command, "--dir"]).arg(dir.path());
-        run.args(["--observer", &address])
-            .args(more)
-            .output()
-            .unwrap()
+fn spinning_disk_gets_its_profile_and_is_unfit_without_flushes() {
+    let (dir, sys) = (dir_on_disk(), tempfile::tempdir().unwrap());
+    std::os::unix::fs::symlink("sda", sys.path().join(device_number(dir.path()))).unwrap();
+    let set = |file: &str, text: &str| {
+        let path = sys.path().join("sda").join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
     };
-    // A link under the record file's name must not lead the writer into another file.
-    let (records, other) = (
-        dir.path().join("stoa-power-cut.records"),
-        dir.path().join("other"),
+    let run = || brief_run(mocking("/sys/dev/block", sys.path()), dir.path(), &[]);
+    set("queue/rotational", "1");
+    set("queue/write_cache", "write through");
+    let (code, disk) = run();
+    let passes_too_fast = code == Some(0) && has_finding(&disk, "too-fast");
+    set("device/scsi_disk/0:0:0:0/cache_type", "write back");
+    let (code, disk) = run();
+    let is_unfit = code == Some(3) && has_finding(&disk, "flushes-dropped");
+    let found = (passes_too_fast, is_unfit, disk["profile"]["name"].as_str());
+    assert_eq!(found, (false, true, Some("spinning")));
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn ordinary_run_has_few_patterns_and_one_figure_for_each() {
+    let (dir, program) = (dir_on_disk(), Command::new(loadgen().unwrap()));
+    let (_, disk) = qualify(program, dir.path(), "20s");
+    let measurements = disk["measurements"].as_array().unwrap();
+    let has_one_figure = |server: &str| {
+        let judged = &disk[server]["numbers"][0]["measured"];
+        let is_listed = measurements.iter().any(|one| one["per_second"] == *judged);
+        is_listed && disk[server]["commits_alone"] == *judged
+    };
+    let found = (measurements.len(), ["etcd", "stoa"].map(has_one_figure));
+    assert!(matches!(found, (..=12, [true, true])), "{found:?}");
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn survey_for_one_server_has_all_its_patterns_and_gaps_in_the_timeline() {
+    let (dir, program) = (dir_on_disk(), Command::new(loadgen().unwrap()));
+    let html = dir.path().join("disk.html").display().to_string();
+    let flags = ["--survey", "--server=stoa", "--logs=3", "--html", &html];
+    let (_, disk) = brief_run(program, dir.path(), &flags);
+    let lists = ["measurements", "not_measured"].map(|key| disk[key].as_array().unwrap());
+    let quiet = || {
+        lists
+            .into_iter()
+            .flatten()
+            .filter(|one| one["background"] != true)
+    };
+    let count = |pattern: &str| quiet().filter(|one| one["pattern"] == pattern).count();
+    assert_eq!(
+        ["linked-fsync", "random-read", "etcd"].map(count),
+        [18, 2, 0]
     );
-    fs::write(&other, "theirs").unwrap();
-    std::os::unix::fs::symlink(&other, &records).unwrap();
-    let wrote = run("power-cut", &["--records", "200"]);
-    assert!(wrote.status.success(), "{wrote:?}");
-    assert_eq!(fs::metadata(&other).unwrap().len(), 6);
-    let verified = run("power-cut-verify", &[]);
-    assert_eq!(verified.status.code(), Some(0), "{verified:?}");
-    // Simulate a disk that lost a whole run in the power cut and holds the previous one.
-    let before = fs::read(&records).unwrap();
-    assert!(run("power-cut", &["--records", "200"]).status.success());
-    let later = fs::read(&records).unwrap();
-    fs::write(&records, before).unwrap();
-    let verified = run("power-cut-verify", &[]);
-    assert_eq!(verified.status.code(), Some(4), "{verified:?}");
-    // Simulate a volume that was not remounted.
-    fs::remove_file(&records).unwrap();
-    let verified = run("power-cut-verify", &[]);
-    assert_eq!(verified.status.code(), Some(5), "{verified:?}");
-    fs::write(&records, later).unwrap();
-    assert!(run("power-cut-verify", &[]).status.success());
-    // Simulate a disk that lost the last acknowledged record.
-    let file = fs::OpenOptions::new().write(true).open(&records);
-    std::os::unix::fs::FileExt::write_all_at(&file.unwrap(), &[0; 512], 200 * 4096).unwrap();
-    let verified = run("power-cut-verify", &[]);
-    assert_eq!(verified.status.code(), Some(4), "{verified:?}");
-    let said = String::from_utf8_lossy(&verified.stdout).into_owned();
-    assert!(said.contains("LOST: 1 of 200"), "{said}");
-    // Killing the writer loses no acknowledged record; only a power cut can.
-    let mut writer = Command::new(&program);
-    writer.args(["disk", "power-cut", "--observer", &address, "--dir"]);
-    let mut writer = writer
-        .arg(dir.path())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut line = String::new();
-    let said = writer.stdout.as_mut().unwrap();
-    BufReader::new(said).read_line(&mut line).unwrap();
-    let mut verified = run("power-cut-verify", &[]);
-    let deadline = Deadline::start();
-    while String::from_utf8_lossy(&verified.stdout).contains("last 0 records") {
-        deadline.check();
-        verified = run("power-cut-verify", &[]);
-    }
-    writer.kill().unwrap();
-    writer.wait().unwrap();
-    let verified = run("power-cut-verify", &[]);
-    assert_eq!(verified.status.code(), Some(0), "{verified:?}");
-    observer.kill().unwrap();
-    observer.wait().unwrap();
+    let html = fs::read_to_string(html).unwrap();
+    let mut lines = html
+        .split('<')
+        .filter(|tag| tag.starts_with("path class=\"line"));
+    assert!(lines.any(|line| line.contains(" M")), "no line has a gap");
 }
 
 #[test]

@@ -155,7 +155,7 @@ impl Figures {
             for (server, key) in [("etcd", "etcd"), ("Stoa", "stoa")] {
                 for number in items(&disk[key]["numbers"]) {
                     let (what, unit) = (text(&number["what"]), text(&number["unit"]));
-                    let name = format!("{server}: {what}, {unit}");
+                    let name = format!("{server}: {}, {unit}", crate::disk::metric_label(&what));
                     if let Some(figure) = self.add(&name, Unit::Count, &number["measured"]) {
                         figure.higher_is_better = number["is_limit"] == false;
                     }

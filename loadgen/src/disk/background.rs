@@ -28,11 +28,13 @@ impl Checkpoint {
     ///
     /// # Errors
     /// The file cannot be written, or `Interrupted` if the run is stopped.
-    pub fn start(work: &WorkDir, stretch: &Interval) -> io::Result<Checkpoint> {
-        let (path, bytes) = work.written(NAME, FILE_BYTES, stretch.setup, stretch.stop)?;
+    pub fn start(work: &WorkDir, interval: &Interval) -> io::Result<Checkpoint> {
+        let (path, bytes) = work.written(NAME, FILE_BYTES, interval.setup, interval.stop)?;
         let file = files::open_direct_if_possible(&path)?;
         let end = Arc::new(AtomicBool::new(false));
         let ends = end.clone();
+        // A shorter measurement could fall between two bursts.
+        let every = EVERY.min(interval.length);
         let write = move || {
             let piece = files::random(WRITE_BYTES);
             let mut at = 0;
@@ -44,7 +46,7 @@ impl Checkpoint {
                     at += WRITE_BYTES as u64;
                 }
                 file.sync_data()?;
-                thread::park_timeout(EVERY.saturating_sub(began.elapsed()));
+                thread::park_timeout(every.saturating_sub(began.elapsed()));
             }
             Ok(())
         };

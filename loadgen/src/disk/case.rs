@@ -78,7 +78,27 @@ impl Pattern {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+/// The server that a disk is judged for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Server {
+    #[default]
+    Both,
+    Etcd,
+    Stoa,
+}
+
+impl Server {
+    pub fn needs(self, pattern: Pattern) -> bool {
+        match pattern {
+            Pattern::Etcd => self != Server::Stoa,
+            Pattern::Wal | Pattern::WalWriteSync => self != Server::Etcd,
+            _ => true,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Case {
     pub pattern: Pattern,
     /// Size of each read or write, or of an entry in the log patterns.
@@ -88,8 +108,6 @@ pub struct Case {
     /// Number of files written in parallel.
     pub logs: usize,
     pub background: bool,
-    /// Relative share of the time budget.
-    pub weight: u32,
 }
 
 impl Case {
@@ -102,7 +120,6 @@ impl Case {
             depth: 1,
             logs: 1,
             background: false,
-            weight: 1,
         }
     }
 
@@ -121,18 +138,9 @@ impl Case {
         Case { logs, ..self }
     }
 
-    pub fn weight(self, weight: u32) -> Case {
-        Case { weight, ..self }
-    }
-
     pub fn with_background(self) -> Case {
         let background = true;
         Case { background, ..self }
-    }
-
-    /// Compares two cases, ignoring their weights.
-    pub fn is_same(&self, other: &Case) -> bool {
-        self.weight(0) == other.weight(0)
     }
 }
 

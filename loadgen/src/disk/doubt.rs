@@ -1,4 +1,4 @@
-//! Decides whether a metric that misses a threshold is evidence against the disk.
+//! Decides whether a metric is evidence for or against the disk.
 
 use std::time::Duration;
 
@@ -7,8 +7,10 @@ use serde::Serialize;
 use super::measure::Measurement;
 use super::priority::WAITED_MAX;
 
-/// Fewer rounds of I/O than this do not count against a disk.
+/// Fewer rounds of I/O than this say nothing about a disk.
 const SAMPLES_MIN: u64 = 30;
+/// Fewer rounds than this do not show that a p99 is met.
+const P99_SAMPLES_MIN: u64 = 100;
 /// Fewer rounds above a latency limit than this may be pauses of the machine.
 const OUTLIERS_MIN: u64 = 3;
 
@@ -22,21 +24,15 @@ pub enum Doubt {
 
 impl Doubt {
     /// The doubt about a metric taken from `measured`. `limit` is the latency limit that it misses.
-    pub fn about(measured: &[&Measurement], limit: Option<Duration>) -> Option<Doubt> {
-        let is_delayed = |one: &&Measurement| {
-            let waited = one.recorder.waited.filter(|_| one.case.depth == 1);
-            waited.is_some_and(|(waited, ran)| waited > ran.mul_f64(WAITED_MAX))
-        };
-        if measured.iter().any(is_delayed) {
+    pub fn about(measured: &Measurement, limit: Option<Duration>) -> Option<Doubt> {
+        let waited = measured
+            .recorder
+            .waited
+            .filter(|_| measured.case.depth == 1);
+        if waited.is_some_and(|(waited, ran)| waited > ran.mul_f64(WAITED_MAX)) {
             return Some(Doubt::BusyHost);
         }
-        let above = |limit| {
-            measured
-                .iter()
-                .map(|one| rounds_above(one, limit))
-                .sum::<u64>()
-        };
-        let is_outlier = limit.is_some_and(|limit| above(limit) < OUTLIERS_MIN);
+        let is_outlier = limit.is_some_and(|limit| rounds_above(measured, limit) < OUTLIERS_MIN);
         (is_outlier || samples(measured) < SAMPLES_MIN).then_some(Doubt::FewSamples)
     }
 
@@ -52,9 +48,12 @@ impl Doubt {
 }
 
 /// The rounds of I/O in `measured`. The entries of a log that share a sync are one round.
-pub fn samples(measured: &[&Measurement]) -> u64 {
-    let rounds = |one: &&Measurement| rounds_above(one, Duration::ZERO);
-    measured.iter().map(rounds).sum()
+pub fn samples(measured: &Measurement) -> u64 {
+    rounds_above(measured, Duration::ZERO)
+}
+
+pub fn are_enough_to_pass(samples: u64, is_p99: bool) -> bool {
+    samples >= if is_p99 { P99_SAMPLES_MIN } else { SAMPLES_MIN }
 }
 
 fn rounds_above(measured: &Measurement, limit: Duration) -> u64 {

@@ -30,13 +30,13 @@ pub fn run(
     dir: &Path,
     entry_bytes: usize,
     batch: usize,
-    stretch: &Interval,
+    interval: &Interval,
 ) -> io::Result<Recorder> {
     let mut log = Log::create(dir)?;
     let records = records(entry_bytes, batch);
-    let mut recorder = Recorder::new(stretch.zero);
+    let mut recorder = Recorder::new(interval.zero);
     let begin = Instant::now();
-    while !stretch.is_over(begin) {
+    while !interval.is_over(begin) {
         let began = Instant::now();
         log.append(&records)?;
         let ended = Instant::now();

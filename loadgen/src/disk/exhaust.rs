@@ -49,6 +49,12 @@ impl fmt::Display for Exhaustion {
                 "{what}: fell after {at:.0} s from {first:.0} to {last:.0} writes a second \
                  (burst credits or a fast cache are used up); only the lower rate is sustainable"
             ),
+            None if self.rates.len() < 2 * WINDOW => {
+                write!(
+                    f,
+                    "{what}: too short to show a slowdown; raise --exhaust-limit"
+                )
+            }
             None => write!(
                 f,
                 "{what}: did not fall in {:.0} s and {gib:.1} GiB ({first:.0} writes a second at \
@@ -61,8 +67,12 @@ impl fmt::Display for Exhaustion {
 
 /// Writes small synced blocks for half of `limit`, then large blocks for the other half. Each phase
 /// ends early if its rate drops.
-pub fn run(work: &WorkDir, limit: Duration, stop: Stop) -> io::Result<Vec<Exhaustion>> {
-    let mut found = Vec::new();
+pub fn run(
+    work: &WorkDir,
+    limit: Duration,
+    stop: Stop,
+    found: &mut Vec<Exhaustion>,
+) -> io::Result<()> {
     let (path, bytes) = work.written("exhaust", FILE_BYTES, limit / 20, stop)?;
     let flags = libc::O_DIRECT | libc::O_DSYNC;
     let file = files::open(&path, OpenOptions::new().write(true), flags)?;
@@ -77,7 +87,7 @@ pub fn run(work: &WorkDir, limit: Duration, stop: Stop) -> io::Result<Vec<Exhaus
     let room = files::free_bytes(work.path())?.saturating_sub(files::SPARE_BYTES);
     let region = (room / 2).min(REGION_MAX);
     if region < FILE_BYTES {
-        return Ok(found);
+        return Err(io::ErrorKind::StorageFull.into());
     }
     let file = files::open_direct_if_possible(&work.path().join("region"))?;
     files::reserve(&file, region)?;
@@ -90,7 +100,7 @@ pub fn run(work: &WorkDir, limit: Duration, stop: Stop) -> io::Result<Vec<Exhaus
     };
     found.extend(large.run(&file, limit / 2, stop)?);
     work.forget("region");
-    Ok(found)
+    Ok(())
 }
 
 struct Phase {
@@ -113,14 +123,14 @@ impl Phase {
         let is_after = |at: f64| zero.elapsed().as_secs_f64() > at + AFTER.as_secs_f64();
         while zero.elapsed() < limit && !stop.is_set() && !fell.is_some_and(is_after) {
             let length = PIECE.min(limit.saturating_sub(zero.elapsed()));
-            let stretch = Interval {
+            let interval = Interval {
                 length,
                 zero,
                 setup: Duration::ZERO,
                 stop,
             };
             let (block, depth) = (self.block, self.depth);
-            let piece = uring::run(file, Shape::Write, block, depth, &mut places, &stretch)?;
+            let piece = uring::run(file, Shape::Write, block, depth, &mut places, &interval)?;
             count += piece.count;
             let seconds = piece.length().as_secs_f64().max(1e-6);
             // Skip a sample cut too short, e.g. by Ctrl-C, to give a comparable rate.

@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use serde::Serialize;
+use tuning::device::{Device, Kind};
 
-use super::case::{Case, Pattern};
+use super::case::Pattern;
 use super::measure::Measurement;
+use super::plan::SYNCS_WANTED;
 use super::results::Results;
 use super::stalls::Stalls;
-use tuning::device::{Device, Kind};
+use crate::report::number;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -28,6 +30,13 @@ pub struct Finding {
     pub text: String,
 }
 
+impl Finding {
+    /// Whether a cache seems to acknowledge syncs. That is safe only if it survives a power cut.
+    pub fn needs_power_cut(&self) -> bool {
+        matches!(self.name, "too-fast" | "sync-costs-nothing")
+    }
+}
+
 /// Lower bound for a write and a flush on any bus-attached device.
 const BUS_SYNC_MIN: Duration = Duration::from_micros(8);
 /// Lower bound for two commands over SATA.
@@ -37,8 +46,8 @@ const SPINNING_SYNC_MIN: Duration = Duration::from_micros(1500);
 /// A real sync slows a write down by more than this factor.
 const SYNC_SLOWDOWN_MIN: f64 = 1.25;
 
-/// Minimum sample size for a meaningful p99.
-const P99_SAMPLES_MIN: u64 = 100;
+const POWER_CUT_ADVICE: &str =
+    "Run `stoa-loadgen disk power-cut`, and give --power-cut-passed if the disk passes";
 
 pub fn find(results: &Results, stalls: &Stalls) -> Vec<Finding> {
     let device = &results.device;
@@ -47,6 +56,19 @@ pub fn find(results: &Results, stalls: &Stalls) -> Vec<Finding> {
     found.extend(too_fast(results));
     found.extend(ineffective_sync(results));
     found.extend(mount(device));
+    if let Some(name) = &device.flushes_dropped_by {
+        let text = format!(
+            "the disk has a write-back cache, but /sys/block/{name}/queue/write_cache is set to \
+             write through: the kernel sends it no flushes"
+        );
+        found.push(finding("flushes-dropped", Severity::Unfit, text));
+    }
+    for (case, before) in &results.slowed {
+        let before = number::rate(*before);
+        let text =
+            format!("{case} fell to under half of its first {before}; the later rate counts");
+        found.push(finding("slowed-down", Severity::Warning, text));
+    }
     found.extend(throttled(results));
     found.extend(few_samples(results));
     let warning = results.cpu_contention().warning();
@@ -98,11 +120,11 @@ fn fastest(results: &Results) -> Option<(&Measurement, Duration)> {
     let patterns = [
         Pattern::OverwriteFdatasync,
         Pattern::DirectDsync,
-        Pattern::LinkedFsync,
+        Pattern::DirectDsyncPwrite,
     ];
     let measured = patterns
         .iter()
-        .filter_map(|pattern| results.alone(*pattern));
+        .filter_map(|pattern| results.first(*pattern));
     measured
         .map(|one| (one, one.quantile(0.5)))
         .min_by_key(|(_, median)| *median)
@@ -111,47 +133,32 @@ fn fastest(results: &Results) -> Option<(&Measurement, Duration)> {
 fn too_fast(results: &Results) -> Option<Finding> {
     let device = &results.device;
     let (measured, median) = fastest(results)?;
-    let (bound, gravity, why) = match device.kind {
-        Kind::Memory => return None,
-        // Persistent memory really can be this fast.
-        _ if device
-            .name
-            .as_ref()
-            .is_some_and(|name| name.starts_with("pmem")) =>
-        {
-            return None;
-        }
-        // `rotational` is unreliable for virtual devices, so trust it only for SCSI.
-        Kind::Scsi if device.rotational == Some(true) => (
-            SPINNING_SYNC_MIN,
-            Severity::Warning,
-            "too fast for a spinning disk, so a cache acknowledged them",
-        ),
-        Kind::Scsi => (
-            SATA_SYNC_MIN,
-            Severity::Warning,
-            "a flush over SATA takes longer",
-        ),
-        _ => (
-            BUS_SYNC_MIN,
-            Severity::Unfit,
-            "too fast for any device, so the sync does not reach one",
-        ),
+    // Persistent memory really can be this fast.
+    let is_pmem = |name: &String| name.starts_with("pmem");
+    if device.kind == Kind::Memory || device.name.iter().chain(&device.made_of).any(is_pmem) {
+        return None;
+    }
+    let us = median.as_secs_f64() * 1e6;
+    let fact = format!("the median of {} is {us:.1} us", measured.case);
+    if median < BUS_SYNC_MIN {
+        let text = format!("{fact}: too fast for any device, so the sync does not reach one");
+        return Some(finding("too-fast", Severity::Unfit, text));
+    }
+    let what = match device.local_drive()? {
+        _ if device.rotational == Some(true) && median < SPINNING_SYNC_MIN => "a spinning disk",
+        Kind::Scsi if median < SATA_SYNC_MIN => "a flush over SATA",
+        _ => return None,
     };
-    (median < bound).then(|| {
-        let text = format!(
-            "the median of {} is {:.1} us: {why}; synced data may be lost in a power cut. Try \
-             `stoa-loadgen disk power-cut`",
-            measured.case.pattern.name(),
-            median.as_secs_f64() * 1e6
-        );
-        finding("too-fast", gravity, text)
-    })
+    let text = format!(
+        "{fact}: too fast for {what}, so a cache acknowledges syncs and may lose them in a power \
+         cut. {POWER_CUT_ADVICE}"
+    );
+    Some(finding("too-fast", Severity::Warning, text))
 }
 
 /// Detects syncs that add no latency to a write.
 fn ineffective_sync(results: &Results) -> Option<Finding> {
-    let median = |pattern| Some(results.alone(pattern)?.quantile(0.5).as_secs_f64() * 1e6);
+    let median = |pattern| Some(results.first(pattern)?.quantile(0.5).as_secs_f64() * 1e6);
     let synced = median(Pattern::OverwriteFdatasync)?;
     let unsynced = median(Pattern::BufferedUnsynced)?;
     if synced < unsynced * 2.0 {
@@ -162,7 +169,7 @@ fn ineffective_sync(results: &Results) -> Option<Finding> {
         return Some(finding("sync-does-nothing", Severity::Unfit, text));
     }
     let (synced, unsynced) = (
-        median(Pattern::DirectDsync)?,
+        median(Pattern::DirectDsync).or(median(Pattern::DirectDsyncPwrite))?,
         median(Pattern::SequentialWrite)?,
     );
     let has_cache = results.device.write_cache.as_deref() == Some("write back");
@@ -172,7 +179,7 @@ fn ineffective_sync(results: &Results) -> Option<Finding> {
     let text = format!(
         "a direct write takes {synced:.0} us synced and {unsynced:.0} us unsynced, though the \
          device reports a volatile cache: either the cache is power-protected or flushes are \
-         ignored. `stoa-loadgen disk power-cut` tells which"
+         ignored. {POWER_CUT_ADVICE}"
     );
     Some(finding("sync-costs-nothing", Severity::Warning, text))
 }
@@ -192,17 +199,14 @@ fn throttled(results: &Results) -> Option<Finding> {
     Some(finding("bursts", Severity::Warning, text))
 }
 
-/// Flags samples so small that p99 is just the maximum.
 fn few_samples(results: &Results) -> Option<Finding> {
-    let patterns = [Pattern::Etcd, results.server_log(), Pattern::DirectDsync].map(Case::new);
-    let stream = Case::new(Pattern::SequentialWrite).block(128 << 10);
-    let cases = patterns.into_iter().chain([stream.depth(8)]);
-    let counts = cases.filter_map(|case| results.get(case));
-    let least = counts.map(|measured| measured.recorder.count).min()?;
-    (least < P99_SAMPLES_MIN).then(|| {
+    let wals = [Pattern::Etcd, results.server_log()].map(|wal| results.alone(wal));
+    let least = wals.iter().flatten().map(|wal| wal.recorder.count).min()?;
+    (least < SYNCS_WANTED).then(|| {
+        let [least, wanted] = [least, SYNCS_WANTED].map(number::count);
         let text = format!(
-            "a pattern that decides the verdict has only {least} samples, so its p99 is close to \
-             its maximum: give a longer --duration"
+            "a commit p99 rests on {least} syncs, and a firm one takes {wanted}: give a longer \
+             --duration"
         );
         finding("few-operations", Severity::Note, text)
     })

@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 use super::judged::Judged;
 use super::measure::{self, Measurement};
 use super::stalls;
-use super::verdict::Judgement;
 use crate::report::Latency;
 
 pub fn disks(disks: &[Judged], runtime: &str, interrupted: bool) -> Value {
@@ -25,6 +24,9 @@ fn disk(disk: &Judged) -> Value {
         .partition(|one| one.case.background);
     let measurements =
         |all: Vec<&Measurement>| all.into_iter().map(measurement).collect::<Vec<_>>();
+    let rounds = results.rounds.iter().enumerate();
+    let again =
+        rounds.filter(|(n, round)| results.rounds[..*n].iter().any(|r| r.case == round.case));
     let failure = |failure: &super::results::Failure| {
         json!({
             "pattern": failure.case.pattern.name(),
@@ -45,6 +47,7 @@ fn disk(disk: &Judged) -> Value {
     });
     json!({
         "dir": results.dir.display().to_string(),
+        "judged_for": results.server,
         "verdict": disk.class(),
         "inconclusive": disk.class().is_none(),
         "reason": disk.reason(),
@@ -52,12 +55,12 @@ fn disk(disk: &Judged) -> Value {
         "device": results.device,
         "attention": results.cpu_contention(),
         "measurements": measurements(quiet),
-        "measurements_again": measurements(results.again.iter().collect()),
+        "measurements_again": measurements(again.map(|(_, round)| round).collect()),
         "measurements_beside_checkpoint": measurements(beside),
         "not_measured": results.failures.iter().map(failure).collect::<Vec<_>>(),
         "left_out": results.left_out,
-        "etcd": judgement(disk.etcd.as_ref()),
-        "stoa": judgement(disk.stoa.as_ref()),
+        "etcd": disk.etcd,
+        "stoa": disk.stoa,
         "stoa_pattern": results.server_log().name(),
         "findings": disk.findings,
         "stalls": disk.stalls,
@@ -65,10 +68,6 @@ fn disk(disk: &Judged) -> Value {
         "profile": profile,
         "exhaustion": results.exhaustion,
     })
-}
-
-fn judgement(judgement: Option<&Judgement>) -> Value {
-    serde_json::to_value(judgement).unwrap_or_default()
 }
 
 fn measurement(measured: &Measurement) -> Value {

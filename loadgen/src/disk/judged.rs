@@ -1,12 +1,13 @@
 //! One disk's measurements and the conclusions drawn from them, as input to the report.
 
 use super::advice::{self, Advice};
-use super::case::Pattern;
+use super::case::{Pattern, Server};
 use super::findings::{self, Finding, Severity};
 use super::results::Results;
 use super::stalls::{self, Stalls};
 use super::timeouts::{self, Timeouts};
-use super::verdict::{self, Class, Judgement};
+use super::verdict::{self, Class, Judgement, metric_label};
+use crate::report::number::plain;
 
 #[derive(Debug)]
 pub struct Judged {
@@ -21,7 +22,7 @@ pub struct Judged {
 
 impl Judged {
     pub fn new(results: Results) -> Judged {
-        let stalls = stalls::find(results.measurements.iter().chain(&results.again));
+        let stalls = stalls::find(&results.rounds);
         let tail = results.tail(&[Pattern::Etcd, results.server_log()]);
         let timeouts = tail.map(|(p999, longest)| timeouts::derive(p999, longest));
         Judged {
@@ -35,17 +36,25 @@ impl Judged {
         }
     }
 
-    /// The lower of the etcd and Stoa classes, or unfit if acknowledged writes may be lost. `None`
-    /// if inconclusive: one bad metric that is beyond doubt is enough to fail a disk, but a run
-    /// that was cut short cannot pass it with metrics missing.
+    /// The measured servers, by name.
+    pub fn servers(&self) -> impl Iterator<Item = (&'static str, &Judgement)> {
+        let etcd = self.etcd.iter().map(|one| ("etcd", one));
+        etcd.chain(self.stoa.iter().map(|one| ("Stoa", one)))
+    }
+
+    /// The lowest class among the chosen servers, or unfit if acknowledged writes may be lost.
+    /// `None` if inconclusive.
     pub fn class(&self) -> Option<Class> {
         if self.is_below(Class::Small) {
             return Some(Class::Unfit);
         }
-        let judged = self.etcd.iter().chain(&self.stoa);
-        let class = judged.map(|judgement| judgement.class).min()?;
-        let is_cut = self.results.is_partial || self.results.is_late;
-        (class > Class::Unfit && (!is_cut || self.has_all())).then_some(class)
+        let [etcd, stoa] = [&self.etcd, &self.stoa].map(|one| one.as_ref()?.proven_class());
+        match self.results.server {
+            _ if self.durability_finding().is_some() => None,
+            Server::Both => etcd.min(stoa),
+            Server::Etcd => etcd,
+            Server::Stoa => stoa,
+        }
     }
 
     /// Whether the disk is of class `least` or better. `None` if inconclusive.
@@ -58,67 +67,57 @@ impl Judged {
 
     fn is_below(&self, class: Class) -> bool {
         let is_unfit = |finding: &Finding| finding.gravity == Severity::Unfit;
-        let mut judged = self.etcd.iter().chain(&self.stoa);
-        self.findings.iter().any(is_unfit) || judged.any(|one| one.is_below(class))
+        self.findings.iter().any(is_unfit) || self.servers().any(|(_, one)| one.is_below(class))
     }
 
-    fn has_all(&self) -> bool {
-        let has_all = |judgement: &Judgement| judgement.missing.is_empty();
-        self.etcd.as_ref().is_some_and(has_all) && self.stoa.as_ref().is_some_and(has_all)
+    /// Whether only metrics that are in doubt keep the disk from a higher class.
+    pub fn may_be_better(&self) -> bool {
+        let numbers = self.servers().flat_map(|(_, one)| &one.numbers);
+        let next = numbers.filter_map(|number| Some(number.missed()?.0)).min();
+        next.is_some_and(|next| !self.is_below(next))
     }
 
-    /// Describes what limits the class and which metrics are missing.
+    /// The gravest finding that keeps the disk from passing at any speed.
+    pub fn durability_finding(&self) -> Option<&Finding> {
+        let is_open = !self.results.has_passed_power_cut && !self.is_below(Class::Small);
+        let mut findings = self.findings.iter();
+        findings.find(|one| one.gravity == Severity::Unfit || is_open && one.needs_power_cut())
+    }
+
+    /// Describes what limits the class, or why there is none.
     pub fn reason(&self) -> String {
-        let weakest = self.weakest();
-        match self.class() {
-            Some(_) if !self.has_all() => {
-                let judged = self.etcd.iter().chain(&self.stoa);
-                let missing: Vec<&str> = judged.flat_map(|one| one.missing.clone()).collect();
-                let missing = missing.join(", ");
-                format!(
-                    "{weakest}; judged without the metrics that could not be measured ({missing})"
-                )
-            }
-            _ => weakest,
-        }
-    }
-
-    fn weakest(&self) -> String {
-        let loss = self
-            .findings
-            .iter()
-            .find(|finding| finding.gravity == Severity::Unfit);
-        if let Some(finding) = loss {
+        if let Some(finding) = self.durability_finding() {
             return finding.text.clone();
         }
-        let judged = self.etcd.iter().map(|one| ("etcd", one));
-        let judged = judged.chain(self.stoa.iter().map(|one| ("Stoa", one)));
-        let numbers = judged.flat_map(|(server, one)| one.numbers.iter().map(move |n| (server, n)));
+        let servers = self.servers();
+        let numbers = servers.flat_map(|(name, one)| one.numbers.iter().map(move |n| (name, n)));
         let weakest = numbers.min_by_key(|(_, number)| (number.class, number.doubt.is_some()));
         let weakest = weakest.filter(|(_, n)| n.class == Class::Unfit || self.class().is_some());
         let Some((server, number)) = weakest else {
-            return "too little was measured for a verdict; give a longer --duration".to_owned();
+            return format!("too little was measured for a verdict; {}", self.gap());
         };
-        let (what, measured, unit) = (number.what, number.measured, number.unit);
         let Some((next, needed)) = number.missed() else {
-            return format!(
-                "every metric meets its threshold, such as {what} ({server}) with {measured:.0} \
-                 {unit}"
-            );
+            return "every metric meets its threshold".to_owned();
         };
-        let bound = if number.is_limit {
-            "at most"
-        } else {
-            "at least"
-        };
-        let doubt = number
-            .doubt
-            .map(|doubt| format!(", but {}", doubt.remedy()));
+        let unit = format!(" {}", number.unit).replace(" 1/s", "/s");
+        let doubt = number.doubt.map(|one| format!(", but {}", one.remedy()));
         format!(
-            "{what} ({server}) is {measured:.1} {unit}, and {} cluster needs {bound} \
-             {needed:.0}{}",
-            next.with_article(),
+            "{} ({server}) is {}{unit}, and {next} needs at {} {}{unit}{}",
+            metric_label(number.what),
+            plain(number.measured),
+            if number.is_limit { "most" } else { "least" },
+            plain(needed),
             doubt.unwrap_or_default()
         )
+    }
+
+    fn gap(&self) -> String {
+        let mut numbers = self.servers().flat_map(|(_, one)| &one.numbers);
+        let is_short = self.results.is_late || numbers.any(|number| number.lacks_samples());
+        match self.results.failures.last() {
+            _ if self.results.is_partial => "the run was stopped".to_owned(),
+            Some(failure) if !is_short => format!("{}: {}", failure.case, failure.why),
+            _ => "give a longer --duration".to_owned(),
+        }
     }
 }

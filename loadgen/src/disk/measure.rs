@@ -8,7 +8,7 @@ use std::{io, thread};
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use runtime::executor::Runtime;
+use runtime::executor::{Runtime, check_io_uring};
 use tuning::Durable;
 
 use super::background::Checkpoint;
@@ -32,11 +32,6 @@ const APPEND_BYTES: u64 = 512 << 20;
 /// Space for everything but the parallel logs: overwritten files, an appended file or log segments,
 /// and a checkpoint.
 const OTHER_BYTES: u64 = 1 << 30;
-
-/// File name of a single-log case, relative to the work directory.
-pub fn file_of(case: &Case) -> String {
-    file_name(case.pattern, 0)
-}
 
 /// Free space required for a run with up to `logs` parallel logs.
 pub fn bytes_needed(logs: usize) -> u64 {
@@ -80,7 +75,7 @@ impl Measurement {
     }
 }
 
-/// Measures `case` in `work` for the length of `stretch`. The WAL patterns run on `runtime`.
+/// Measures `case` in `work` for the length of `interval`. The WAL patterns run on `runtime`.
 ///
 /// # Errors
 /// `InvalidInput` if the disk does not support the pattern (no direct I/O, or the block is too
@@ -88,22 +83,22 @@ impl Measurement {
 pub fn run(
     work: &WorkDir,
     case: &Case,
-    stretch: &Interval,
+    interval: &Interval,
     runtime: Runtime,
 ) -> io::Result<Measurement> {
     let beside = case
         .background
-        .then(|| Checkpoint::start(work, stretch))
+        .then(|| Checkpoint::start(work, interval))
         .transpose()?;
     let recorder = match case.pattern {
         Pattern::Wal | Pattern::WalWriteSync => {
             let root = tempfile::tempdir_in(work.path())?;
             // A lane fills two segments, which should take as long as filling one file.
             let name = file_name(case.pattern, 0);
-            let (_, bytes) = work.written(&name, FILE_BYTES, stretch.setup, stretch.stop)?;
-            wal::run(root.path(), case, bytes / 2, stretch, runtime)?
+            let (_, bytes) = work.written(&name, FILE_BYTES, interval.setup, interval.stop)?;
+            wal::run(root.path(), case, bytes / 2, interval, runtime)?
         }
-        _ => run_threads(work, case, stretch)?,
+        _ => run_threads(work, case, interval)?,
     };
     if let Some(beside) = beside {
         beside.finish()?;
@@ -119,11 +114,11 @@ pub fn run(
     }
 }
 
-fn run_threads(work: &WorkDir, case: &Case, stretch: &Interval) -> io::Result<Recorder> {
+fn run_threads(work: &WorkDir, case: &Case, interval: &Interval) -> io::Result<Recorder> {
     let names: Vec<String> = (0..case.logs)
         .map(|log| file_name(case.pattern, log))
         .collect();
-    let files = names.iter().map(|name| prepare(work, case, name, stretch));
+    let files = names.iter().map(|name| prepare(work, case, name, interval));
     let files: Vec<(File, u64)> = files.collect::<io::Result<_>>()?;
     let barrier = Arc::new(Barrier::new(case.logs));
     let drive = |(file, bytes): (File, u64)| {
@@ -131,7 +126,7 @@ fn run_threads(work: &WorkDir, case: &Case, stretch: &Interval) -> io::Result<Re
         move || {
             barrier.wait();
             let watch = Watch::begin();
-            let mut recorder = drive(work, &file, bytes, case, stretch)?;
+            let mut recorder = drive(work, &file, bytes, case, interval)?;
             recorder.waited = watch.end();
             Ok(recorder)
         }
@@ -147,7 +142,7 @@ fn run_threads(work: &WorkDir, case: &Case, stretch: &Interval) -> io::Result<Re
         };
         threads.into_iter().map(ended).collect()
     });
-    let mut all = Recorder::new(stretch.zero);
+    let mut all = Recorder::new(interval.zero);
     for one in measured {
         all.merge(&one?);
     }
@@ -179,7 +174,12 @@ fn clean_up(work: &WorkDir, case: &Case, name: &str) {
 }
 
 /// Opens one log's file as the pattern requires. Also returns the size of the region to use.
-fn prepare(work: &WorkDir, case: &Case, name: &str, stretch: &Interval) -> io::Result<(File, u64)> {
+fn prepare(
+    work: &WorkDir,
+    case: &Case,
+    name: &str,
+    interval: &Interval,
+) -> io::Result<(File, u64)> {
     let mut bytes = match case.pattern {
         Pattern::BufferedUnsynced => UNSYNCED_BYTES,
         Pattern::AppendFdatasync => {
@@ -192,7 +192,7 @@ fn prepare(work: &WorkDir, case: &Case, name: &str, stretch: &Interval) -> io::R
     let (mut read, mut write) = (OpenOptions::new(), OpenOptions::new());
     let (read, write) = (read.read(true), write.write(true));
     let mut written = || {
-        let (path, size) = work.written(name, bytes, stretch.setup, stretch.stop)?;
+        let (path, size) = work.written(name, bytes, interval.setup, interval.stop)?;
         bytes = size;
         io::Result::Ok(path)
     };
@@ -225,7 +225,7 @@ fn drive(
     file: &File,
     bytes: u64,
     case: &Case,
-    stretch: &Interval,
+    interval: &Interval,
 ) -> io::Result<Recorder> {
     let (block, depth) = (case.block_bytes, case.depth);
     let places: &mut dyn Iterator<Item = u64> = match case.pattern {
@@ -234,15 +234,18 @@ fn drive(
         _ => &mut round(block, bytes),
     };
     let shape = match case.pattern {
-        Pattern::Etcd => return etcd::run(work.path(), block, depth, stretch),
+        Pattern::Etcd => return etcd::run(work.path(), block, depth, interval),
         Pattern::Wal | Pattern::WalWriteSync => {
             return Err(io::Error::other("the WAL has at least one executor"));
         }
         Pattern::AppendFdatasync | Pattern::OverwriteFdatasync if depth == 1 => {
-            return write(file, block, places, true, stretch);
+            return write(file, block, places, true, interval);
+        }
+        Pattern::SequentialWrite if depth == 1 && check_io_uring().is_err() => {
+            return write(file, block, places, false, interval);
         }
         Pattern::DirectDsyncPwrite | Pattern::BufferedUnsynced => {
-            return write(file, block, places, false, stretch);
+            return write(file, block, places, false, interval);
         }
         Pattern::AppendFdatasync
         | Pattern::OverwriteFdatasync
@@ -251,7 +254,7 @@ fn drive(
         Pattern::SequentialRead | Pattern::RandomRead => Shape::Read,
         Pattern::DirectDsync | Pattern::SequentialWrite | Pattern::RandomWrite => Shape::Write,
     };
-    uring::run(file, shape, block, depth, places, stretch)
+    uring::run(file, shape, block, depth, places, interval)
 }
 
 /// Sequential block offsets for one pass over `bytes`.
@@ -278,13 +281,13 @@ fn write(
     block: usize,
     offsets: &mut dyn Iterator<Item = u64>,
     sync: bool,
-    stretch: &Interval,
+    interval: &Interval,
 ) -> io::Result<Recorder> {
-    let mut recorder = Recorder::new(stretch.zero);
+    let mut recorder = Recorder::new(interval.zero);
     let mut buf = files::random(block);
     let begin = Instant::now();
     for (number, offset) in offsets.enumerate() {
-        if stretch.is_over(begin) {
+        if interval.is_over(begin) {
             break;
         }
         buf[..8].copy_from_slice(&(number as u64).to_le_bytes());

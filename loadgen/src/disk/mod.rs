@@ -7,19 +7,19 @@
 
 mod advice;
 mod background;
-pub mod case;
+mod case;
 mod doubt;
 mod etcd;
 mod exhaust;
-pub mod files;
+mod files;
 mod findings;
 mod json;
 mod judged;
-pub mod measure;
+mod measure;
 mod plan;
 mod power_cut;
-pub mod priority;
-pub mod recorder;
+mod priority;
+mod recorder;
 mod results;
 mod run;
 mod show;
@@ -41,6 +41,7 @@ use judged::Judged;
 use run::Settings;
 use runtime::executor::{Runtime, check_io_uring};
 use verdict::Class;
+pub(crate) use verdict::metric_label;
 
 use crate::progress::Stop;
 use crate::report::{self, Outputs};
@@ -70,7 +71,17 @@ pub struct Args {
     /// Time for each directory, such as 5s or 2m
     #[arg(long, value_name = "SPAN", default_value = "60s", value_parser = span::parse)]
     duration: Duration,
-    /// Maximum number of parallel logs [default: number of CPUs, from 4 to 16]
+    /// The server to measure and judge the disk for; with both, the lower class counts
+    #[arg(long, value_enum, default_value = "both")]
+    server: case::Server,
+    /// Also measures every block size, depth and number of logs, and reads; takes about three
+    /// times as long
+    #[arg(long)]
+    survey: bool,
+    /// Accepts syncs that a cache acknowledges, since the disks passed `disk power-cut`
+    #[arg(long)]
+    power_cut_passed: bool,
+    /// Maximum number of parallel logs [default: 2; with --survey the CPUs, from 4 to 16]
     #[arg(long, value_parser = clap::value_parser!(u16).range(2..=64))]
     logs: Option<u16>,
     /// Gives real-time priority to threads doing synchronous writes (root only), so that CPU
@@ -147,10 +158,9 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
     }
     if args.duration < SHORTEST {
         return Err(usage(
-            "--duration is below 2s; give 5s for a quick check, 60s for all patterns",
+            "--duration is below 2s; give 5s for a quick check, 60s for firm figures",
         ));
     }
-    let cpus = std::thread::available_parallelism().map_or(1, |n| n.get());
     if args.realtime && !priority::set(true) {
         let text = "--realtime needs root or CAP_SYS_NICE";
         return Err(usage(text));
@@ -158,7 +168,10 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
     args.runtime.check().map_err(|why| usage(&why))?;
     let settings = Settings {
         time: args.duration,
-        logs: args.logs.map_or(cpus.clamp(4, 16), usize::from),
+        logs: args.logs.map(usize::from),
+        server: args.server,
+        has_survey: args.survey,
+        has_passed_power_cut: args.power_cut_passed,
         exhaust: args.exhaust.then_some(args.exhaust_limit),
         stop: Stop::listen()?,
         is_realtime: args.realtime,
@@ -175,9 +188,7 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
     let zero = Instant::now();
     let (mut disks, mut failed) = (Vec::new(), Ok(()));
     for dir in &args.dirs {
-        if failed.is_err() || !disks.is_empty() && settings.stop.is_set() {
-            break;
-        }
+        // After Ctrl-C, the remaining disks are reported as inconclusive.
         match run::directory(dir, zero, &settings) {
             Ok(results) => disks.push(Judged::new(results)),
             Err(error) => failed = Err(error),
@@ -211,7 +222,10 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
 
 fn write_profile(path: &std::path::Path, disks: &[Judged]) -> io::Result<()> {
     // On a tie, pick the first directory given.
-    let best = disks.iter().rev().max_by_key(|disk| disk.class());
+    let best = disks
+        .iter()
+        .rev()
+        .max_by_key(|disk| (disk.class() != Some(Class::Unfit), disk.class()));
     let advice = best.and_then(|disk| Some((disk, disk.advice.as_ref()?)));
     let Some((disk, advice)) = advice else {
         let text = format!("{}: too little was measured for a profile", path.display());

@@ -46,6 +46,8 @@ pub struct Recorder {
     /// setup and cleanup from the measured time.
     first: Duration,
     last: Duration,
+    /// The unmeasured time between rounds.
+    pause: Duration,
     /// Latencies in nanoseconds.
     pub histogram: Histogram<u64>,
     pub count: u64,
@@ -64,6 +66,7 @@ impl Recorder {
             zero,
             first: Duration::MAX,
             last: Duration::ZERO,
+            pause: Duration::ZERO,
             histogram: histogram(),
             count: 0,
             slow: Vec::new(),
@@ -95,7 +98,14 @@ impl Recorder {
     }
 
     pub fn length(&self) -> Duration {
-        self.last.saturating_sub(self.first)
+        self.last.saturating_sub(self.first) - self.pause
+    }
+
+    /// Adds a later round of the same case.
+    pub fn append(&mut self, later: &Recorder) {
+        assert!(later.first >= self.last, "rounds do not overlap");
+        self.pause += later.first - self.last;
+        self.merge(later);
     }
 
     pub fn merge(&mut self, other: &Recorder) {

@@ -7,10 +7,12 @@ use std::time::Duration;
 use tuning::device::Device;
 use tuning::{Choice, DurableWrites, Profile};
 
-use super::case::{Case, Pattern};
+use super::case::{Case, Pattern, Server};
+use super::doubt::Doubt;
 use super::exhaust::Exhaustion;
 use super::measure::Measurement;
 use super::priority::CpuContention;
+use super::stalls;
 
 /// A case that could not be measured.
 #[derive(Clone, Debug)]
@@ -69,49 +71,76 @@ impl Failure {
     }
 }
 
-#[derive(Debug)]
+/// A later round below this fraction of the earlier rate shows that the disk has slowed down.
+const SLOWED: f64 = 0.5;
+
+#[derive(Debug, Default)]
 pub struct Results {
     pub dir: PathBuf,
     pub device: Device,
+    pub server: Server,
+    /// One for each case, from all its rounds. Every figure in the report comes from these.
     pub measurements: Vec<Measurement>,
-    /// Repeated measurements from later in the run.
-    pub again: Vec<Measurement>,
+    /// The single rounds, in the order of time.
+    pub rounds: Vec<Measurement>,
+    /// The cases whose last round alone counts, with their rate before it.
+    pub slowed: Vec<(Case, f64)>,
     pub failures: Vec<Failure>,
     /// Descriptions of what was skipped.
     pub left_out: Vec<String>,
     /// Whether planned cases were skipped for lack of time or space.
     pub is_late: bool,
     pub exhaustion: Vec<Exhaustion>,
+    /// Whether `--exhaust` was given and did not finish.
+    pub lacks_exhaustion: bool,
+    pub has_passed_power_cut: bool,
     pub is_partial: bool,
     /// Whether the threads had real-time priority.
     pub is_realtime: bool,
 }
 
 impl Results {
+    pub fn add(&mut self, round: Measurement) {
+        self.rounds.push(round.clone());
+        let mut all = self.measurements.iter_mut();
+        let Some(known) = all.find(|known| known.case == round.case) else {
+            return self.measurements.push(round);
+        };
+        let has_slowed = round.per_second() < SLOWED * known.per_second();
+        if has_slowed && Doubt::about(&round, None) != Some(Doubt::BusyHost) {
+            self.slowed.push((round.case, known.per_second()));
+            *known = round;
+        } else {
+            known.recorder.append(&round.recorder);
+        }
+    }
+
     pub fn get(&self, case: Case) -> Option<&Measurement> {
-        self.measurements
-            .iter()
-            .find(|measured| measured.case.is_same(&case))
+        self.measurements.iter().find(|one| one.case == case)
     }
 
-    /// All measurements of a case, including repeats, so that callers can use the worst.
-    pub fn each(&self, case: Case) -> impl Iterator<Item = &Measurement> {
-        let all = self.measurements.iter().chain(&self.again);
-        all.filter(move |measured| measured.case.is_same(&case))
+    /// The first round of `pattern` at depth 1. What is decided by it stays so for the whole run.
+    pub fn first(&self, pattern: Pattern) -> Option<&Measurement> {
+        let case = Case::new(pattern);
+        self.rounds.iter().find(|one| one.case == case)
     }
 
-    /// The second highest per-measurement maximum among durable writes without background load. The
-    /// highest is ignored because it may be a machine pause.
+    /// The second slowest durable write without background load. The slowest is ignored because it
+    /// may be a machine pause.
     pub fn second_longest(&self) -> Option<Duration> {
-        let all = self.measurements.iter().chain(&self.again);
-        let alone = all.filter(|one| one.case.pattern.is_durable() && !one.case.background);
-        let mut longest: Vec<Duration> = alone.map(Measurement::max).collect();
+        let is_wanted = |one: &&Measurement| one.case.pattern.is_durable() && !one.case.background;
+        let mut longest = Vec::new();
+        for round in self.rounds.iter().filter(is_wanted) {
+            let stalls = stalls::joined(&round.recorder.slow);
+            longest.extend(stalls.iter().map(|stall| stall.took.min(round.max())));
+            longest.extend(stalls.is_empty().then(|| round.max()));
+        }
         longest.sort_unstable();
         longest.iter().rev().nth(1).copied()
     }
 
     pub fn cpu_contention(&self) -> CpuContention {
-        let all = self.measurements.iter().chain(&self.again);
+        let all = self.rounds.iter();
         let durable = all.filter(|m| m.case.pattern.is_durable());
         let one_by_one = durable.filter(|m| m.case.depth == 1 && m.case.logs == 1);
         let known: Vec<_> = one_by_one.filter_map(|m| m.recorder.waited).collect();
@@ -136,14 +165,14 @@ impl Results {
             Pattern::DirectDsync,
             Pattern::OverwriteFdatasync,
         ];
-        let probe = patterns.iter().find_map(|pattern| self.alone(*pattern))?;
+        let probe = patterns.iter().find_map(|pattern| self.first(*pattern))?;
         Some(Profile::choose(probe.durable(), &self.device))
     }
 
     /// The pattern of Stoa's log that writes as the server would on this disk.
     pub fn server_log(&self) -> Pattern {
         let profile = self.server_profile().map(|choice| choice.profile);
-        let mean = |pattern| self.alone(pattern).map(Measurement::mean);
+        let mean = |pattern| self.first(pattern).map(Measurement::mean);
         let means = mean(Pattern::Wal).zip(mean(Pattern::WalWriteSync));
         match (profile.map(|profile| profile.wal.durable_writes), means) {
             (Some(DurableWrites::WriteSync), _) => Pattern::WalWriteSync,
@@ -170,7 +199,8 @@ impl Results {
     pub fn tail(&self, patterns: &[Pattern]) -> Option<(Duration, Duration)> {
         let cases = patterns.iter().map(|pattern| Case::new(*pattern));
         let cases = cases.flat_map(|case| [case, case.with_background()]);
-        let measured: Vec<&Measurement> = cases.flat_map(|case| self.each(case)).collect();
+        let rounds = |case| self.rounds.iter().filter(move |one| one.case == case);
+        let measured: Vec<&Measurement> = cases.flat_map(rounds).collect();
         let tail = measured.iter().map(|one| one.quantile(0.999)).max()?;
         Some((tail, measured.iter().map(|one| one.max()).max()?))
     }

@@ -4,79 +4,88 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use runtime::executor::Runtime;
-
-use super::case::{Case, Pattern};
-use super::doubt::Doubt;
-use super::files::{self, WorkDir};
-use super::measure::{self, Measurement};
-use super::plan::{MEASURED, Plan};
-use super::recorder::Interval;
-use super::results::{Failure, Results};
-use super::verdict::{self, Class};
-use super::{exhaust, priority};
-use crate::progress::{Progress, Stop};
+use runtime::executor::{Runtime, check_io_uring};
 use tuning::device::Device;
 
-/// Filling one file may take `1 / SETUP_PARTS` of the run.
+use super::case::{Case, Pattern, Server};
+use super::files::{self, WorkDir, named};
+use super::recorder::Interval;
+use super::results::{Failure, Results};
+use super::{exhaust, measure, plan, priority};
+use crate::progress::{Progress, Stop};
+
+/// Filling one file may take `1 / SETUP_PARTS` of the duration.
 const SETUP_PARTS: u32 = 40;
-/// Cases are shortened to fit the time that is left, but not below this fraction of their plan.
-const SHORTEST: f64 = 0.4;
+/// Each case of the survey takes `1 / SURVEY_PARTS` of the duration.
+const SURVEY_PARTS: u32 = 120;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     pub time: Duration,
-    pub logs: usize,
+    pub server: Server,
+    pub logs: Option<usize>,
+    pub has_survey: bool,
     /// Time limit of the sustained write test. `None` disables it.
     pub exhaust: Option<Duration>,
     pub is_realtime: bool,
+    pub has_passed_power_cut: bool,
     pub runtime: Runtime,
     pub stop: Stop,
 }
 
-/// Checks up front that `dir` is writable and has enough free space.
-pub fn check(dir: &Path, settings: &Settings) -> io::Result<()> {
-    let free = files::free_bytes(dir).map_err(|e| named(dir, &e))?;
-    let need = measure::bytes_needed(settings.logs);
-    if free < need {
-        let (free, need) = (free >> 20, need >> 20);
-        let text = format!("{free} MiB are free and {need} MiB are needed");
-        let error = io::Error::new(io::ErrorKind::StorageFull, text);
-        return Err(named(dir, &error));
+impl Settings {
+    fn logs_max(&self) -> usize {
+        let cpus = std::thread::available_parallelism().map_or(1, |n| n.get());
+        let default = if self.has_survey {
+            cpus.clamp(4, 16)
+        } else {
+            2
+        };
+        self.logs.unwrap_or(default)
     }
-    WorkDir::below(dir).map(drop).map_err(|e| named(dir, &e))
 }
 
-/// Prefixes the error message with `dir`.
-fn named(dir: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{}: {error}", dir.display()))
+/// Checks up front that `dir` is writable and has enough free space.
+pub fn check(dir: &Path, settings: &Settings) -> io::Result<()> {
+    files::require_free(dir, measure::bytes_needed(settings.logs_max())).map_err(named(dir))?;
+    WorkDir::below(dir).map(drop).map_err(named(dir))
 }
 
 /// Measures the disk that holds `dir`. Timestamps are relative to `zero`.
 pub fn directory(dir: &Path, zero: Instant, settings: &Settings) -> io::Result<Results> {
-    let device = Device::behind(dir).map_err(|e| named(dir, &e))?;
-    let work = WorkDir::below(dir).map_err(|e| named(dir, &e))?;
-    let plan = Plan::new(settings.time, settings.logs);
+    let work = WorkDir::below(dir).map_err(named(dir))?;
     let mut results = Results {
         dir: dir.to_owned(),
-        device,
-        measurements: Vec::new(),
-        again: Vec::new(),
-        failures: Vec::new(),
-        left_out: plan.left_out.clone(),
-        is_late: false,
-        exhaustion: Vec::new(),
-        is_partial: false,
+        device: Device::behind(dir).map_err(named(dir))?,
+        server: settings.server,
         is_realtime: settings.is_realtime,
+        has_passed_power_cut: settings.has_passed_power_cut,
+        ..Results::default()
     };
-    all_cases(&work, &plan, zero, settings, &mut results);
-    if let Some(limit) = settings.exhaust.filter(|_| !settings.stop.is_set()) {
+    let mut survey = plan::survey(settings.server, settings.logs_max());
+    if !settings.has_survey {
+        survey.clear();
+        let text = "other block sizes, depths and numbers of logs, and reads (give --survey)";
+        results.left_out.push(text.to_owned());
+    }
+    let total = settings.time + settings.time / SURVEY_PARTS * survey.len() as u32;
+    let run = Run {
+        work: &work,
+        zero,
+        settings,
+        results: &mut results,
+        progress: Progress::new(&dir.display().to_string(), total.as_millis() as u64),
+        began: Instant::now(),
+        skipped: 0,
+    };
+    run.all(&survey);
+    if let Some(limit) = settings.exhaust {
         priority::set(false);
-        match exhaust::run(&work, limit, settings.stop) {
-            Ok(found) => results.exhaustion = found,
-            Err(_) if settings.stop.is_set() => {}
-            // Keep the results gathered so far.
-            Err(error) => results.left_out.push(format!("sustained writes ({error})")),
+        let ended = exhaust::run(&work, limit, settings.stop, &mut results.exhaustion);
+        results.lacks_exhaustion = ended.is_err() || settings.stop.is_set();
+        if let Some(error) = ended.err().filter(|_| !settings.stop.is_set()) {
+            let case = Case::new(Pattern::DirectDsync).depth(4);
+            results.failures.push(Failure::new(case, &error));
         }
     }
     results.is_partial = settings.stop.is_set();
@@ -91,70 +100,40 @@ struct Run<'a> {
     results: &'a mut Results,
     progress: Progress,
     began: Instant,
-    /// The planned time of the cases that are still to come.
-    planned: Duration,
     skipped: usize,
 }
 
-fn all_cases(
-    work: &WorkDir,
-    plan: &Plan,
-    zero: Instant,
-    settings: &Settings,
-    results: &mut Results,
-) {
-    let once: Duration = plan.cases.iter().map(|case| plan.time(case)).sum();
-    let total = once + plan.repeat_time() * plan.looks;
-    let dir = results.dir.display().to_string();
-    let mut run = Run {
-        work,
-        zero,
-        settings,
-        results,
-        progress: Progress::new(&dir, settings.time.as_millis() as u64),
-        began: Instant::now(),
-        planned: total,
-        skipped: 0,
-    };
-    let mut looks = 1;
-    for (number, case) in plan.cases.iter().enumerate() {
-        if number >= plan.essential {
-            if number == plan.essential {
-                run.gather_samples(plan);
-            }
-            if run.left() < plan.repeat_time() {
-                run.skipped += plan.cases.len() - number;
-                break;
-            }
-            if looks < plan.looks && total - run.planned >= total * looks / plan.looks {
-                run.repeat_key_cases(plan);
-                looks += 1;
-            }
-        }
-        let length = run.take_time(plan.time(case));
-        match run.can_continue() {
-            true => {
-                let measured = run.measure(case, length);
-                run.results.measurements.extend(measured);
-            }
-            false => run.skipped += 1,
-        }
-    }
-    run.planned = plan.repeat_time();
-    run.repeat_key_cases(plan);
-    run.gather_samples(plan);
-    if run.skipped > 0 && !settings.stop.is_set() {
-        let why = match run.has_space() {
-            true => "time ran out",
-            false => "the volume is nearly full",
-        };
-        let text = format!("{} patterns, since {why}", run.skipped);
-        run.results.left_out.push(text);
-        run.results.is_late = true;
-    }
-}
-
 impl Run<'_> {
+    fn all(mut self, survey: &[Case]) {
+        let Settings { server, logs, .. } = *self.settings;
+        let first = plan::first_round(server, logs, check_io_uring().is_ok());
+        self.round(&first, plan::SECOND_ROUND_WEIGHT);
+        self.round(&second_round(self.results, self.left()), 0);
+        for case in survey {
+            if self.results.get(self.results.as_server(*case)).is_none() {
+                self.measure(*case, self.settings.time / SURVEY_PARTS);
+            }
+        }
+        if self.skipped > 0 && !self.settings.stop.is_set() {
+            let why = match self.has_space() {
+                true => "time ran out",
+                false => "the volume is nearly full",
+            };
+            let text = format!("{} patterns, since {why}", self.skipped);
+            self.results.left_out.push(text);
+            self.results.is_late = true;
+        }
+    }
+
+    /// Divides the time that is left by weight, and keeps the weight `reserved` for later.
+    fn round(&mut self, cases: &[(Case, u32)], reserved: u32) {
+        let mut weights = reserved + cases.iter().map(|(_, weight)| weight).sum::<u32>();
+        for (case, weight) in cases {
+            self.measure(*case, self.left() / weights * *weight);
+            weights -= weight;
+        }
+    }
+
     fn left(&self) -> Duration {
         self.settings.time.saturating_sub(self.began.elapsed())
     }
@@ -165,79 +144,68 @@ impl Run<'_> {
         free.map_or(true, |free| free >= 2 * files::SPARE_BYTES)
     }
 
-    fn can_continue(&self) -> bool {
-        !self.left().is_zero() && !self.settings.stop.is_set() && self.has_space()
-    }
-
-    /// The time for a case that was `planned`: less if the run is behind.
-    fn take_time(&mut self, planned: Duration) -> Duration {
-        let share = self.left().as_secs_f64() * MEASURED / self.planned.as_secs_f64().max(1e-3);
-        self.planned = self.planned.saturating_sub(planned);
-        planned.mul_f64(share.clamp(SHORTEST, 1.0)).min(self.left())
-    }
-
-    fn repeat_key_cases(&mut self, plan: &Plan) {
-        for case in &plan.again {
-            let length = self.take_time(plan.time_again(case));
-            self.repeat(case, length);
-        }
-    }
-
-    /// Measures a case again, unless the time left is too short to be worth it.
-    fn repeat(&mut self, case: &Case, length: Duration) {
-        if self.can_continue() && self.left() > length {
-            let measured = self.measure(case, length);
-            self.results.again.extend(measured);
-        }
-    }
-
-    /// While the disk looks unfit from too few samples, spends the time on taking more.
-    fn gather_samples(&mut self, plan: &Plan) {
-        let beside = [Pattern::Etcd, Pattern::Wal].map(|log| Case::new(log).with_background());
-        let length = self.settings.time / 20;
-        while self.lacks_samples() {
-            let before = self.results.again.len();
-            for case in plan.again.iter().chain(&beside) {
-                self.repeat(case, length);
-            }
-            if self.results.again.len() == before {
-                return;
-            }
-        }
-    }
-
-    fn lacks_samples(&self) -> bool {
-        let judged = [verdict::by_etcd, verdict::by_stoa].map(|by| by(self.results));
-        let numbers = judged.iter().flatten().flat_map(|one| &one.numbers);
-        let unfit = numbers.filter(|number| number.class == Class::Unfit);
-        let doubts: Vec<Option<Doubt>> = unfit.map(|number| number.doubt).collect();
-        doubts.contains(&Some(Doubt::FewSamples)) && !doubts.contains(&None)
-    }
-
-    /// Returns `None` if interrupted or on failure. Failures are added to the results.
-    fn measure(&mut self, case: &Case, length: Duration) -> Option<Measurement> {
+    fn measure(&mut self, case: Case, length: Duration) {
         let (zero, stop) = (self.zero, self.settings.stop);
-        let case = &self.results.as_server(*case);
+        if length.is_zero() || stop.is_set() || !self.has_space() {
+            self.skipped += 1;
+            return;
+        }
+        let case = self.results.as_server(case);
         let dir = self.results.dir.display();
         self.progress.say(&format!("{dir}: {case}"));
         if self.settings.is_realtime {
             // Permission was already checked at startup.
-            priority::set(priority::can_use_realtime(case));
+            priority::set(priority::can_use_realtime(&case));
         }
         let setup = self.settings.time / SETUP_PARTS;
-        let stretch = Interval {
+        let interval = Interval {
             zero,
             length,
             setup,
             stop,
         };
-        let measured = measure::run(self.work, case, &stretch, self.settings.runtime);
-        self.progress.set(self.began.elapsed().as_millis() as u64);
-        match measured {
-            Ok(measured) => return Some(measured),
+        match measure::run(self.work, &case, &interval, self.settings.runtime) {
+            Ok(measured) => self.results.add(measured),
             Err(_) if stop.is_set() => {}
-            Err(error) => self.results.failures.push(Failure::new(*case, &error)),
+            Err(error) => self.results.failures.push(Failure::new(case, &error)),
         }
-        None
+        self.progress.set(self.began.elapsed().as_millis() as u64);
+    }
+}
+
+/// The serial cases again, since a disk may slow down, weighted in thousandths of the time that is
+/// `left`. Each WAL gets a quarter, or what it needs for [`plan::SYNCS_WANTED`] and a margin. The
+/// baselines get the rest, if that is worth measuring.
+fn second_round(results: &Results, left: Duration) -> Vec<(Case, u32)> {
+    let share = |case| {
+        let measured = results.get(results.as_server(case))?;
+        let lacking = plan::SYNCS_WANTED.saturating_sub(measured.recorder.count);
+        let need = lacking as f64 / measured.per_second() / left.as_secs_f64();
+        Some((case, ((need * 1250.0).round() as u32).clamp(250, 1000)))
+    };
+    let wals = [Pattern::Wal, Pattern::Etcd].map(Case::new);
+    let mut cases: Vec<_> = wals.into_iter().filter_map(share).collect();
+    let rest = 1000_u32.saturating_sub(cases.iter().map(|(_, share)| share).sum());
+    for pattern in plan::BASELINES {
+        if rest >= 100 && results.alone(pattern).is_some() {
+            cases.push((Case::new(pattern), rest.min(500) / 2));
+        }
+    }
+    cases
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::world;
+
+    #[test]
+    fn wals_that_lack_syncs_get_the_whole_second_round() {
+        let mut results = world::disk(tuning::device::Kind::Nvme, 2000, 2000);
+        let left = Duration::from_secs(25);
+        assert_eq!(second_round(&results, left).len(), 4);
+        let [wal, etcd] = [Pattern::Wal, Pattern::Etcd].map(Case::new);
+        world::replace(&mut results, etcd, &[2000; 2000]);
+        assert_eq!(second_round(&results, left), [(wal, 250), (etcd, 800)]);
     }
 }

@@ -3,17 +3,13 @@
 
 mod plots;
 
-use std::time::Duration;
-
 use runtime::executor::Runtime;
 
-use super::case::{Case, Pattern};
 use super::findings::Severity;
 use super::json;
 use super::judged::Judged;
-use super::measure::Measurement;
-use super::plan::GROUPED;
-use super::verdict::{Class, Judgement, Number};
+use super::verdict::{Class, Judgement, Number, metric_label};
+use crate::report::number::{self, plain};
 use crate::report::{self, Part, Report, Table, Tone};
 
 pub fn report(disks: &[Judged], runtime: Runtime, interrupted: bool) -> Report {
@@ -32,15 +28,25 @@ pub fn report(disks: &[Judged], runtime: Runtime, interrupted: bool) -> Report {
     }
     parts.push(Part::Heading("Basis of the verdict".to_owned()));
     parts.push(Part::Table(numbers(disks)));
+    let classes = "The classes are the cluster sizes of etcd's hardware guide: small is 50 \
+        Kubernetes nodes or 200 requests a second, medium 250 or 1,000, large 1,000 or 10,000, and \
+        xlarge 3,000 nodes.";
+    parts.push(Part::Text(classes.to_owned()));
     parts.push(Part::Heading("Measurements".to_owned()));
-    parts.push(Part::Table(compared(disks)));
     parts.push(Part::Plot(plots::percentiles(disks)));
     parts.push(Part::Plot(plots::rates(disks)));
     parts.push(Part::Plot(plots::over_time(disks)));
     for disk in disks {
         parts.extend(plots::exhaustion(disk).map(Part::Plot));
-        parts.push(Part::Table(everything(disk)));
+    }
+    parts.push(Part::Table(measurements(disks)));
+    for disk in disks {
         parts.extend(missing(disk).map(Part::Text));
+        let unknown = disk.results.device.unknown.join("; ");
+        parts.push(Part::Text(format!(
+            "Unknown about {}: {unknown}.",
+            name(disk)
+        )));
     }
     let mut facts = match disks {
         [one] => facts(one),
@@ -81,7 +87,10 @@ fn describe(disk: &Judged, several: bool) -> String {
     let words = match disk.class() {
         None => format!("inconclusive: {reason}"),
         Some(Class::Unfit) => format!("unfit for a WAL: {reason}"),
-        Some(class) => format!("fit for {} cluster: {reason}", class.with_article()),
+        Some(class) if disk.may_be_better() => {
+            format!("fit for at least {}: {reason}", class.cluster())
+        }
+        Some(class) => format!("fit for {}: {reason}", class.cluster()),
     };
     match several {
         true => format!("{}: {words}", name(disk)),
@@ -100,13 +109,13 @@ fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
             Severity::Warning | Severity::Unfit => Part::Warning(sentence(&finding.text)),
         });
     }
-    let servers = [("etcd", &disk.etcd), ("Stoa", &disk.stoa)];
-    for (server, judgement) in servers {
-        parts.extend(
-            judgement
-                .as_ref()
-                .map(|one| Part::Text(commits(server, one))),
-        );
+    // Speed means nothing while syncs may not be durable.
+    if disk.durability_finding().is_none() {
+        parts.extend(disk.servers().map(commits).map(Part::Text));
+        if matches!((&disk.etcd, &disk.stoa), (Some(a), Some(b)) if a.class != b.class) {
+            let text = "The verdict is the lower class; --server judges for etcd or Stoa alone.";
+            parts.push(Part::Text(text.to_owned()));
+        }
     }
     if let Some(timeouts) = disk.timeouts {
         let mut text = format!(
@@ -138,20 +147,18 @@ fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
     }
 }
 
-fn commits(server: &str, judgement: &Judgement) -> String {
-    let class = match judgement.class {
-        Class::Unfit if !judgement.is_below(Class::Small) => "inconclusive".to_owned(),
-        Class::Unfit => "too slow for any cluster".to_owned(),
-        class => format!("fast enough for {} cluster", class.with_article()),
+fn commits((server, judgement): (&str, &Judgement)) -> String {
+    let class = match judgement.proven_class() {
+        None => "inconclusive".to_owned(),
+        Some(Class::Unfit) => "too slow for any cluster".to_owned(),
+        Some(class) => format!("fast enough for {}", class.cluster()),
     };
     let grouped = match judgement.commits_grouped {
         0.0 => String::new(),
-        commits => format!(", and {commits:.0} with 64 clients"),
+        commits => format!(", and {} with 64 clients", plain(commits)),
     };
-    format!(
-        "{server} alone: {class}. Expect {:.0} commits a second with one client{grouped}.",
-        judgement.commits_alone
-    )
+    let alone = plain(judgement.commits_alone);
+    format!("{server}: {class}. Its WAL made {alone} commits a second with one client{grouped}.")
 }
 
 fn sentence(text: &str) -> String {
@@ -174,26 +181,17 @@ fn facts(disk: &Judged) -> Vec<(String, String)> {
         None => unknown(),
     };
     let text = |value: &Option<String>| value.clone().unwrap_or_else(unknown);
-    let sectors = [
-        device
-            .logical_block_bytes
-            .map(|size| format!("{size} logical")),
-        device
-            .physical_block_bytes
-            .map(|size| format!("{size} physical")),
-    ];
-    let sectors: Vec<String> = sectors.into_iter().flatten().collect();
-    let sectors = Some(sectors.join(", ")).filter(|text| !text.is_empty());
+    let size = |bytes: Option<u64>| text(&bytes.map(number::bytes));
     report::facts([
         ("Device", device.summary()),
-        ("Rotational, as the kernel says", yes_no(device.rotational)),
+        ("Reported as rotational", yes_no(device.rotational)),
         ("Write cache", text(&device.write_cache)),
         ("FUA", yes_no(device.fua)),
         ("Scheduler", text(&device.scheduler)),
-        ("Sector bytes", text(&sectors)),
+        ("Logical sector", size(device.logical_block_bytes)),
+        ("Physical sector", size(device.physical_block_bytes)),
         ("File system", text(&device.file_system)),
         ("Mount options", text(&device.mount_options)),
-        ("Not found out", device.unknown.join("; ")),
     ])
 }
 
@@ -219,69 +217,35 @@ fn missing(disk: &Judged) -> Option<String> {
     (!lines.is_empty()).then(|| format!("Not measured on {}: {}.", name(disk), lines.join("; ")))
 }
 
-/// The cases shown in the comparison table, if measured.
-fn compared_cases() -> Vec<Case> {
-    let one = Case::new;
-    vec![
-        one(Pattern::OverwriteFdatasync),
-        one(Pattern::OverwriteFdatasync).depth(4),
-        one(Pattern::AppendFdatasync),
-        one(Pattern::DirectDsync),
-        one(Pattern::DirectDsync).depth(4),
-        one(Pattern::DirectDsync).logs(2),
-        one(Pattern::LinkedFsync),
-        one(Pattern::Etcd),
-        one(Pattern::Etcd).with_background(),
-        one(Pattern::Etcd).depth(GROUPED),
-        one(Pattern::Wal),
-        one(Pattern::Wal).with_background(),
-        one(Pattern::Wal).depth(GROUPED),
-        one(Pattern::WalWriteSync),
-        one(Pattern::SequentialWrite).block(128 << 10).depth(8),
-        one(Pattern::SequentialRead).block(128 << 10).depth(8),
-        one(Pattern::RandomWrite).depth(8),
-        one(Pattern::RandomRead).depth(8),
-    ]
-}
-
-fn compared(disks: &[Judged]) -> Table {
-    let mut rows = Vec::new();
-    for case in compared_cases() {
-        for disk in disks {
-            let case = disk.results.as_server(case);
-            let Some(measured) = disk.results.get(case) else {
-                continue;
-            };
-            let mut row = vec![case.to_string()];
-            if disks.len() > 1 {
-                row.push(name(disk));
-            }
-            row.extend(numbers_of(measured));
-            rows.push(row);
+/// A table whose second column names the disk, if there are several.
+fn table(disks: &[Judged], title: &str, columns: &[&str], rows: Vec<Vec<String>>) -> Table {
+    let mut table = Table::new(title, columns.iter().copied(), rows);
+    if disks.len() == 1 {
+        for row in table.rows.iter_mut().chain([&mut table.columns]) {
+            row.remove(1);
         }
     }
-    let mut columns = vec!["pattern"];
-    if disks.len() > 1 {
-        columns.push("disk");
+    table
+}
+
+fn measurements(disks: &[Judged]) -> Table {
+    let mut rows = Vec::new();
+    for disk in disks {
+        for one in &disk.results.measurements {
+            let (case, histogram) = (one.case, &one.recorder.histogram);
+            let mut row = vec![case.to_string(), name(disk), plain(one.per_second())];
+            let latency = |quantile| number::latency(histogram.value_at_quantile(quantile));
+            row.extend([0.5, 0.99, 0.999, 1.0].map(latency));
+            row.push(plain(one.recorder.length().as_secs_f64()));
+            rows.push((case, row));
+        }
     }
-    columns.extend(COLUMNS);
-    Table::new("Rates and latencies", columns, rows)
-}
-
-const COLUMNS: [&str; 5] = ["per second", "p50 us", "p99 us", "p99.9 us", "max us"];
-
-fn numbers_of(measured: &Measurement) -> [String; 5] {
-    [
-        format!("{:.0}", measured.per_second()),
-        us(measured.quantile(0.5)),
-        us(measured.quantile(0.99)),
-        us(measured.quantile(0.999)),
-        us(measured.max()),
-    ]
-}
-
-fn us(time: Duration) -> String {
-    format!("{:.0}", time.as_secs_f64() * 1e6)
+    rows.sort_by_key(|(case, _)| *case);
+    let rows = rows.into_iter().map(|(_, row)| row).collect();
+    let columns = [
+        "pattern", "disk", "ops/s", "p50", "p99", "p99.9", "max", "seconds",
+    ];
+    table(disks, "Rates and latencies", &columns, rows)
 }
 
 /// Device properties with one column per disk.
@@ -296,59 +260,30 @@ fn facts_table(disks: &[Judged]) -> Table {
     Table::new("", columns, names.enumerate().map(row))
 }
 
-fn everything(disk: &Judged) -> Table {
-    let row = |measured: &Measurement| {
-        let mut row = vec![measured.case.to_string()];
-        row.extend(numbers_of(measured));
-        row
-    };
-    let columns = std::iter::once("measurement").chain(COLUMNS);
-    Table::new(
-        format!("All measurements on {}", name(disk)),
-        columns,
-        disk.results.measurements.iter().map(row),
-    )
-}
-
 fn numbers(disks: &[Judged]) -> Table {
     let mut rows = Vec::new();
     for disk in disks {
-        for (server, judgement) in [("etcd", &disk.etcd), ("Stoa", &disk.stoa)] {
-            for number in judgement.iter().flat_map(|one| &one.numbers) {
-                let what = format!("{server}: {}", number.what);
-                let mut row = vec![what];
-                if disks.len() > 1 {
-                    row.push(name(disk));
-                }
-                row.extend(cells(number));
-                rows.push(row);
+        for (server, judgement) in disk.servers() {
+            for number in &judgement.numbers {
+                let metric = format!("{server}: {}", metric_label(number.what));
+                rows.push([vec![metric, name(disk)], cells(number)].concat());
             }
         }
     }
-    let mut columns = vec!["number"];
-    if disks.len() > 1 {
-        columns.push("disk");
-    }
-    columns.extend([
-        "unit", "measured", "small", "medium", "large", "xlarge", "class",
-    ]);
-    Table::new(
-        "Thresholds by class; the lowest class counts",
-        columns,
-        rows,
-    )
+    let columns = [
+        "metric", "disk", "unit", "measured", "small", "medium", "large", "xlarge", "class",
+    ];
+    let title = "Thresholds by class; the lowest class counts";
+    table(disks, title, &columns, rows)
 }
 
 fn cells(number: &Number) -> Vec<String> {
-    let sign = if number.is_limit { "<= " } else { ">= " };
-    let measured = match number.measured {
-        small if small < 100.0 => format!("{small:.2}"),
-        large => format!("{large:.0}"),
-    };
-    let mut cells = vec![number.unit.to_owned(), measured];
-    cells.extend(number.needed.iter().map(|need| format!("{sign}{need:.0}")));
+    let sign = if number.is_limit { "≤" } else { "≥" };
+    let mut cells = vec![number.unit.to_owned(), plain(number.measured)];
+    cells.extend(number.needed.map(|need| format!("{sign} {}", plain(need))));
     cells.push(match (number.class, number.doubt) {
         (Class::Unfit, Some(_)) => "inconclusive".to_owned(),
+        (class, _) if class > Class::Unfit && number.lacks_samples() => "inconclusive".to_owned(),
         (class, _) => class.to_string(),
     });
     cells

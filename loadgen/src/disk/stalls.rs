@@ -71,8 +71,8 @@ pub fn find<'a>(measurements: impl IntoIterator<Item = &'a Measurement>) -> Stal
         slow.extend(all.filter(|slow| slow.took > least));
     }
     slow.sort_unstable();
-    let stretches = joined(&slow);
-    let mut longest = stretches.clone();
+    let stalls = joined(&slow);
+    let mut longest = stalls.clone();
     longest.sort_unstable_by_key(|slow| std::cmp::Reverse(slow.took));
     longest.truncate(MARKED_MAX);
     longest.sort_unstable();
@@ -81,8 +81,8 @@ pub fn find<'a>(measurements: impl IntoIterator<Item = &'a Measurement>) -> Stal
         took: slow.took.as_secs_f64(),
     };
     Stalls {
-        counts: count(&stretches),
-        every_seconds: period(&stretches),
+        counts: count(&stalls),
+        every_seconds: period(&stalls),
         marked: longest.into_iter().map(mark).collect(),
     }
 }
@@ -94,7 +94,7 @@ fn is_relevant(measurement: &Measurement) -> bool {
 }
 
 /// Merges overlapping operations. `slow` must be sorted by start time.
-fn joined(slow: &[Slow]) -> Vec<Slow> {
+pub fn joined(slow: &[Slow]) -> Vec<Slow> {
     let mut out: Vec<Slow> = Vec::new();
     for one in slow {
         match out.last_mut() {
@@ -110,18 +110,18 @@ fn joined(slow: &[Slow]) -> Vec<Slow> {
 
 /// Returns the mean interval in seconds if the stalls are periodic. Back-to-back stalls do not
 /// qualify: they just indicate a slow disk.
-fn period(stretches: &[Slow]) -> Option<f64> {
-    if stretches.len() < PERIOD_STALLS_MIN {
+fn period(stalls: &[Slow]) -> Option<f64> {
+    if stalls.len() < PERIOD_STALLS_MIN {
         return None;
     }
-    let gaps = stretches
+    let gaps = stalls
         .windows(2)
         .map(|pair| (pair[1].at - pair[0].at).as_secs_f64());
     let gaps: Vec<f64> = gaps.collect();
     let mean = gaps.iter().sum::<f64>() / gaps.len() as f64;
     let variance = gaps.iter().map(|gap| (gap - mean).powi(2)).sum::<f64>() / gaps.len() as f64;
-    let stalled: f64 = stretches.iter().map(|slow| slow.took.as_secs_f64()).sum();
-    let share = stalled / (mean * stretches.len() as f64);
+    let stalled: f64 = stalls.iter().map(|slow| slow.took.as_secs_f64()).sum();
+    let share = stalled / (mean * stalls.len() as f64);
     (variance.sqrt() < PERIOD_SPREAD * mean && share < 0.5).then_some(mean)
 }
 

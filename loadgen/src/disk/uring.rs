@@ -55,7 +55,7 @@ pub fn run(
     block: usize,
     depth: usize,
     offsets: &mut dyn Iterator<Item = u64>,
-    stretch: &Interval,
+    interval: &Interval,
 ) -> io::Result<Recorder> {
     let entries = (2 * depth).next_power_of_two() as u32;
     let slot = || Slot {
@@ -70,13 +70,13 @@ pub fn run(
         slots: (0..depth).map(|_| slot()).collect(),
         under_way: 0,
         failed: None,
-        recorder: Recorder::new(stretch.zero),
+        recorder: Recorder::new(interval.zero),
     };
     // Start the clock only now, since filling the buffers is slow.
     let begin = Instant::now();
     loop {
         for index in 0..depth {
-            if !driver.slots[index].is_free || driver.failed.is_some() || stretch.is_over(begin) {
+            if !driver.slots[index].is_free || driver.failed.is_some() || interval.is_over(begin) {
                 continue;
             }
             let Some(offset) = offsets.next() else { break };

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::case::{Case, Pattern};
 use super::doubt::{self, Doubt};
 use super::measure::Measurement;
-use super::plan::GROUPED;
+use super::plan::{self, GROUPED};
 use super::results::Results;
 
 /// The largest cluster a disk supports, using the sizes in etcd's hardware guide.
@@ -29,10 +29,14 @@ pub enum Class {
 }
 
 impl Class {
-    pub fn with_article(self) -> String {
+    /// The cluster of this class, with its size.
+    pub fn cluster(self) -> &'static str {
         match self {
-            Class::Unfit | Class::Xlarge => format!("an {self}"),
-            _ => format!("a {self}"),
+            Class::Unfit => "no cluster",
+            Class::Small => "a small cluster (50 Kubernetes nodes)",
+            Class::Medium => "a medium cluster (250 Kubernetes nodes)",
+            Class::Large => "a large cluster (1,000 Kubernetes nodes)",
+            Class::Xlarge => "an xlarge cluster (3,000 Kubernetes nodes)",
         }
     }
 }
@@ -49,8 +53,23 @@ impl fmt::Display for Class {
     }
 }
 
+/// The report's name for the metric that has the key `what` in JSON.
+pub fn metric_label(what: &str) -> &str {
+    match what {
+        "synced writes, one at a time" => "commits of one client",
+        "sync of the log, p99" => "commit, p99",
+        "sync beside a checkpoint, p99" => "commit beside a checkpoint, p99",
+        "longest synced write but one" => "second-slowest sync",
+        "writes in order" => "sequential writes",
+        "synced writes in the long run" => "sustained synced writes",
+        "writes in order in the long run" => "sustained sequential writes",
+        other => other,
+    }
+}
+
 #[derive(Clone, Debug, Serialize)]
 pub struct Number {
+    /// The key by which reports of all versions pair.
     pub what: &'static str,
     pub unit: &'static str,
     pub measured: f64,
@@ -66,6 +85,11 @@ pub struct Number {
 }
 
 impl Number {
+    pub fn lacks_samples(&self) -> bool {
+        let are_enough = |samples| doubt::are_enough_to_pass(samples, self.is_limit);
+        !self.samples.is_none_or(are_enough)
+    }
+
     /// The next higher class and its threshold.
     pub fn missed(&self) -> Option<(Class, f64)> {
         let mut all = CLASSES.into_iter().zip(self.needed);
@@ -86,6 +110,16 @@ pub struct Judgement {
 }
 
 impl Judgement {
+    /// The class by speed alone, or `None` if inconclusive. One metric that is beyond doubt can
+    /// fail a disk, but it takes all of them to pass it.
+    pub fn proven_class(&self) -> Option<Class> {
+        let is_proven = match self.class {
+            Class::Unfit => self.is_below(Class::Small),
+            _ => self.missing.is_empty() && !self.numbers.iter().any(Number::lacks_samples),
+        };
+        is_proven.then_some(self.class)
+    }
+
     /// Whether a metric that is beyond doubt keeps the disk below `class`.
     pub fn is_below(&self, class: Class) -> bool {
         let is_below = |number: &Number| number.class < class && number.doubt.is_none();
@@ -117,46 +151,35 @@ fn least(what: &'static str, unit: &'static str, needed: [f64; 4], measured: Opt
 }
 
 fn most(what: &'static str, needed: [f64; 4], measured: Option<f64>) -> Need {
-    let measured = measured.ok_or(what)?;
+    let number = least(what, "ms", needed, measured)?;
     Ok(Number {
-        what,
-        unit: "ms",
-        measured,
-        needed,
         is_limit: true,
-        class: class(needed.map(|need| measured <= need)),
-        samples: None,
-        doubt: None,
-    })
-}
-
-/// Adds how firm a metric is that comes from the measurements of `cases`.
-fn weigh(results: &Results, cases: &[Case], need: Need) -> Need {
-    let number = need?;
-    let mut measured: Vec<_> = cases.iter().flat_map(|case| results.each(*case)).collect();
-    let missed = number.missed();
-    if let Some((_, needed)) = missed.filter(|_| number.unit == "1/s") {
-        // The lowest rate counts, so only the measurements that fall short are evidence.
-        measured.retain(|one| one.per_second() < needed);
-    }
-    let limit = missed.filter(|_| number.is_limit);
-    let limit = limit.map(|(_, ms)| Duration::from_secs_f64(ms / 1e3));
-    Ok(Number {
-        samples: Some(doubt::samples(&measured)),
-        doubt: missed.and(Doubt::about(&measured, limit)),
+        class: class(needed.map(|need| number.measured <= need)),
         ..number
     })
 }
 
-/// The lowest rate of `cases`.
-fn rate(results: &Results, what: &'static str, needed: [f64; 4], cases: &[Case]) -> Need {
-    let measured = cases.iter().flat_map(|case| results.each(*case));
-    let slowest = measured.map(Measurement::per_second).min_by(f64::total_cmp);
-    weigh(results, cases, least(what, "1/s", needed, slowest))
+/// Adds how firm a metric is that comes from `measured`.
+fn weigh(measured: Option<&Measurement>, need: Need) -> Need {
+    let number = need?;
+    let (measured, missed) = (measured.ok_or(number.what)?, number.missed());
+    let limit = missed.filter(|_| number.is_limit);
+    let limit = limit.map(|(_, ms)| Duration::from_secs_f64(ms / 1e3));
+    Ok(Number {
+        samples: Some(doubt::samples(measured)),
+        doubt: missed.and(Doubt::about(measured, limit)),
+        ..number
+    })
 }
 
-fn tail(results: &Results, what: &'static str, needed: [f64; 4], case: Case) -> Need {
-    weigh(results, &[case], most(what, needed, p99(results, case)))
+fn rate(what: &'static str, needed: [f64; 4], measured: Option<&Measurement>) -> Need {
+    let rate = measured.map(Measurement::per_second);
+    weigh(measured, least(what, "1/s", needed, rate))
+}
+
+fn p99(what: &'static str, needed: [f64; 4], measured: Option<&Measurement>) -> Need {
+    let p99 = measured.map(|one| milliseconds(one.quantile(0.99)));
+    weigh(measured, most(what, needed, p99))
 }
 
 /// The highest class whose threshold is met along with all lower ones.
@@ -170,55 +193,23 @@ fn class(is_met: [bool; 4]) -> Class {
 /// - 50 synced writes per second, or 500 for a busy cluster.
 /// - WAL sync p99 within 10 ms, or 25 ms (its backend commit limit) during database writes.
 /// - 10 or 100 MB/s for a member that is catching up.
-/// - Twice the class's request rate, for headroom.
-/// - Writes faster than the default 1 s election timeout, or the leader would be deposed.
 ///
-/// Repeated measurements count at their worst, as do rates after burst credits or a fast cache ran
-/// out. Returns `None` if too little was measured.
+/// Returns `None` if too little was measured.
 pub fn by_etcd(results: &Results) -> Option<Judgement> {
-    let alone = results.alone(Pattern::Etcd)?;
     let log = Case::new(Pattern::Etcd);
-    let grouped = log.depth(GROUPED);
-    let plain = Case::new(Pattern::OverwriteFdatasync);
-    let stream = Case::new(Pattern::SequentialWrite)
-        .block(128 << 10)
-        .depth(8);
-    let streamed = results.get(stream).map(megabytes);
-    let streamed = least("writes in order", "MB/s", MEGABYTES_NEEDED, streamed);
-    let longest = results.second_longest().map(milliseconds);
-    let beside = log.with_background();
-    let mut needs = vec![
-        rate(
-            results,
-            "synced writes, one at a time",
-            SYNCS_NEEDED,
-            &[plain, log],
-        ),
-        tail(results, "sync of the log, p99", [10.0; 4], log),
-        most("longest synced write but one", [1000.0; 4], longest),
-        tail(results, "sync beside a checkpoint, p99", [25.0; 4], beside),
-        grouped_commits(results, grouped),
-        weigh(results, &[stream], streamed),
+    let (alone, beside) = (results.get(log), results.get(log.with_background()));
+    let [queued, serial] =
+        [true, false].map(|has_io_uring| results.get(plan::stream(has_io_uring)));
+    let stream = queued.or(serial);
+    let throughput = stream.map(megabytes);
+    let throughput = least("writes in order", "MB/s", MEGABYTES_NEEDED, throughput);
+    let needs = vec![
+        rate("synced writes, one at a time", SYNCS_NEEDED, alone),
+        p99("sync of the log, p99", [10.0; 4], alone),
+        p99("sync beside a checkpoint, p99", [25.0; 4], beside),
+        weigh(stream, throughput),
     ];
-    let fell = results
-        .exhaustion
-        .iter()
-        .filter(|one| one.fell_at.is_some());
-    needs.extend(fell.map(|one| match one.is_synced {
-        true => least(
-            "synced writes in the long run",
-            "1/s",
-            SYNCS_NEEDED,
-            Some(one.last_per_second),
-        ),
-        false => least(
-            "writes in order in the long run",
-            "MB/s",
-            MEGABYTES_NEEDED,
-            Some(one.last_per_second * one.block_bytes as f64 / 1e6),
-        ),
-    }));
-    judgement(results, needs, alone, results.get(grouped))
+    judgement(results, log, SYNCS_NEEDED, needs)
 }
 
 /// Rates the disk for Stoa, by the way of writing that the server would choose. Stoa batches syncs
@@ -228,38 +219,42 @@ pub fn by_etcd(results: &Results) -> Option<Judgement> {
 /// Returns `None` if too little was measured.
 pub fn by_stoa(results: &Results) -> Option<Judgement> {
     let log = Case::new(results.server_log());
-    let alone = results.get(log)?;
-    let (grouped, beside) = (log.depth(GROUPED), log.with_background());
+    let (alone, beside) = (results.get(log), results.get(log.with_background()));
+    let (syncs, beside_ms) = ([25.0, 50.0, 250.0, 500.0], [100.0, 50.0, 25.0, 10.0]);
     let needs = vec![
-        rate(
-            results,
-            "commits of one client",
-            [25.0, 50.0, 250.0, 500.0],
-            &[log],
-        ),
-        tail(results, "commit, p99", [50.0, 25.0, 10.0, 5.0], log),
-        tail(
-            results,
-            "commit beside a checkpoint, p99",
-            [100.0, 50.0, 25.0, 10.0],
-            beside,
-        ),
-        grouped_commits(results, grouped),
+        rate("commits of one client", syncs, alone),
+        p99("commit, p99", [50.0, 25.0, 10.0, 5.0], alone),
+        p99("commit beside a checkpoint, p99", beside_ms, beside),
     ];
-    judgement(results, needs, alone, results.get(grouped))
+    judgement(results, log, syncs, needs)
 }
 
-fn grouped_commits(results: &Results, grouped: Case) -> Need {
-    let needed = [400.0, 2e3, 2e4, 4e4];
-    rate(results, "commits of 64 clients", needed, &[grouped])
-}
-
+/// Adds what both servers need: twice the class's request rate, writes faster than the default
+/// election timeout, and their rates also after burst credits or a fast cache ran out.
 fn judgement(
     results: &Results,
-    needs: Vec<Need>,
-    alone: &Measurement,
-    grouped: Option<&Measurement>,
+    log: Case,
+    syncs: [f64; 4],
+    mut needs: Vec<Need>,
 ) -> Option<Judgement> {
+    let (alone, grouped) = (results.get(log)?, results.get(log.depth(GROUPED)));
+    let (commits, longest) = ([400.0, 2e3, 2e4, 4e4], results.second_longest());
+    needs.push(rate("commits of 64 clients", commits, grouped));
+    let longest = longest.map(milliseconds);
+    needs.push(most("longest synced write but one", [1000.0; 4], longest));
+    let (synced, streamed) = (
+        "synced writes in the long run",
+        "writes in order in the long run",
+    );
+    needs.extend(results.lacks_exhaustion.then_some(Err(synced)));
+    // The rate may have been low from the start, if the other patterns used up the credits.
+    for phase in &results.exhaustion {
+        let megabytes = phase.last_per_second * phase.block_bytes as f64 / 1e6;
+        needs.push(match phase.is_synced {
+            true => least(synced, "1/s", syncs, Some(phase.last_per_second)),
+            false => least(streamed, "MB/s", MEGABYTES_NEEDED, Some(megabytes)),
+        });
+    }
     let missing = needs.iter().filter_map(|need| need.as_ref().err().copied());
     let missing = missing.collect();
     let mut numbers: Vec<Number> = needs.into_iter().flatten().collect();
@@ -274,27 +269,6 @@ fn judgement(
         commits_alone: alone.per_second(),
         commits_grouped: grouped.map_or(0.0, Measurement::per_second),
     })
-}
-
-/// Minimum number of samples above a single measurement's tail quantile. In a small sample p99 is
-/// the maximum, which is mostly noise.
-const SLOWER: f64 = 5.0;
-
-/// The p99 in milliseconds over all measurements of `case`, or the tail of a single one if that is
-/// worse, since the disk may have slowed down.
-fn p99(results: &Results, case: Case) -> Option<f64> {
-    let tail = |measured: &Measurement| {
-        let part = 1.0 - SLOWER / measured.recorder.count as f64;
-        measured.quantile(part.clamp(0.5, 0.99))
-    };
-    let worst = results.each(case).map(tail).max()?;
-    let all = results.each(case).map(|measured| measured.recorder.clone());
-    let together = all.reduce(|mut all, one| {
-        all.merge(&one);
-        all
-    });
-    let together = together.map(|recorder| Measurement { case, recorder }.quantile(0.99));
-    together.map(|p99| milliseconds(p99.max(worst)))
 }
 
 fn milliseconds(time: Duration) -> f64 {

@@ -35,7 +35,7 @@ struct Job {
     root: PathBuf,
     case: Case,
     segment_bytes: u64,
-    stretch: Interval,
+    interval: Interval,
     begin: Arc<Barrier>,
     result: Sender<io::Result<Recorder>>,
 }
@@ -45,7 +45,7 @@ pub fn run(
     root: &Path,
     case: &Case,
     segment_bytes: u64,
-    stretch: &Interval,
+    interval: &Interval,
     runtime: Runtime,
 ) -> io::Result<Recorder> {
     let (result, results) = channel();
@@ -53,7 +53,7 @@ pub fn run(
         root: root.to_owned(),
         case: *case,
         segment_bytes: segment_bytes.max(SEGMENT_BYTES_MIN),
-        stretch: *stretch,
+        interval: *interval,
         begin: Arc::new(Barrier::new(case.logs)),
         result,
     };
@@ -74,7 +74,7 @@ pub fn run(
             )));
         }
     }
-    let mut all = Recorder::new(stretch.zero);
+    let mut all = Recorder::new(interval.zero);
     for measured in results.iter() {
         all.merge(&measured?);
     }
@@ -144,16 +144,16 @@ fn of_log(error: WalError) -> io::Error {
 /// Warms the lane up until its spare segment is ready, then runs and measures all clients.
 async fn clients(lane: &Lane<DirectDisk>, job: &Job) -> Result<Recorder, WalError> {
     // Past the limit, measuring starts without the spare segment.
-    let (warm, limit) = (Instant::now(), job.stretch.setup * 3);
-    while lane.stats().ready == 0 && warm.elapsed() < limit && !job.stretch.stop.is_set() {
+    let (warm, limit) = (Instant::now(), job.interval.setup * 3);
+    while lane.stats().ready == 0 && warm.elapsed() < limit && !job.interval.stop.is_set() {
         one(lane, &[0; 64]).await?;
     }
-    let recorder = Rc::new(RefCell::new(Recorder::new(job.stretch.zero)));
+    let recorder = Rc::new(RefCell::new(Recorder::new(job.interval.zero)));
+    let payload = super::files::random(job.case.block_bytes);
     let begin = Instant::now();
     let watch = Watch::begin();
     let client = || async {
-        let payload = vec![0x5a; job.case.block_bytes];
-        while !job.stretch.is_over(begin) {
+        while !job.interval.is_over(begin) {
             let began = Instant::now();
             one(lane, &payload).await?;
             let mut recorder = recorder.borrow_mut();
@@ -166,7 +166,7 @@ async fn clients(lane: &Lane<DirectDisk>, job: &Job) -> Result<Recorder, WalErro
     };
     let ended = join_all((0..job.case.depth).map(|_| client())).await;
     ended.into_iter().collect::<Result<(), WalError>>()?;
-    let mut recorder = recorder.replace(Recorder::new(job.stretch.zero));
+    let mut recorder = recorder.replace(Recorder::new(job.interval.zero));
     recorder.waited = watch.end();
     Ok(recorder)
 }

@@ -15,15 +15,24 @@ pub fn device(kind: Kind) -> Device {
         file_system: Some("ext4".into()),
         mount_options: Some("rw,relatime".into()),
         kind,
+        is_virtual: kind == Kind::Virtio,
         ..Device::default()
     }
 }
 
 /// A measurement with the given latencies, issued `case.depth` at a time.
 pub fn measured(case: Case, took_us: &[u64]) -> Measurement {
+    measured_at(Duration::ZERO, case, took_us)
+}
+
+/// Adds a second round, an hour into the run.
+pub fn repeat(results: &mut Results, case: Case, took_us: &[u64]) {
+    results.add(measured_at(Duration::from_secs(3600), case, took_us));
+}
+
+fn measured_at(mut at: Duration, case: Case, took_us: &[u64]) -> Measurement {
     let zero = Instant::now();
     let mut recorder = Recorder::new(zero);
-    let mut at = Duration::ZERO;
     for together in took_us.chunks(case.depth) {
         let times = together.iter().map(|us| Duration::from_micros(*us));
         for took in times.clone() {
@@ -36,8 +45,8 @@ pub fn measured(case: Case, took_us: &[u64]) -> Measurement {
 
 /// A disk whose durable writes take `write_us`, except for 2% that take `tail_us`.
 pub fn disk(kind: Kind, write_us: u64, tail_us: u64) -> Results {
-    let mut times = vec![write_us; 980];
-    times.extend([tail_us; 20]);
+    let mut times = vec![write_us; 9800];
+    times.extend([tail_us; 200]);
     let one = Case::new;
     let durable = [
         one(Pattern::OverwriteFdatasync),
@@ -65,20 +74,14 @@ pub fn disk(kind: Kind, write_us: u64, tail_us: u64) -> Results {
     Results {
         dir: PathBuf::from("/disk"),
         device: device(kind),
+        rounds: measurements.clone(),
         measurements,
-        again: Vec::new(),
-        failures: Vec::new(),
-        left_out: Vec::new(),
-        is_late: false,
-        exhaustion: Vec::new(),
-        is_partial: false,
-        is_realtime: false,
+        ..Results::default()
     }
 }
 
 pub fn replace(results: &mut Results, case: Case, took_us: &[u64]) {
-    results
-        .measurements
-        .retain(|known| !known.case.is_same(&case));
-    results.measurements.push(measured(case, took_us));
+    results.measurements.retain(|known| known.case != case);
+    results.rounds.retain(|known| known.case != case);
+    results.add(measured(case, took_us));
 }

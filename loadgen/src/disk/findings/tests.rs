@@ -27,10 +27,14 @@ fn healthy_disk_has_no_findings() {
 }
 
 #[test]
-fn implausibly_fast_hdd_sync_is_flagged() {
+fn implausibly_fast_hdd_sync_needs_a_power_cut() {
     let mut results = world::disk(Kind::Scsi, 150, 400);
     results.device.rotational = Some(true);
     assert_eq!(names(&results), [("too-fast", Severity::Warning)]);
+    let mut judged = Judged::new(results);
+    assert_eq!(judged.meets(Class::Small), None);
+    judged.results.has_passed_power_cut = true;
+    assert_eq!(judged.class(), Some(Class::Xlarge));
     // A virtual device's `rotational` flag is ignored.
     let mut results = world::disk(Kind::Virtio, 150, 400);
     results.device.rotational = Some(true);
@@ -70,6 +74,7 @@ fn free_flush_with_write_cache_is_flagged() {
         ("cache-without-fua", Severity::Note),
     ];
     assert_eq!(names(&results), expected);
+    assert_eq!(Judged::new(results).class(), None);
 }
 
 #[test]
@@ -100,11 +105,11 @@ fn bursty_writes_are_flagged_as_throttling() {
 fn busy_cpus_are_flagged() {
     let mut results = world::disk(Kind::Nvme, 60, 200);
     let second = std::time::Duration::from_secs(1);
-    for measured in &mut results.measurements {
+    for measured in &mut results.rounds {
         measured.recorder.waited = Some((second / 50, second));
     }
     assert_eq!(names(&results), []);
-    for measured in &mut results.measurements {
+    for measured in &mut results.rounds {
         measured.recorder.waited = Some((second / 5, second));
     }
     assert_eq!(names(&results), [("busy-processors", Severity::Warning)]);

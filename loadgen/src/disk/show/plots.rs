@@ -22,11 +22,11 @@ pub(super) fn percentiles(disks: &[Judged]) -> Plot {
     let mut cases = vec![
         (one(Pattern::DirectDsync), "direct-dsync"),
         (one(Pattern::OverwriteFdatasync), "overwrite-fdatasync"),
-        (one(Pattern::Etcd), "etcd's log"),
-        (one(Pattern::Wal), "Stoa's log"),
+        (one(Pattern::Etcd), "etcd's WAL"),
+        (one(Pattern::Wal), "Stoa's WAL"),
         (
             one(Pattern::Wal).with_background(),
-            "Stoa's log beside a checkpoint",
+            "Stoa's WAL beside a checkpoint",
         ),
     ];
     if disks.len() > 1 {
@@ -65,7 +65,8 @@ pub(super) fn rates(disks: &[Judged]) -> Plot {
             Some((name(disk), rate))
         };
         let pattern = match case.pattern {
-            Pattern::Wal => "Stoa's log",
+            Pattern::Wal => "Stoa's WAL",
+            Pattern::Etcd => "etcd's WAL",
             other => other.name(),
         };
         let title = match case.depth {
@@ -90,14 +91,16 @@ pub(super) fn rates(disks: &[Judged]) -> Plot {
 pub(super) fn over_time(disks: &[Judged]) -> Plot {
     let (mut series, mut marks) = (Vec::new(), Vec::new());
     for disk in disks {
-        let measurements = &disk.results.measurements;
+        let measurements = &disk.results.rounds;
         for (what, beside) in [("durable writes", false), ("beside a checkpoint", true)] {
             let wanted =
                 |m: &&Measurement| m.case.pattern.is_durable() && m.case.background == beside;
-            let points = measurements.iter().filter(wanted);
-            let mut points: Vec<(f64, f64)> =
-                points.flat_map(|m| m.recorder.worst_over_time()).collect();
-            points.sort_by(|a, b| a.0.total_cmp(&b.0));
+            let mut points = Vec::new();
+            for round in measurements.iter().filter(wanted) {
+                points.extend(round.recorder.worst_over_time());
+                // Breaks the line, since nothing was measured until the next round.
+                points.push((f64::NAN, f64::NAN));
+            }
             if !points.is_empty() {
                 series.push((label(disks, disk, what), points));
             }

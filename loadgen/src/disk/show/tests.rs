@@ -11,11 +11,12 @@ use crate::report::{Part, Plot, Run, Tone};
 use tuning::device::Kind;
 
 fn two() -> Vec<Judged> {
-    let mut turning = world::disk(Kind::Scsi, 8_300, 24_000);
-    turning.dir = "/hdd".into();
+    let mut spinning = world::disk(Kind::Scsi, 8_300, 24_000);
+    spinning.device.rotational = Some(true);
+    spinning.dir = "/hdd".into();
     vec![
         Judged::new(world::disk(Kind::Nvme, 60, 200)),
-        Judged::new(turning),
+        Judged::new(spinning),
     ]
 }
 

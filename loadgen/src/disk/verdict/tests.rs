@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::{Class, by_etcd, by_stoa};
-use crate::disk::case::{Case, Pattern};
+use crate::disk::case::{Case, Pattern, Server};
 use crate::disk::exhaust::Exhaustion;
 use crate::disk::judged::Judged;
 use crate::disk::results::Results;
@@ -19,10 +19,8 @@ fn fast_disk_gets_top_class() {
 fn slow_tail_is_unfit_with_reason() {
     let judged = Judged::new(world::disk(Kind::Scsi, 8_300, 24_000));
     assert_eq!(judged.class(), Some(Class::Unfit));
-    let reason = judged.reason();
-    assert!(reason.contains("sync of the log, p99"), "{reason}");
-    assert!(reason.contains("24.0 ms"), "{reason}");
-    assert!(reason.contains("at most 10"), "{reason}");
+    let reason = "commit, p99 (etcd) is 24 ms, and small needs at most 10 ms";
+    assert_eq!(judged.reason(), reason);
 }
 
 #[test]
@@ -32,6 +30,10 @@ fn etcd_and_stoa_have_separate_thresholds() {
     let results = world::disk(Kind::Nvme, 2_500, 4_000);
     assert_eq!(by_etcd(&results).unwrap().class, Class::Medium);
     assert_eq!(by_stoa(&results).unwrap().class, Class::Large);
+    let mut judged = Judged::new(results);
+    assert_eq!(judged.class(), Some(Class::Medium));
+    judged.results.server = Server::Stoa;
+    assert_eq!(judged.class(), Some(Class::Large));
 }
 
 #[test]
@@ -50,7 +52,7 @@ fn slow_sync_during_checkpoint_lowers_class() {
 }
 
 #[test]
-fn verdict_uses_worst_measurement() {
+fn later_slowdown_lowers_class() {
     let class = |change: &dyn Fn(&mut Results)| {
         let mut results = world::disk(Kind::Nvme, 60, 200);
         change(&mut results);
@@ -60,30 +62,27 @@ fn verdict_uses_worst_measurement() {
     let log = Case::new(Pattern::Etcd);
     // The disk slowed down during the run.
     let (found, reason) = class(&|results| {
-        results.again.push(world::measured(log, &[30_000; 100]));
+        world::repeat(results, log, &[30_000; 100]);
     });
     assert_eq!(found, Class::Unfit);
-    assert!(reason.contains("33.3 1/s"), "{reason}");
+    assert!(reason.contains("33.3/s"), "{reason}");
     // Writes exceeded the election timeout.
     let (found, reason) = class(&|results| {
         let mut times = [60; 1000];
-        times[500] = 1_600_000;
-        for depth in [4, 8] {
-            let plain = Case::new(Pattern::OverwriteFdatasync).depth(depth);
-            results.again.push(world::measured(plain, &times));
-        }
+        times[500..502].fill(1_600_000);
+        world::repeat(results, Case::new(Pattern::DirectDsync), &times);
     });
     assert_eq!(found, Class::Unfit);
-    assert!(reason.contains("longest synced write"), "{reason}");
+    assert!(reason.contains("second-slowest sync"), "{reason}");
     // A single long write may be a machine pause, and a few outliers do not count as the tail.
     let (found, reason) = class(&|results| {
         let mut times = [60; 1000];
         times[500] = 1_600_000;
         let plain = Case::new(Pattern::OverwriteFdatasync).depth(8);
-        results.again.push(world::measured(plain, &times));
-        let mut times = [60; 100];
+        world::repeat(results, plain, &times);
+        let mut times = [60; 1000];
         times[7..9].fill(15_000);
-        results.again.push(world::measured(log, &times));
+        world::repeat(results, log, &times);
     });
     assert_eq!(found, Class::Xlarge, "{reason}");
     // Burst credits ran out.
@@ -102,61 +101,28 @@ fn verdict_uses_worst_measurement() {
             });
         });
         assert_eq!(found, wanted, "{reason}");
-        assert!(reason.contains("in the long run"), "{reason}");
+        assert!(reason.contains("sustained"), "{reason}");
     }
 }
 
 #[test]
-fn no_verdict_without_wal_measurement() {
-    let mut results = world::disk(Kind::Nvme, 60, 200);
-    results.measurements.retain(|m| !m.case.pattern.is_log());
-    let judged = Judged::new(results);
-    assert_eq!(judged.class(), None);
-    assert!(
-        judged.reason().contains("too little"),
-        "{}",
-        judged.reason()
-    );
-}
-
-#[test]
-fn partial_run_can_fail_but_not_pass_a_disk() {
-    let early = |write_us, tail_us| {
-        let mut results = world::disk(Kind::Nvme, write_us, tail_us);
-        results
-            .measurements
-            .retain(|m| m.case.pattern != Pattern::Wal);
-        results.is_partial = true;
-        Judged::new(results)
-    };
-    let judged = early(60, 200);
-    assert_eq!(judged.class(), None);
-    assert!(
-        judged.reason().contains("too little"),
-        "{}",
-        judged.reason()
-    );
-    assert_eq!(early(8_300, 24_000).class(), Some(Class::Unfit));
-    // An interrupted run still gets a class if all required metrics were measured.
-    let mut results = world::disk(Kind::Nvme, 60, 200);
-    results.is_partial = true;
-    assert_eq!(Judged::new(results).class(), Some(Class::Xlarge));
-}
-
-#[test]
-fn unsupported_measurement_is_skipped_and_noted() {
-    let mut results = world::disk(Kind::Nvme, 60, 200);
-    results
-        .measurements
-        .retain(|m| m.case.pattern != Pattern::SequentialWrite);
-    let judged = Judged::new(results);
-    assert_eq!(judged.class(), Some(Class::Xlarge));
-    assert_eq!(judged.etcd.as_ref().unwrap().missing, ["writes in order"]);
-    assert!(
-        judged.reason().contains("judged without"),
-        "{}",
-        judged.reason()
-    );
+fn incomplete_run_can_fail_but_not_pass_a_disk() {
+    let gaps: [fn(&mut Results); 5] = [
+        |all| world::repeat(all, Case::new(Pattern::Wal), &[5000; 20]),
+        |all| all.measurements.retain(|m| m.case.pattern != Pattern::Wal),
+        |all| all.measurements.retain(|m| m.case.depth != 8),
+        |all| world::replace(all, Case::new(Pattern::Wal), &[60; 99]),
+        |all| all.lacks_exhaustion = true,
+    ];
+    for gap in gaps {
+        let [fast, slow] = [60, 24_000].map(|us| {
+            let mut results = world::disk(Kind::Nvme, us, us);
+            gap(&mut results);
+            Judged::new(results)
+        });
+        assert_eq!((fast.class(), slow.class()), (None, Some(Class::Unfit)));
+        assert!(fast.reason().contains("too little"), "{}", fast.reason());
+    }
 }
 
 #[test]
@@ -196,7 +162,7 @@ fn few_samples_or_a_busy_host_are_inconclusive() {
     let busy = |write_us, tail_us| {
         let mut results = world::disk(Kind::Nvme, write_us, tail_us);
         let second = std::time::Duration::from_secs(1);
-        for measured in &mut results.measurements {
+        for measured in &mut results.rounds {
             measured.recorder.waited = Some((second / 5, second));
         }
         Judged::new(results)
@@ -208,4 +174,5 @@ fn few_samples_or_a_busy_host_are_inconclusive() {
     let judged = busy(2_500, 4_000);
     assert_eq!(judged.meets(Class::Medium), Some(true));
     assert_eq!(judged.meets(Class::Large), None);
+    assert!(judged.may_be_better());
 }
