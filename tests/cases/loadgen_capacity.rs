@@ -2,59 +2,39 @@
 //! is answered from it, and no keys are left behind.
 #![allow(clippy::unwrap_used)]
 
-use std::process::{Command, Output};
+use std::process::Command;
 
-use serde_json::Value;
-use testkit::client::{Client, pb, run};
+use serde_json::{Value, json};
 use testkit::node::loadgen;
 use testkit::target::{Kind, Target};
 
-fn search(target: &Target, args: &[&str]) -> (Output, Value) {
-    let file = target.home().join("found.json");
-    let _ = std::fs::remove_file(&file);
-    let out = Command::new(loadgen().unwrap())
-        .arg("capacity")
-        .args([
-            "--endpoints",
-            &target.endpoint(),
-            "--trial",
-            "1s",
-            "--hold",
-            "2s",
-        ])
-        .args(["--keys", "500", "--within", "30", "--json"])
-        .arg(&file)
-        .args(args)
-        .output()
-        .unwrap();
-    let json = std::fs::read(&file);
-    let json = json.unwrap_or_else(|e| panic!("{e}: {out:?}"));
-    (out, serde_json::from_slice(&json).unwrap())
+use crate::loadgen_guard::{self as guard, keys, keys_at, put, status, with_small_quota};
+
+/// A loose objective, since the machine may be busy.
+const QUICK: &str = "--trial 300ms --hold 1s --objective p50<20s,errors=0";
+
+/// The report of a run that must exit with `code` and have `words` in its verdict.
+fn capacity(target: &Target, args: &str, code: i32, words: &str) -> Value {
+    let process = guard::start(target, &format!("capacity {args}"));
+    ended(target, process, code, words)
 }
 
-fn keys_left(target: &Target) -> i64 {
-    run(async {
-        let client = Client::connect(target.addr()).await.unwrap();
-        let request = pb::RangeRequest {
-            key: b"\0".to_vec().into(),
-            range_end: b"\0".to_vec().into(),
-            count_only: true,
-            ..Default::default()
-        };
-        client.range(&request).await.unwrap().count
-    })
+fn ended(target: &Target, process: testkit::process::Process, code: i32, words: &str) -> Value {
+    let (exit, said) = guard::end(process);
+    assert_eq!(exit, Some(code), "{said}");
+    let json = guard::report(target);
+    let verdict = json["summary"]["verdict"].to_string();
+    assert!(verdict.contains(words), "{said}");
+    json
 }
 
-/// Loose objectives and capped rates, since the machine may be busy.
 #[test]
 #[ignore = "tests/run compat"]
 fn reported_rate_passed_its_hold_trial() {
     for kind in Kind::Stoa(2).and_etcd() {
         let target = Target::start(kind, &[]).unwrap();
-        let args = ["--workload", "put,get,range", "--value-size", "100,2000"];
-        let more = ["--objective", "p50<20s,errors=0", "--max-rate", "400"];
-        let (out, json) = search(&target, &[&args[..], &more].concat());
-        assert_eq!(out.status.code(), Some(0), "{out:?}");
+        let args = "--workload put,get,range --value-size 100,2000 --keys 500 --max-rate 400";
+        let json = capacity(&target, &format!("{QUICK} {args}"), 0, "at least 400/s");
         assert_eq!(json["met"], true);
         let searches = json["searches"].as_array().unwrap();
         assert_eq!(searches.len(), 6, "each workload with each size");
@@ -64,13 +44,10 @@ fn reported_rate_passed_its_hold_trial() {
             let steps = search["steps"].as_array().unwrap();
             assert_eq!(steps.len(), 4, "{search}");
             let last = steps.last().unwrap();
-            assert_eq!(
-                (&last["met"], &last["errors"]),
-                (&Value::from(true), &Value::from(0))
-            );
-            assert_eq!(last["operations"], 800, "all that was due in 2 s");
+            assert_eq!(json!([last["met"], last["errors"]]), json!([true, 0]));
+            assert_eq!(last["operations"], 400, "all that was due in 1 s");
         }
-        assert_eq!(keys_left(&target), 0, "its keys are gone");
+        assert_eq!(keys(&target), [""; 0], "its keys are gone");
     }
 }
 
@@ -78,8 +55,8 @@ fn reported_rate_passed_its_hold_trial() {
 #[ignore = "tests/run system"]
 fn unreachable_objective_exits_with_3() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
-    let (out, json) = search(&target, &["--objective", "max<1us", "--first-rate", "4"]);
-    assert_eq!(out.status.code(), Some(3), "{out:?}");
+    let args = "--trial 1s --objective max<1us --first-rate 4 --question 1~node";
+    let json = capacity(&target, args, 3, "does not fit");
     assert_eq!(json["searches"][0]["operations_per_second"], 0.0);
     // A rate may be retried if the load generator itself fell behind.
     let steps = json["searches"][0]["steps"].as_array().unwrap().iter();
@@ -91,39 +68,91 @@ fn unreachable_objective_exits_with_3() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn sizing_question_gets_verdict() {
+fn a_cluster_fits_only_at_its_size_and_rate() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
-    let ask = |objective, question| {
-        let args = [
-            "--objective",
-            objective,
-            "--max-rate",
-            "200",
-            "--question",
-            question,
-        ];
-        search(&target, &args)
-    };
-    let easy = "p50<20s,errors=0";
-    let (out, json) = ask(easy, "102 nodes, 3000 pods, 4 changes a second");
-    assert_eq!(out.status.code(), Some(0), "{out:?}");
-    // 10 renewals, 0.34 status updates and 2 pod replacements (19 writes, 4 reads each): 56.34 of
-    // 200.
-    let asked = json["question"]["operations_per_second"].as_f64().unwrap();
-    assert!((asked - 56.34).abs() < 0.01, "{asked}");
-    let answer = "102 nodes, 3000 pods, 4 changes a second: fits with 71% to spare.";
-    assert_eq!(json["question"]["answer"], answer);
-    assert!(
-        String::from_utf8_lossy(&out.stdout).contains(answer),
-        "{out:?}"
+    let args = format!("{QUICK} --question 51~nodes,30~pods,0.4~changes --max-rate");
+    capacity(&target, &format!("{args} 100 --keys 9"), 5, "held only");
+    capacity(&target, &format!("{args} 5"), 5, "not tested");
+    // 5 renewals, 0.17 status updates and 0.2 pod replacements of 23 operations a second.
+    let fits = "fits with at least 90% to spare";
+    let json = capacity(
+        &target,
+        &format!("{args} 100 --threads 2 --keep-keys"),
+        0,
+        fits,
     );
-    let (out, json) = ask("max<1us", "5000 nodes");
-    assert_eq!(out.status.code(), Some(3), "{out:?}");
-    assert_eq!(json["question"]["fits"], false);
-    // The search is capped below the rate that the question needs.
-    let (out, json) = ask(easy, "5000 nodes");
-    assert_eq!(out.status.code(), Some(5), "{out:?}");
-    assert_eq!(json["question"]["fits"], Value::Null);
+    assert_eq!(keys(&target).len(), 2 * 51 + 30 + 3 * 2 + 3600);
+    let planned = json["searches"][0]["plan"]["store_bytes"]["value"].as_f64();
+    let ratio = status(&target).db_size_in_use as f64 / planned.unwrap();
+    assert!((0.8..1.2).contains(&ratio), "{ratio}");
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_cluster_above_the_quota_does_not_fit() {
+    let target = with_small_quota(Kind::Stoa(1));
+    for keys in ["--keys 10", ""] {
+        let args = format!("{QUICK} --question 500~nodes --max-rate 100 {keys}");
+        capacity(&target, &args, 3, "does not fit");
+    }
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn a_search_may_write_more_than_the_quota() {
+    for target in Kind::Stoa(2).and_etcd().into_iter().map(with_small_quota) {
+        let args = "--objective p50<20s --keys 9 --value-size 20000 --max-rate 100 --trial 1s";
+        let json = capacity(&target, &format!("{args} --hold 9s"), 0, "at least 100/s");
+        assert_eq!(json["searches"][0]["steady_state"], true);
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_search_that_the_quota_stops_gives_a_lower_bound() {
+    let target = with_small_quota(Kind::Stoa(1));
+    let revision = put(&target, "theirs");
+    let args = "--objective p50<20s --keys 9 --value-size 50000 --max-rate 100 --trial 100ms";
+    let json = capacity(&target, args, 5, "at least 100/s");
+    assert_eq!(json["searches"][0]["steady_state"], false);
+    assert_eq!(keys_at(&target, revision), ["theirs"]);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_foreign_key_ends_the_compactions() {
+    for key in ["theirs", "/stoa-loadgen/capacity/keys/theirs"] {
+        let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+        let args = "capacity --keys 9 --value-size 30000 --trial 1h --compact-every 20ms";
+        let mut process = guard::start(&target, args);
+        let newest = || status(&target).header.unwrap().revision;
+        guard::wait_until(&mut process, || newest() > 20);
+        let revision = put(&target, key);
+        guard::wait_until(&mut process, || newest() > revision + 50);
+        process.signal(libc::SIGINT).unwrap();
+        ended(&target, process, 5, "ended early");
+        assert!(keys_at(&target, revision).iter().any(|it| it == key));
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_sweep_repeats_every_load() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let before = put(&target, "theirs");
+    let args = "--sweep --keys 9 --clients 1,3 --threads 2 --rounds 2 --trial 1s --value-size 999";
+    let json = capacity(
+        &target,
+        &format!("{args} --read-percent 0,100"),
+        0,
+        "not in a steady state",
+    );
+    // Only the two loads without reads have written, for a second in each round.
+    let rate = |n: usize| json["sweep"][n]["operations_per_second"].as_f64().unwrap();
+    let written = (status(&target).header.unwrap().revision - before) as f64;
+    // The rest is two fills of 256 KiB, and what was in flight.
+    let uncounted = written - 2.0 * (rate(0) + rate(1));
+    assert!((0.0..530.0).contains(&uncounted), "{uncounted}");
 }
 
 #[test]
@@ -133,6 +162,7 @@ fn bad_arguments_give_clear_errors() {
     for (args, words) in [
         (["--objective", "fast"], "p99<10ms,errors=0"),
         (["--question", "many nodes"], "5000 nodes, 150000 pods"),
+        (["--question", "1 node, 1.500 changes"], "ambiguous"),
         (["--hold", "0s"], "longer than 0s"),
         (["--seed", "1"], "cannot connect to 127.0.0.1:"),
     ] {

@@ -27,7 +27,8 @@ pub fn closed_endpoint() -> (tokio::net::TcpSocket, String) {
     (socket, endpoint)
 }
 
-fn start(target: &Target, words: &str) -> Process {
+/// A `~` stands for a space within an argument.
+pub fn start(target: &Target, words: &str) -> Process {
     let (log, json) = (
         target.home().join("run.log"),
         target.home().join("run.json"),
@@ -36,7 +37,7 @@ fn start(target: &Target, words: &str) -> Process {
     // The tests may have been started with SIGHUP ignored.
     let mut command = Command::new("env");
     command.arg("--default-signal=HUP").arg(loadgen().unwrap());
-    command.args(words.split_whitespace());
+    command.args(words.split_whitespace().map(|word| word.replace('~', " ")));
     command.args(["--endpoints", &target.endpoint()]);
     Process::spawn(command.arg("--json").arg(json), &log).unwrap()
 }
@@ -47,7 +48,7 @@ pub fn end(mut process: Process) -> (Option<i32>, String) {
     (code, process.log_text())
 }
 
-fn report(target: &Target) -> Value {
+pub fn report(target: &Target) -> Value {
     serde_json::from_slice(&std::fs::read(target.home().join("run.json")).unwrap()).unwrap()
 }
 
@@ -179,9 +180,9 @@ fn a_signalled_run_removes_its_keys_and_leases_and_no_others() {
 #[test]
 #[ignore = "tests/run system"]
 fn a_run_that_fails_removes_its_keys() {
-    let limit = ["--max-request-bytes", "100000"];
+    let limit = ["--max-request-bytes", "300000"];
     let target = Target::start(Kind::Stoa(1), &limit).unwrap();
-    // The leases are created first and fit a request. The nodes do not.
+    // The objects that are created first fit a request. The nodes do not.
     let (code, said) = end(start(&target, "capacity --workload kubernetes --keys 300"));
     assert_eq!(code, Some(1), "{said}");
     assert!(status(&target).header.unwrap().revision > 1, "{said}");
@@ -208,7 +209,7 @@ fn greedy_runs() -> [String; 4] {
     let large = "--value-size 100000";
     [
         format!("{BENCH} --workload put {large} --duration 20s"),
-        format!("{CAPACITY} {large} --first-rate 400 --trial 20s"),
+        format!("{CAPACITY} {large} --first-rate 400 --trial 20s --compact-every 0s"),
         "kubernetes --nodes 1000 --duration 1s".to_owned(),
         // Deleting these keys takes as much space as putting them.
         "bench --workload get --keys 2000 --key-size 20000 --value-size 0 --duration 1s".to_owned(),

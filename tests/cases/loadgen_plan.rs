@@ -56,6 +56,8 @@ fn the_planned_store_size_comes_true() {
         for key in ["quota_bytes", "memory_bytes", "disk_bytes", "copy_seconds"] {
             assert_eq!(plan[key]["basis"], "estimated", "{plan}");
         }
+        // Twice the smallest quota, and about 1 GiB for the WALs of any number of cores.
+        assert!(plan["disk_bytes"]["value"].as_f64() < Some(1.6e9), "{plan}");
         assert_eq!(plan["rejoin_seconds"]["basis"], "unknown");
         for words in [
             server["version"].as_str().unwrap(),
@@ -65,13 +67,10 @@ fn the_planned_store_size_comes_true() {
             assert!(said.contains(words), "{words}: {said}");
         }
         // About as many versions as were planned for.
-        let size = || run(one[0].status()).unwrap().db_size_in_use as f64;
-        let before = size();
-        finish(
-            start(&one, &(QUICK.replace("1500", "7800") + " --keep-keys")),
-            &one,
-        );
-        let ratio = plan["store_bytes"]["value"].as_f64().unwrap() / (size() - before);
+        let words = QUICK.replace("1500", "7800") + " --keep-keys";
+        finish(start(&one, &words), &one);
+        let size = run(one[0].status()).unwrap().db_size_in_use as f64;
+        let ratio = plan["store_bytes"]["value"].as_f64().unwrap() / size;
         assert!((0.7..1.3).contains(&ratio), "{product}: {ratio}");
         assert!(refusal(&one, "--wipe --member-down").contains("at least 3 voting members"));
     }
@@ -82,7 +81,8 @@ fn the_planned_store_size_comes_true() {
 fn a_member_that_the_operator_stops_is_measured() {
     for kind in Kind::Stoa(2).and_etcd() {
         let mut three = Target::cluster(&kind, 3, &[]).unwrap();
-        let mut process = start(&three, &format!("{QUICK} --plan-rate 75 --member-down"));
+        let words = format!("{QUICK} --plan-rate 75 --plan-history 9s --member-down");
+        let mut process = start(&three, &words);
         process
             .wait_for_line("stop one member now", 0, WAIT_TIMEOUT)
             .unwrap();

@@ -37,6 +37,8 @@ pub const TOPICS: [Topic; 8] = [
 #[derive(Clone, Debug, Serialize)]
 pub struct Answer {
     pub value: Option<f64>,
+    /// Whether the value is only a lower bound.
+    pub at_least: bool,
     /// `measured`, `estimated` or `unknown`.
     pub basis: &'static str,
     /// What the value comes from, or why there is none.
@@ -47,6 +49,7 @@ impl Answer {
     pub fn measured(value: f64, from: String) -> Answer {
         Answer {
             value: Some(value),
+            at_least: false,
             basis: "measured",
             from,
         }
@@ -55,6 +58,7 @@ impl Answer {
     pub fn estimated(value: f64, from: String) -> Answer {
         Answer {
             value: Some(value),
+            at_least: false,
             basis: "estimated",
             from,
         }
@@ -63,6 +67,7 @@ impl Answer {
     pub fn unknown(from: String) -> Answer {
         Answer {
             value: None,
+            at_least: false,
             basis: "unknown",
             from,
         }

@@ -7,6 +7,15 @@ use crate::kubernetes::model::{EVENT_TTL, Model, Resource};
 /// Assumed length of a key below `/registry/`.
 const REGISTRY_KEY_BYTES: f64 = 50.0;
 
+/// The objects of a type in a cluster that has run for as long as its events last.
+pub fn objects(model: &Model, resource: Resource) -> usize {
+    let writes = model.writes().into_iter().filter(|one| one.0 == resource);
+    match resource {
+        Resource::Events => (writes.map(|one| one.2).sum::<f64>() * EVENT_TTL as f64) as usize,
+        _ => model.objects(resource),
+    }
+}
+
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Demand {
     pub operations_per_second: f64,
@@ -27,11 +36,7 @@ impl Demand {
     pub fn of_cluster(self, model: &Model) -> Demand {
         let writes = model.writes_per_second();
         let scale = self.operations_per_second / (writes + model.gets_per_second());
-        let events = model
-            .writes()
-            .into_iter()
-            .filter(|one| one.0 == Resource::Events);
-        let events = events.map(|one| one.2).sum::<f64>() * scale * EVENT_TTL as f64;
+        let events = objects(model, Resource::Events) as f64 * scale;
         let objects: usize = Resource::ALL.map(|one| model.objects(one)).iter().sum();
         let keys = objects as f64 + events;
         let values = model.bytes() as f64 + events * model.sizes.of(Resource::Events) as f64;

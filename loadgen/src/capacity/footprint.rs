@@ -6,12 +6,11 @@ use bytes::BytesMut;
 use futures::future::join_all;
 use proto::etcdserverpb as pb;
 
-use super::workload::Written;
 use crate::client::{Channel, Options, Status, frame, metrics, within};
 use crate::shape;
 
 /// Below this, whole pages would decide the store's growth.
-const WRITTEN_BYTES_MIN: u64 = 64 << 10;
+pub const WRITTEN_BYTES_MIN: u64 = 64 << 10;
 /// A snapshot is abandoned after this time, so that a large store is not read whole.
 const COPY_TIME: Duration = Duration::from_secs(3);
 /// A smaller snapshot shows the latency of the call, not a speed.
@@ -22,16 +21,16 @@ pub const SIZE_LAG: Duration = Duration::from_millis(150);
 /// The store, and what the run had written to it, at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct Sample {
-    pub written: Written,
+    pub written_bytes: u64,
     pub revision: i64,
     pub store_bytes: i64,
 }
 
 impl Sample {
-    pub async fn take(options: &Options, written: Written) -> Option<Sample> {
+    pub async fn take(options: &Options, written_bytes: u64) -> Option<Sample> {
         let status = shape::status(options, 0).await.ok()?;
         Some(Sample {
-            written,
+            written_bytes,
             revision: status.header?.revision,
             store_bytes: status.db_size_in_use,
         })
@@ -46,12 +45,11 @@ pub struct Growth {
 }
 
 impl Growth {
-    /// Leaves out a stretch in which the store shrank, or others made over a tenth of the writes.
-    pub fn add(&mut self, before: Sample, after: Sample) {
-        let own = after.written.count - before.written.count;
+    /// Adds a stretch with `own` puts, unless the store shrank or others wrote much.
+    pub fn add(&mut self, before: Sample, after: Sample, own: u64) {
         let all = after.revision.abs_diff(before.revision);
         if own > 0 && all <= own + own / 10 && after.store_bytes > before.store_bytes {
-            self.written_bytes += after.written.bytes - before.written.bytes;
+            self.written_bytes += after.written_bytes - before.written_bytes;
             self.stored_bytes += after.store_bytes.abs_diff(before.store_bytes);
         }
     }
@@ -85,6 +83,9 @@ impl Memory {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Footprint {
     pub growth: Growth,
+    pub keys: u64,
+    /// When it was filled.
+    pub store_bytes: Option<u64>,
     /// The highest after any trial.
     pub memory: Option<Memory>,
 }

@@ -2,14 +2,16 @@
 //! Kubernetes cluster fits. Then it sizes the members for that load.
 //!
 //! - `trial`: what one rate gave.
-//! - `question`: parses the cluster description and formats the answer.
+//! - `question`: parses the cluster description.
 //! - `search`: doubles the rate, bisects, and confirms the result.
-//! - `driver`, `workload`: random operations and watches on the `bench` engine.
+//! - `driver`, `workload`, `compactor`: random operations and watches on a store of steady size.
 //! - `footprint`, `outage`: measure space and memory, and the cluster without one member.
 //! - `demand`, `sizing`, `answer`: the load to plan for, and what it needs.
-//! - `run`, `summary`: run each search and build the report.
+//! - `run`, `verdict`, `summary`: run each search, judge them and build the report.
+//! - `sweep`: measures a grid of loads instead.
 
 pub(crate) mod answer;
+mod compactor;
 mod demand;
 mod driver;
 mod footprint;
@@ -19,19 +21,25 @@ mod run;
 mod search;
 mod sizing;
 mod summary;
+pub(crate) mod sweep;
 mod trial;
+mod verdict;
 mod workload;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
-use crate::objective::Objective;
+use sweep::Sweep;
+use verdict::Verdict;
 use workload::Name;
 
 use crate::client::Options;
 use crate::guard::{Safety, Scope};
 use crate::kubernetes::model::{Model, Resource};
+use crate::objective::Objective;
 use crate::report::Outputs;
+use crate::shape::Shape;
+use crate::threads::ThreadCount;
 use crate::{command, span};
 
 /// Options of `stoa-loadgen capacity`.
@@ -47,20 +55,44 @@ pub struct Args {
     /// How long the final rate must be sustained
     #[arg(long, value_name = "SPAN", default_value = "60s", value_parser = span::parse)]
     hold: Duration,
-    /// Duration of each trial during the search
+    /// Duration of each trial of a search or a sweep
     #[arg(long, value_name = "SPAN", default_value = "5s", value_parser = span::parse)]
     trial: Duration,
     /// Workloads, each searched separately [default: put; kubernetes with --question]
     #[arg(long, value_enum, value_delimiter = ',')]
     workload: Vec<Name>,
-    /// Value sizes in bytes, each searched separately; ignored for kubernetes
+    /// Value sizes in bytes, each searched separately; ignored for kubernetes; --sweep defaults to
+    /// 256,2048,16384
     #[arg(long, value_name = "BYTES", value_delimiter = ',', default_value = "256",
+          default_value_if("sweep", "true", "256,2048,16384"),
           value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     value_size: Vec<u32>,
-    /// Number of keys; for kubernetes, the maximum number of objects per type
-    #[arg(long, default_value_t = 10_000,
-          value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
-    keys: u32,
+    /// Number of keys; for kubernetes, the maximum number of objects per type [default: those of
+    /// --question or --plan-keys, else 10000; fewer if the quota is too small]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    keys: Option<u32>,
+    /// Compacts this often, sooner if the quota needs it, and as the final trial begins; 0s for
+    /// never under load. A store with other keys is never compacted [default: half of
+    /// --plan-history with --question or --plan-rate, else --trial]
+    #[arg(long, value_name = "SPAN", value_parser = span::parse)]
+    compact_every: Option<Duration>,
+    /// Instead of searching, runs gets and puts at full speed for each --read-percent, --value-size
+    /// and --clients, and draws heat maps; takes about 10 minutes by default
+    #[arg(long, conflicts_with_all = ["objective", "hold", "workload", "question", "plan_rate",
+          "plan_keys", "plan_history", "member_down", "first_rate", "max_rate", "within"])]
+    sweep: bool,
+    /// Shares of gets in a sweep
+    #[arg(long, value_name = "PERCENT", value_delimiter = ',', default_value = "0,50,90,100",
+          requires = "sweep", value_parser = clap::value_parser!(u32).range(0..=100))]
+    read_percent: Vec<u32>,
+    /// Numbers of clients in a sweep
+    #[arg(long, value_delimiter = ',', default_value = "4,32,256", requires = "sweep",
+          value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    clients: Vec<u32>,
+    /// How often a sweep measures each load
+    #[arg(long, default_value_t = 3, requires = "sweep",
+          value_parser = clap::value_parser!(u32).range(1..=100))]
+    rounds: u32,
     /// Checks whether a Kubernetes cluster fits, such as "5000 nodes, 150000 pods, 200 changes a
     /// second"
     #[arg(long, value_parser = question::parse)]
@@ -84,9 +116,11 @@ pub struct Args {
     /// Number of kube-apiservers watching all objects in the kubernetes workload
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(0..=64))]
     apiservers: u32,
-    /// Number of connections
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=1000))]
-    connections: u32,
+    /// Number of connections [default: 4 for each core of the server]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    connections: Option<u16>,
+    #[command(flatten)]
+    threads: ThreadCount,
     /// Initial rate in operations per second
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     first_rate: u32,
@@ -124,7 +158,45 @@ impl Args {
         names.into_iter().flat_map(sized).collect()
     }
 
+    fn model(&self) -> Model {
+        self.question.unwrap_or_else(|| Model::of_nodes(5000))
+    }
+
+    /// The keys of the planned store; for kubernetes, the most of one type.
+    fn planned_keys(&self, name: Name) -> u32 {
+        let planned = match name {
+            Name::Kubernetes => self.question.map(|_| u32::MAX),
+            _ => self.plan_keys,
+        };
+        planned.or(self.keys).unwrap_or(10_000).max(1)
+    }
+
+    /// The numbers of threads and of connections.
+    fn spread(&self, shape: &Shape) -> (usize, usize) {
+        let (threads, given) = (self.threads.threads.into(), self.connections);
+        let connections = given.map_or(shape.connections(4, threads), usize::from);
+        (connections.min(threads), connections)
+    }
+
+    fn facts(&self, shape: &Shape) -> Vec<(&'static str, String)> {
+        let (threads, connections) = self.spread(shape);
+        vec![
+            ("endpoints", self.client.endpoints.join(", ")),
+            ("connections", connections.to_string()),
+            ("threads", threads.to_string()),
+            ("seed", self.seed.to_string()),
+        ]
+    }
+
     fn scope(&self) -> Scope {
+        let keys = |(name, _)| {
+            let most = u64::from(self.keys.unwrap_or(self.planned_keys(name)));
+            let objects = |one| most.min(demand::objects(&self.model(), one) as u64);
+            match name {
+                Name::Kubernetes => Resource::ALL.map(objects).iter().sum(),
+                _ => most,
+            }
+        };
         let smallest = self.value_size.iter().min().copied();
         Scope {
             reserved: vec![workload::PREFIX.to_owned()],
@@ -132,7 +204,7 @@ impl Args {
             needs_empty: true,
             compacts: false,
             part: None,
-            keys: u64::from(self.keys) * Resource::ALL.len() as u64,
+            keys: self.searches().into_iter().map(keys).max().unwrap_or(0),
             key_bytes: 48,
             value_bytes: smallest.unwrap_or_default().into(),
         }
@@ -155,16 +227,23 @@ pub fn main(args: &Args) -> ExitCode {
             "--member-down takes one workload and one value size",
         );
     }
+    let target = (&args.client, &args.safety, args.scope());
+    let code = |is_met| match is_met {
+        None => command::NO_VERDICT,
+        Some(true) => 0,
+        Some(false) => NOT_MET,
+    };
+    if args.sweep {
+        let run = async |guard: &_, stop| Sweep::run(args, guard, stop).await;
+        let (report, code) = (|it: &Sweep| it.report(args), |it: &Sweep| code(it.is_met()));
+        return command::run("capacity", &args.outputs, target, run, report, code);
+    }
     command::run(
         "capacity",
         &args.outputs,
-        (&args.client, &args.safety, args.scope()),
+        target,
         async |guard, stop| run::run(args, guard, stop).await,
         |found| summary::report(args, found),
-        |found| match (found.is_known(), found.is_met()) {
-            (false, _) => command::NO_VERDICT,
-            (true, true) => 0,
-            (true, false) => NOT_MET,
-        },
+        |found| code(Verdict::of(args, found).is_met),
     )
 }

@@ -1,67 +1,74 @@
-//! Parses and answers capacity questions such as `5000 nodes, 150000 pods, 200 changes a second`.
+//! Parses capacity questions such as `5000 nodes, 150000 pods, 200 changes a second`.
 
 use crate::kubernetes::model::Model;
 
 const HELP: &str = "expected a question such as \"5000 nodes, 150000 pods, 200 changes a \
                     second\"; pods and changes are optional";
 
+const FILLERS: [&str; 5] = ["", "and", "with", "a", "per"];
+
 /// Clap value parser for a question. Omitted values are scaled from a published large cluster.
 pub fn parse(text: &str) -> Result<Model, String> {
     let (mut nodes, mut pods, mut changes) = (None, None, None);
-    for part in text.split([',', ';']) {
-        let mut words = part.split_whitespace();
-        let number = words.next().map(|word| word.replace('_', ""));
-        let number = number.and_then(|word| word.parse::<f64>().ok());
-        let number = number.filter(|n| (0.0..=1e8).contains(n)).ok_or(HELP)?;
-        let rest = words.collect::<Vec<_>>().join(" ");
-        let place = match rest.as_str() {
-            "node" | "nodes" => &mut nodes,
-            "pod" | "pods" => &mut pods,
-            "change" | "changes" | "changes a second" | "changes/s" | "changes per second" => {
-                &mut changes
+    let text = text.to_lowercase();
+    let mut rest = text.trim().trim_end_matches(['?', '.', '!']);
+    while !rest.is_empty() {
+        // A number may have the letters of 1e3, 2k and 1m, with which no unit begins.
+        let unit = rest.find(|c: char| c.is_alphabetic() && !"ekm".contains(c));
+        let (typed, after) = rest.split_at(unit.unwrap_or(rest.len()));
+        let next = after.find(|c: char| c.is_ascii_digit() || "+-.".contains(c));
+        let (unit, after) = after.split_at(next.unwrap_or(after.len()));
+        let words = unit.split(|c: char| c.is_whitespace() || ",;/&".contains(c));
+        let words: Vec<_> = words.filter(|word| !FILLERS.contains(word)).collect();
+        let part = format!("{typed}{unit}");
+        let refuse = |why: &str| format!("{:?} {why}; {HELP}", part.trim_matches([' ', ',']));
+        let (place, is_count) = match words[..] {
+            ["node" | "nodes"] => (&mut nodes, true),
+            ["pod" | "pods"] => (&mut pods, true),
+            ["change" | "changes"] | ["change" | "changes", "s" | "sec" | "second"] => {
+                (&mut changes, false)
             }
-            _ => return Err(HELP.to_owned()),
+            _ => return Err(refuse("is no number of nodes, pods or changes a second")),
         };
+        let number = number(typed.trim(), is_count).map_err(refuse)?;
         if place.replace(number).is_some() {
-            return Err(HELP.to_owned());
+            return Err(refuse("repeats an earlier part"));
         }
+        rest = after;
     }
-    let nodes = nodes.filter(|n| *n >= 1.0).ok_or(HELP)?;
+    let nodes = nodes.filter(|n| *n >= 1.0);
+    let nodes = nodes.ok_or(format!("a cluster has at least 1 node; {HELP}"))?;
     let mut model = Model::of_nodes(nodes as usize);
-    if let Some(pods) = pods {
-        model.pods = pods as usize;
-    }
-    if let Some(changes) = changes {
-        model.changes = changes;
-    }
+    model.pods = pods.map_or(model.pods, |pods| pods as usize);
+    model.changes = changes.unwrap_or(model.changes);
     Ok(model)
 }
 
-/// Headroom as a fraction of the rate `most`. Negative if `asked` does not fit.
-pub fn spare(asked: f64, most: f64) -> f64 {
-    if most <= 0.0 {
-        -1.0
-    } else {
-        1.0 - asked / most
+/// Reads `1,500`, `1 500`, `1.5k` and `0,5`. A count has no fraction, so its `1.500` is 1500.
+fn number(typed: &str, is_count: bool) -> Result<f64, &'static str> {
+    let (digits, exponent) = match (typed.strip_suffix('k'), typed.strip_suffix('m')) {
+        (Some(digits), _) => (digits.trim(), "e3"),
+        (_, Some(digits)) => (digits.trim(), "e6"),
+        _ => (typed, ""),
+    };
+    // The first separator groups thousands if three digits follow it each time.
+    let separator = digits
+        .chars()
+        .find(|c| c.is_whitespace() || ",.'’".contains(*c));
+    let groups: Vec<&str> = digits.split(separator.unwrap_or(',')).collect();
+    let has_three = |group: &&str| group.split([',', '.']).next().map(str::len) == Some(3);
+    let is_grouped = (1..=3).contains(&groups[0].len())
+        && !digits.starts_with('0')
+        && groups[1..].iter().all(has_three);
+    if is_grouped && separator == Some('.') && !(is_count && exponent.is_empty()) {
+        return Err("is ambiguous: its point may mark thousands or a fraction");
     }
-}
-
-pub fn answer(model: &Model, asked: f64, most: f64) -> String {
-    let cluster = format!(
-        "{} nodes, {} pods, {} changes a second",
-        model.nodes, model.pods, model.changes
-    );
-    let spare = spare(asked, most);
-    if spare >= 0.0 {
-        return format!(
-            "{cluster}: fits with {:.0}% to spare.",
-            (spare * 100.0).floor()
-        );
+    let plain = if is_grouped { &groups.concat() } else { digits };
+    match (plain.replace('_', "").replace(',', ".") + exponent).parse::<f64>() {
+        Ok(number) if !(0.0..=1e8).contains(&number) => Err("is not from 0 to 100 million"),
+        Ok(number) if is_count && number.fract() != 0.0 => Err("is not a whole number"),
+        parsed => parsed.map_err(|_| "does not begin with one number"),
     }
-    format!(
-        "{cluster}: does not fit; it needs {asked:.0} operations a second, and {most:.0} meet \
-         the objective."
-    )
 }
 
 #[cfg(test)]
@@ -72,36 +79,32 @@ mod tests {
 
     #[test]
     fn question_is_parsed_with_defaults() {
-        let model = parse("5000 nodes, 150_000 pods, 200 changes a second").unwrap();
-        assert_eq!(
-            (model.nodes, model.pods, model.changes),
-            (5000, 150_000, 200.0)
-        );
-        let model = parse("100 nodes").unwrap();
-        assert_eq!((model.pods, model.changes), (3000, 0.4));
-        for bad in [
-            "",
-            "5000",
-            "pods 3",
-            "3 pods",
-            "0 nodes",
-            "1 node, 2 nodes",
-            "-5 nodes",
+        for (text, expected) in [
+            ("100 nodes", (100, 3000, 0.4)),
+            ("5.000 nodes, 150.000 pods", (5000, 150_000, 20.0)),
+            ("1,500 Nodes and 1 500 pods?", (1500, 1500, 6.0)),
+            ("2k nodes,1.1M pods; 0,5 changes/s", (2000, 1_100_000, 0.5)),
+            ("1e3 nodes 1_0 pods 1,200.5 changes", (1000, 10, 1200.5)),
+            ("0.125 changes per second, 1 node.", (1, 30, 0.125)),
         ] {
-            assert!(parse(bad).is_err(), "{bad}");
+            let model = parse(text).unwrap();
+            assert_eq!((model.nodes, model.pods, model.changes), expected);
         }
     }
 
     #[test]
-    fn answer_reports_headroom() {
-        let model = parse("5000 nodes, 150000 pods, 200 changes a second").unwrap();
-        let said = answer(&model, 600.0, 1000.0);
-        assert!(
-            said.ends_with("200 changes a second: fits with 40% to spare."),
-            "{said}"
-        );
-        let said = answer(&model, 1001.0, 1000.0);
-        assert!(said.contains("does not fit; it needs 1001"), "{said}");
-        assert!(answer(&model, 1.0, 0.0).contains("does not fit"));
+    fn a_refusal_names_its_cause() {
+        for (text, cause) in [
+            ("3 pods", "at least 1 node"),
+            ("5000", "no number of nodes"),
+            ("1 node, 2 nodes", "\"2 nodes\" repeats"),
+            ("1 node, -5 pods", "not from 0"),
+            ("2.5 nodes", "not a whole number"),
+            ("15 00 nodes", "one number"),
+            ("1 node, 1.500 changes", "ambiguous"),
+            ("1 node, 9 changes a minute", "\"9 changes a minute\""),
+        ] {
+            assert!(parse(text).unwrap_err().contains(cause), "{text}");
+        }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::trial::Trial;
+use super::trial::{Limit, Trial};
 use crate::objective::Objective;
 
 #[derive(Clone, Copy, Debug)]
@@ -11,6 +11,8 @@ pub struct Plan {
     /// Initial rate in operations per second.
     pub first: f64,
     pub most: f64,
+    /// The rate that the user plans for, or 0.
+    pub needed: f64,
     /// Relative gap between the passing and failing rates at which bisection stops.
     pub near: f64,
     pub trial: Duration,
@@ -23,23 +25,39 @@ pub struct SearchResult {
     pub steps: Vec<(Trial, bool)>,
     /// Index into `steps` of the highest rate sustained for the full hold time.
     pub found: Option<usize>,
+    /// Set if the server may sustain more.
+    pub limit: Option<Limit>,
 }
 
 /// Rates below this are not tried.
 const LEAST: f64 = 1.0;
 /// Factor applied to a rate that fails the confirmation run.
 const LOWER: f64 = 0.9;
-/// Maximum attempts per rate when the generator itself lags.
+/// Maximum attempts per rate after errors, or when the server was not the limit.
 const TRIES: u32 = 2;
 
 impl SearchResult {
     /// The highest sustained rate in operations per second, or 0 if none.
     pub fn rate(&self) -> f64 {
-        self.answer().map_or(0.0, |held| held.rate)
+        self.answer().map_or(0.0, |trial| trial.rate)
     }
 
+    /// The trial of that rate. After an early end, it is the best that no later one contradicts.
     pub fn answer(&self) -> Option<&Trial> {
-        self.found.map(|at| &self.steps[at].0)
+        let stands = |at: &usize| {
+            let is_higher = |later: &(Trial, bool)| later.0.rate > self.steps[*at].0.rate;
+            self.steps[*at].1 && self.steps[at + 1..].iter().all(is_higher)
+        };
+        let is_cut = self.limit == Some(Limit::EarlyEnd);
+        let best = (0..self.steps.len()).rfind(stands).filter(|_| is_cut);
+        self.found.or(best).map(|at| &self.steps[at].0)
+    }
+
+    /// The last trial of the lowest rate that failed above the answer.
+    pub fn ceiling(&self) -> Option<&Trial> {
+        let trials = self.steps.iter().rev().filter(|(_, is_met)| !is_met);
+        let above = trials.map(|it| &it.0).filter(|it| it.rate > self.rate());
+        above.min_by(|a, b| a.rate.total_cmp(&b.rate))
     }
 
     async fn attempt(
@@ -51,33 +69,21 @@ impl SearchResult {
         is_over: &impl Fn() -> bool,
     ) -> Result<bool, String> {
         for left in (0..TRIES).rev() {
-            let held = load.hold(rate, span).await?;
+            let trial = load.hold(rate, span).await?;
             if is_over() {
                 // Discard an interrupted trial.
                 return Ok(false);
             }
-            let is_met = held.meets(objective);
-            let was_late = held.is_late();
-            self.steps.push((held, is_met));
-            // Retry only if the generator's own lag may have caused the failure.
-            if is_met || !was_late || left == 0 {
+            let is_met = trial.meets(objective);
+            // One election or one pause of the generator must not cap the whole search.
+            let had_errors = trial.errors() > 0 && !trial.fell_behind();
+            let is_in_doubt = had_errors || trial.limit(objective).is_some();
+            self.steps.push((trial, is_met));
+            if is_met || !is_in_doubt || left == 0 {
                 return Ok(is_met);
             }
         }
         Ok(false)
-    }
-
-    /// Whether the generator may have capped the result: it was saturated at the final rate or at
-    /// the lowest failing rate above it.
-    pub fn is_client_bound(&self) -> bool {
-        let unmet = self.steps.iter().filter(|(_, is_met)| !is_met);
-        let above = unmet.map(|(held, _)| held).filter(|h| h.rate > self.rate());
-        // For a retried rate, use the last attempt.
-        let lowest = above.reduce(|low, held| if held.rate <= low.rate { held } else { low });
-        self.answer()
-            .into_iter()
-            .chain(lowest)
-            .any(Trial::is_client_bound)
     }
 }
 
@@ -111,15 +117,23 @@ pub async fn search(
             (met * unmet).sqrt()
         };
     }
-    let mut rate = met;
+    let (mut rate, mut failures) = (met, 0);
     while rate >= LEAST && !is_over() {
         let tried = searched.attempt(load, objective, rate, plan.hold, &is_over);
         if tried.await? {
             searched.found = Some(searched.steps.len() - 1);
             break;
         }
-        rate *= LOWER;
+        // Ever larger steps end a hopeless search, but must not skip the rate in question.
+        let floor = if rate > plan.needed { plan.needed } else { 0.0 };
+        rate = (rate * LOWER.powi(1 + failures / 3)).max(floor);
+        failures += 1;
     }
+    searched.limit = match searched.ceiling() {
+        _ if searched.found.is_none() && is_over() => Some(Limit::EarlyEnd),
+        Some(failed) => failed.limit(objective),
+        None => Some(Limit::MaxRate),
+    };
     Ok(searched)
 }
 

@@ -5,7 +5,7 @@ use super::answer::{Answer, TOPICS};
 use super::demand::Demand;
 use super::footprint::Footprint;
 use super::outage::Outage;
-use super::question::spare;
+use super::trial::Limit;
 use crate::report::number::{self, Unit};
 use crate::shape::{Product, Shape};
 
@@ -14,9 +14,8 @@ const MIB: f64 = (1 << 20) as f64;
 const QUOTA_STEP: f64 = 256.0 * MIB;
 /// etcd keeps five WAL files of 64 MB, and prepares a sixth.
 const ETCD_WAL_BYTES: f64 = 6.0 * 64e6;
-/// Stoa's largest WAL with its share of the reserve, and the rest of the reserve.
-const STOA_CORE_BYTES: f64 = 600.0 * MIB;
-const STOA_RESERVE_BYTES: f64 = 360.0 * MIB;
+/// Stoa's reserve and WALs. However many those are, they share the space of one.
+const STOA_WAL_BYTES: f64 = 960.0 * MIB;
 
 /// An answer, or why there is none.
 type Answered = Result<Answer, String>;
@@ -27,8 +26,7 @@ pub struct Sizing {
     pub demand: Demand,
     /// The highest rate that met the objective, or 0.
     pub highest: f64,
-    /// `--max-rate`.
-    pub most: f64,
+    pub limit: Option<Limit>,
     pub footprint: Footprint,
     /// Bytes a second of a snapshot.
     pub copy_speed: Result<f64, String>,
@@ -148,15 +146,10 @@ impl Sizing {
                     "WAL at etcd's defaults",
                 )
             }
-            Product::Stoa => {
-                let cores = self
-                    .shape
-                    .cores
-                    .ok_or("the server did not report its cores")?;
-                let fixed = cores as f64 * STOA_CORE_BYTES + STOA_RESERVE_BYTES;
-                let what = "checkpoints, reserve and the largest WAL for each core";
-                (fixed + 2.0 * self.index_bytes(product), what)
-            }
+            Product::Stoa => (
+                STOA_WAL_BYTES + 2.0 * self.index_bytes(product),
+                "checkpoints, reserve and WAL",
+            ),
         };
         let from = format!(
             "a full quota, {why}, and {} of {what}; no backups",
@@ -191,14 +184,17 @@ impl Sizing {
     }
 
     fn member_down(&self) -> Answered {
-        let capped = |rate: f64| match rate >= self.most {
-            true => "; --max-rate ended the search, so it may be higher",
-            false => "",
+        let capped = |mut answer: Answer, limit: Option<Limit>| {
+            answer.at_least = limit.is_some();
+            answer
+                .from
+                .extend(limit.iter().flat_map(|it| ["; ", it.text()]));
+            Ok(answer)
         };
         if let Some(Ok(outage)) = &self.outage {
             let (rate, endpoint) = (outage.searched.rate(), &outage.endpoint);
-            let from = format!("a second search while {endpoint} was down{}", capped(rate));
-            return Ok(Answer::measured(rate, from));
+            let from = format!("a second search while {endpoint} was down");
+            return capped(Answer::measured(rate, from), outage.searched.limit);
         }
         let members = self
             .shape
@@ -213,14 +209,11 @@ impl Sizing {
         }
         let left = members - 1;
         let from = format!(
-            "{left}/{members} of the highest rate, as if equal members shared all work{}; \
-             --member-down measures it",
-            capped(self.highest)
+            "{left}/{members} of the highest rate, as if equal members shared all work; \
+             --member-down measures it"
         );
-        Ok(Answer::estimated(
-            self.highest * left as f64 / members as f64,
-            from,
-        ))
+        let rate = self.highest * left as f64 / members as f64;
+        capped(Answer::estimated(rate, from), self.limit)
     }
 
     fn headroom(&self) -> Answered {
@@ -230,16 +223,12 @@ impl Sizing {
         if !self.demand.given {
             return Err("it needs your load; give --plan-rate or --question".to_owned());
         }
-        let searched = if matches!(self.outage, Some(Ok(_))) {
-            rate
-        } else {
-            self.highest
-        };
-        if asked > rate && searched >= self.most {
-            return Err("--max-rate ended the search too early to tell".to_owned());
+        if asked > rate && down.at_least {
+            return Err("the search ended too early to tell".to_owned());
         }
         Ok(Answer {
-            value: Some(spare(asked, rate)),
+            value: Some(1.0 - asked / rate),
+            at_least: down.at_least,
             basis: down.basis,
             from: format!(
                 "the share that a load of {} leaves of {}",
@@ -249,29 +238,38 @@ impl Sizing {
         })
     }
 
-    /// What would keep the given demand from being served, whatever the highest rate.
-    pub fn shortfalls(&self, quota: Option<u64>) -> Vec<String> {
-        let mut all = Vec::new();
-        if let (Ok(store), Some(quota)) = (self.store_bytes(), quota)
-            && self.demand.given
-            && store > quota as f64
-        {
-            let (store, quota) = (bytes(store), number::bytes(quota));
-            all.push(format!(
-                "The planned store of {store} exceeds the quota of {quota}."
-            ));
-        }
+    /// Says so if the store for the given demand exceeds `quota`.
+    pub fn over_quota(&self, quota: Option<u64>) -> Option<String> {
+        let store = self.store_bytes().unwrap_or(self.demand.bytes());
+        let quota = quota.filter(|quota| self.demand.given && store > *quota as f64)?;
+        let (store, quota) = (bytes(store), number::bytes(quota));
+        Some(format!(
+            "The planned store of {store} exceeds the quota of {quota}."
+        ))
+    }
+
+    /// Says so if the measured store lacked much of the given demand's history.
+    pub fn short_history(&self) -> Option<String> {
+        let (held, planned) = (self.footprint.store_bytes? as f64, self.store_bytes().ok()?);
+        let is_short = self.demand.given && held < 0.8 * planned;
+        let (held, planned) = (bytes(held), bytes(planned));
+        is_short.then(|| format!("The store held {held} of the planned {planned}."))
+    }
+
+    /// What would keep the given rate from being served.
+    pub fn shortfall(&self) -> Option<String> {
         let asked = self.demand.operations_per_second;
         if asked > self.highest {
             let asked = number::rate(asked);
-            all.push(match self.highest >= self.most {
-                true => format!("The planned {asked} were not tried: raise --max-rate."),
-                false => format!("The planned {asked} are above the highest rate found."),
-            });
+            Some(match self.limit {
+                Some(_) => format!("The planned {asked} were not tested."),
+                None => format!("The planned {asked} are above the highest rate found."),
+            })
         } else if self.headroom().is_ok_and(|answer| answer.value < Some(0.0)) {
-            all.push("The planned rate may not be met with one member down.".to_owned());
+            Some("The planned rate may not be met with one member down.".to_owned())
+        } else {
+            None
         }
-        all
     }
 }
 

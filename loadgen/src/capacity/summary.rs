@@ -4,23 +4,23 @@ use serde_json::{Value, json};
 
 use super::Args;
 use super::answer::{Answer, TOPICS, Topic};
-use super::question::{answer, spare};
 use super::run::{AllFound, Found};
 use super::search::SearchResult;
 use super::sizing::Sizing;
-use super::trial::Trial;
+use super::trial::{Limit, Trial};
+use super::verdict::Verdict;
 use crate::measured::errors_json;
-use crate::report::{self, Latency, Part, Plot, Report, Table, Tone, number};
+use crate::report::{self, Latency, Part, Plot, Report, Table, number};
 
-fn ms(nanos: u64) -> String {
-    format!("{:.2}", nanos as f64 / 1e6)
+fn percentile(trial: &Trial, quantile: f64) -> String {
+    number::latency(trial.latencies().value_at_quantile(quantile))
 }
 
 pub fn report(args: &Args, found: &AllFound) -> Report {
     let mut parts = warnings(found);
     parts.push(Part::Table(rates(found)));
     for one in &found.all {
-        parts.push(Part::Table(steps(one)));
+        parts.push(Part::Table(steps(args, one)));
         parts.push(curve(&name(one), &one.searched));
         if let Some(Ok(outage)) = &one.sizing.outage {
             parts.push(curve("one member down", &outage.searched));
@@ -28,171 +28,80 @@ pub fn report(args: &Args, found: &AllFound) -> Report {
     }
     parts.extend(plots(found));
     parts.extend(found.all.iter().flat_map(plan));
-    let (mut tone, mut verdict) = verdict(args, found);
-    let shortfalls = found
-        .all
-        .iter()
-        .flat_map(|one| one.sizing.shortfalls(found.quota_bytes));
-    for shortfall in shortfalls {
-        if tone != Tone::Bad && !verdict.contains(&shortfall) {
-            (tone, verdict) = (Tone::Fair, format!("{verdict} {shortfall}"));
-        }
-    }
-    let hold = args.hold.as_secs_f64();
-    let mut facts = vec![
-        ("endpoints", args.client.endpoints.join(", ")),
-        ("objective", args.objective.text().to_owned()),
-        ("held for, seconds", format!("{hold:.0}")),
-        ("connections", args.connections.to_string()),
-        ("keys", args.keys.to_string()),
-        ("seed", args.seed.to_string()),
-    ];
-    if let Some((model, asked)) = &found.asked {
-        let writes = model.writes_per_second();
-        facts.push(("asked for, operations a second", format!("{asked:.0}")));
-        facts.push(("of these writes", format!("{writes:.0}")));
-        facts.push(("bytes of its objects", model.bytes().to_string()));
-    }
+    let verdict = Verdict::of(args, found);
+    let mut facts = args.facts(&found.all[0].sizing.shape);
+    facts.push(("objective", args.objective.text().to_owned()));
+    facts.push(("final trial", format!("{:?}", args.hold)));
     Report {
         command: "capacity",
         title: "Highest rates that meet the objective".to_owned(),
-        verdict: Some((tone, verdict)),
+        json: all(args, found, &verdict),
+        verdict: Some((verdict.tone, verdict.text)),
         facts: report::facts(facts),
         parts,
-        json: all(args, found),
     }
 }
 
-fn verdict(args: &Args, found: &AllFound) -> (Tone, String) {
-    let tone = if found.is_met() {
-        Tone::Good
-    } else {
-        Tone::Bad
-    };
-    if found.is_cut {
-        return (
-            Tone::Bad,
-            "No verdict: the search was ended early.".to_owned(),
-        );
-    }
-    if let Some((model, asked)) = &found.asked {
-        if !found.is_known() {
-            let text = format!(
-                "No verdict: the cluster needs {asked:.0} operations a second, and --max-rate \
-                 ended the search at {:.0}, which met the objective.",
-                found.kubernetes()
-            );
-            return (Tone::Bad, text);
-        }
-        return (tone, answer(model, *asked, found.kubernetes()));
-    }
-    let objective = args.objective.text();
-    let each = found.all.iter().map(|one| match one.searched.found {
-        Some(_) => format!("{:.0} {} a second", one.searched.rate(), one.name),
-        None => format!("no rate of {}", one.name),
-    });
-    let each: Vec<String> = each.collect();
-    (tone, format!("{} met {objective}.", each.join(", ")))
+/// The trial in which the generator limited a search, if any.
+fn generator_limit(found: &AllFound) -> Option<&Trial> {
+    let mut all = found.all.iter().map(|one| &one.searched);
+    all.find(|it| it.limit == Some(Limit::Generator))?.ceiling()
 }
 
 fn warnings(found: &AllFound) -> Vec<Part> {
-    let mut warnings = Vec::new();
-    if found.is_cut {
-        let text = "The search was ended early; results are partial.";
-        warnings.push(Part::Warning(text.to_owned()));
+    let cut = "The run was ended early; results are partial.";
+    let mut all = Vec::from_iter(found.is_cut.then(|| cut.to_owned()));
+    if let Some(trial) = generator_limit(found) {
+        let late = "The load generator sent late, so the server may be faster. Give it idle CPUs.";
+        all.push(trial.outcome.effort.warning().unwrap_or(late.to_owned()));
     }
-    for one in found
-        .all
-        .iter()
-        .filter(|one| one.searched.is_client_bound())
-    {
-        warnings.push(Part::Warning(format!(
-            "In the search of {} the load generator was the bottleneck, so the server may be \
-             faster.",
-            one.name
-        )));
-    }
-    for outage in found
-        .all
-        .iter()
-        .filter_map(|one| one.sizing.outage.as_ref())
-    {
+    for outage in found.all.iter().flat_map(|one| &one.sizing.outage) {
         if let Err(why) = outage.as_ref().and_then(|outage| outage.rejoin.as_ref()) {
-            warnings.push(Part::Warning(format!(
-                "--member-down is incomplete: {why}."
-            )));
-        }
-        if outage
-            .as_ref()
-            .is_ok_and(|outage| outage.searched.is_client_bound())
-        {
-            let text = "With one member down the load generator was the bottleneck.";
-            warnings.push(Part::Warning(text.to_owned()));
+            all.push(format!("--member-down is incomplete: {why}."));
         }
     }
-    warnings
+    all.into_iter().map(Part::Warning).collect()
 }
 
 fn rates(found: &AllFound) -> Table {
     let row = |one: &Found| {
+        let (searched, store) = (&one.searched, one.sizing.footprint);
         let mut row = vec![
-            one.name.to_string(),
-            one.value_bytes.to_string(),
-            format!("{:.0}", one.searched.rate()),
+            name(one),
+            number::count(store.keys),
+            store.store_bytes.map(number::bytes).unwrap_or_default(),
+            number::at_least(searched.limit.is_some(), &number::rate(searched.rate())),
         ];
-        let at = |quantile| {
-            one.searched
-                .answer()
-                .map(|h| h.latencies.value_at_quantile(quantile))
-        };
-        let cell = |nanos: Option<u64>| nanos.map_or_else(String::new, ms);
-        row.extend([0.5, 0.99, 0.999, 1.0].map(|quantile| cell(at(quantile))));
+        let latencies = |trial| [0.5, 0.99, 0.999, 1.0].map(|at| percentile(trial, at));
+        row.extend(searched.answer().map(latencies).unwrap_or_default());
         row
     };
     let columns = [
-        "workload",
-        "value bytes",
-        "per second",
-        "p50 ms",
-        "p99 ms",
-        "p99.9 ms",
-        "max ms",
+        "workload", "keys", "store", "rate", "p50", "p99", "p99.9", "max",
     ];
     Table::new("Highest rates", columns, found.all.iter().map(row))
 }
 
-fn steps(one: &Found) -> Table {
-    let row = |(held, is_met): &(Trial, bool)| {
-        vec![
-            format!("{:.0}", held.rate),
-            format!("{:.0}", held.seconds),
-            held.operations().to_string(),
-            held.errors_total().to_string(),
-            ms(held.latencies.value_at_quantile(0.5)),
-            ms(held.latencies.value_at_quantile(0.99)),
-            match (is_met, held.is_late(), held.is_overrun) {
-                (true, ..) => "yes",
-                (_, true, _) => "no, load generator was late",
-                (.., true) => "no, fell behind",
-                _ => "no",
-            }
-            .to_owned(),
+fn steps(args: &Args, one: &Found) -> Table {
+    let row = |(trial, is_met): &(Trial, bool)| {
+        [
+            number::rate(trial.rate),
+            number::plain(trial.outcome.results.measured.as_secs_f64()),
+            number::count(trial.operations()),
+            number::count(trial.errors()),
+            percentile(trial, 0.5),
+            percentile(trial, 0.99),
+            match trial.limit(&args.objective) {
+                _ if *is_met => "yes".to_owned(),
+                Some(limit) => format!("no, {}", limit.text()),
+                None if trial.fell_behind() => "no, fell behind".to_owned(),
+                None => "no".to_owned(),
+            },
         ]
     };
-    let columns = [
-        "per second",
-        "seconds",
-        "operations",
-        "errors",
-        "p50 ms",
-        "p99 ms",
-        "met",
-    ];
-    Table::new(
-        format!("Rates tried: {}, {} bytes", one.name, one.value_bytes),
-        columns,
-        one.searched.steps.iter().map(row),
-    )
+    let columns = ["rate", "seconds", "count", "errors", "p50", "p99", "met"];
+    let title = format!("Rates tried: {}", name(one));
+    Table::new(title, columns, one.searched.steps.iter().map(row))
 }
 
 fn name(one: &Found) -> String {
@@ -201,12 +110,12 @@ fn name(one: &Found) -> String {
 
 /// Latency against rate, by the last trial of each rate.
 fn curve(name: &str, searched: &SearchResult) -> Part {
-    let mut trials: Vec<&Trial> = searched.steps.iter().rev().map(|(held, _)| held).collect();
-    trials.retain(|held| !held.latencies.is_empty());
+    let mut trials: Vec<&Trial> = searched.steps.iter().rev().map(|(it, _)| it).collect();
+    trials.retain(|it| !it.latencies().is_empty());
     trials.sort_by(|a, b| a.rate.total_cmp(&b.rate));
-    trials.dedup_by_key(|held| held.rate);
+    trials.dedup_by_key(|it| it.rate);
     let line = |(name, quantile): (&str, f64)| {
-        let point = |held: &&Trial| (held.rate, held.latencies.value_at_quantile(quantile) as f64);
+        let point = |it: &&Trial| (it.rate, it.latencies().value_at_quantile(quantile) as f64);
         (name.to_owned(), trials.iter().map(point).collect())
     };
     Part::Plot(Plot::Rates {
@@ -232,6 +141,7 @@ fn plan(one: &Found) -> Vec<Part> {
         let value = answer
             .value
             .map_or("–".to_owned(), |value| topic.unit.show(value));
+        let value = number::at_least(answer.at_least, &value);
         [topic.name.to_owned(), value, answer.basis.to_owned()]
     };
     let all = || TOPICS.iter().zip(&answers);
@@ -256,22 +166,15 @@ fn plan_json(sizing: &Sizing) -> Value {
         plan[topic.key] = json!(answer);
     }
     if let Some(Ok(outage)) = &sizing.outage {
-        let steps = outage.searched.steps.iter();
-        plan["member_down_steps"] = steps
-            .map(|(held, is_met)| step_json(held, *is_met))
-            .collect();
+        plan["member_down_steps"] = outage.searched.steps.iter().map(step_json).collect();
     }
     plan
 }
 
 fn plots(found: &AllFound) -> Vec<Part> {
-    let curve = |one: &Found| Some((name(one), one.searched.answer()?.latencies.clone()));
-    let bar = |one: &Found| {
-        (
-            name(one),
-            vec![("per second".to_owned(), one.searched.rate())],
-        )
-    };
+    let curve = |one: &Found| Some((name(one), one.searched.answer()?.latencies()));
+    let rate = |one: &Found| ("per second".to_owned(), one.searched.rate());
+    let bar = |one| (name(one), vec![rate(one)]);
     vec![
         Part::Plot(Plot::Bars {
             title: "Highest rates".to_owned(),
@@ -285,49 +188,44 @@ fn plots(found: &AllFound) -> Vec<Part> {
     ]
 }
 
-fn step_json(held: &Trial, is_met: bool) -> Value {
+fn step_json((trial, is_met): &(Trial, bool)) -> Value {
+    let results = &trial.outcome.results;
     json!({
-        "rate": held.rate, "seconds": held.seconds, "operations": held.operations(),
-        "errors": held.errors_total(), "errors_by_code": errors_json(&held.errors), "met": is_met,
-        "fell_behind": held.is_overrun, "client_was_late": held.is_late(),
-        "latency_us": Latency::from(&held.latencies),
-        "lateness_us": Latency::from(&held.lateness),
+        "rate": trial.rate, "seconds": results.measured.as_secs_f64(), "met": is_met,
+        "operations": trial.operations(), "errors": trial.errors(),
+        "errors_by_code": errors_json(&results.errors), "fell_behind": trial.fell_behind(),
+        "client_was_late": trial.outcome.late_ns().is_some(),
+        "latency_us": Latency::from(&trial.latencies()),
+        "lateness_us": Latency::from(&*results.lateness),
     })
 }
 
-fn all(args: &Args, found: &AllFound) -> Value {
+fn all(args: &Args, found: &AllFound, verdict: &Verdict) -> Value {
     let searches = found.all.iter().map(|one| {
-        let steps = one.searched.steps.iter();
+        let (searched, store) = (&one.searched, one.sizing.footprint);
+        let outcomes = || searched.steps.iter().map(|(trial, _)| &trial.outcome);
+        let servers = || outcomes().filter_map(|it| it.server);
         json!({
-            "workload": one.name.to_string(),
-            "value_bytes": one.value_bytes,
-            "operations_per_second": one.searched.rate(),
-            "latency_us": one.searched.answer().map(|held| Latency::from(&held.latencies)),
-            "client_was_limit": one.searched.is_client_bound(),
-            "client_cpu_seconds": one.own_us() as f64 / 1e6,
-            "server_cpu_seconds": one.server().map(|server| server.cpu_us as f64 / 1e6),
-            "server_rss_bytes": one.server().map(|server| server.rss_bytes),
+            "workload": one.name.to_string(), "value_bytes": one.value_bytes,
+            "keys": store.keys, "planned_keys": one.planned_keys, "store_bytes": store.store_bytes,
+            "steady_state": !searched.steps.is_empty() && one.unsteady().is_none(),
+            "operations_per_second": searched.rate(), "limited_by": searched.limit,
+            "latency_us": searched.answer().map(|trial| Latency::from(&trial.latencies())),
+            "client_was_limit": searched.limit == Some(Limit::Generator),
+            "client_cpu_seconds": outcomes().map(|it| it.client_cpu_us).sum::<u64>() as f64 / 1e6,
+            "server_cpu_seconds": servers().map(|it| it.cpu_us as f64 / 1e6).reduce(|a, b| a + b),
+            "server_rss_bytes": servers().map(|it| it.rss_bytes).max(),
             "plan": plan_json(&one.sizing),
-            "steps": steps.map(|(held, is_met)| step_json(held, *is_met)).collect::<Vec<_>>(),
+            "steps": searched.steps.iter().map(step_json).collect::<Value>(),
         })
     });
-    let question = found.asked.as_ref().map(|(model, asked)| {
-        let most = found.kubernetes();
-        let is_known = found.is_known();
-        json!({
-            "nodes": model.nodes, "pods": model.pods, "changes_per_second": model.changes,
-            "operations_per_second": asked, "writes_per_second": model.writes_per_second(),
-            "object_bytes": model.bytes(), "fits": is_known.then(|| spare(*asked, most) >= 0.0),
-            "spare": is_known.then(|| spare(*asked, most)),
-            "answer": is_known.then(|| answer(model, *asked, most)),
-        })
-    });
+    let limit = generator_limit(found);
+    let trial = limit.or(found.all[0].searched.answer());
+    let mut generator = json!(trial.map(|trial| trial.outcome.generator_json()));
+    generator["was_limit"] = limit.is_some().into();
     json!({
-        "objective": args.objective.text(),
-        "hold_seconds": args.hold.as_secs_f64(),
-        "searches": searches.collect::<Vec<_>>(),
-        "question": question,
-        "met": found.is_known() && found.is_met(),
-        "ended_early": found.is_cut,
+        "objective": args.objective.text(), "hold_seconds": args.hold.as_secs_f64(),
+        "searches": searches.collect::<Value>(), "question": verdict.question,
+        "met": verdict.is_met == Some(true), "ended_early": found.is_cut, "generator": generator,
     })
 }

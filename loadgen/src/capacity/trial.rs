@@ -1,84 +1,89 @@
-//! What one rate gave.
+//! What one load gave, and what other than the server may have limited it.
 
 use hdrhistogram::Histogram;
 
-use crate::measured::{Errors, errors_total};
 use crate::objective::Objective;
-use crate::server_process::Usage;
 use crate::session::Outcome;
 
-/// Utilization of one CPU above which the generator may be the bottleneck.
-const BUSY: f64 = 0.8;
+/// So many outstanding operations are no backlog yet.
+pub const BACKLOG_SLACK: usize = 500;
 
-/// A p99 send delay above this distorts the measured latencies.
-const LATE_NS: u64 = 5_000_000;
+/// Why a rate is only a lower bound.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Limit {
+    MaxRate,
+    Generator,
+    Quota,
+    EarlyEnd,
+}
 
-#[derive(Clone, Debug)]
+impl Limit {
+    pub fn text(self) -> &'static str {
+        match self {
+            Limit::MaxRate => "--max-rate ended the search",
+            Limit::Generator => "the load generator was the limit",
+            Limit::Quota => "writes waited for room below the quota",
+            Limit::EarlyEnd => "the run was ended early",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
 pub struct Trial {
-    /// Target operations per second.
+    /// Operations per second: the target of an open loop, or what a closed loop completed.
     pub rate: f64,
-    pub seconds: f64,
-    /// Nanoseconds from due time to response.
-    pub latencies: Histogram<u64>,
-    /// The generator's send delay: nanoseconds from due time to send.
-    pub lateness: Histogram<u64>,
-    pub errors: Errors,
-    /// Whether the trial was aborted because the backlog kept growing.
-    pub is_overrun: bool,
-    pub own_us: u64,
-    pub server: Option<Usage>,
+    pub outcome: Outcome,
+    /// Watch events that arrived, and those that its writes give on average.
+    pub events: usize,
+    pub events_due: f64,
+    /// Whether writes waited for room below the quota.
+    pub was_held_back: bool,
+    /// Why its writes were not compacted, if so.
+    pub unsteady: Option<String>,
 }
 
 impl Trial {
-    #[cfg(test)]
-    pub fn new(rate: f64) -> Trial {
-        Trial {
-            rate,
-            seconds: 0.0,
-            latencies: crate::measured::histogram(),
-            lateness: crate::measured::histogram(),
-            errors: Errors::new(),
-            is_overrun: false,
-            own_us: 0,
-            server: None,
-        }
+    /// Nanoseconds from due time to response.
+    pub fn latencies(&self) -> Histogram<u64> {
+        self.outcome.results.latencies()
     }
 
-    pub fn of(rate: f64, outcome: &Outcome) -> Trial {
-        Trial {
-            rate,
-            seconds: outcome.results.measured.as_secs_f64(),
-            latencies: outcome.results.latencies(),
-            lateness: (*outcome.results.lateness).clone(),
-            errors: outcome.results.errors.clone(),
-            is_overrun: outcome.is_overrun,
-            own_us: outcome.client_cpu_us,
-            server: outcome.server,
-        }
-    }
-
-    pub fn meets(&self, objective: &Objective) -> bool {
-        !self.is_overrun
-            && objective
-                .missed(&self.latencies, self.errors_total())
-                .is_empty()
-    }
-
-    pub fn errors_total(&self) -> u64 {
-        errors_total(&self.errors)
+    pub fn errors(&self) -> u64 {
+        self.outcome.results.errors_total()
     }
 
     pub fn operations(&self) -> u64 {
-        self.latencies.len() + self.errors_total()
+        self.outcome.results.operations() + self.errors()
     }
 
-    /// Whether the send delay was too high for the latencies to reflect the server.
-    pub fn is_late(&self) -> bool {
-        self.lateness.value_at_quantile(0.99) > LATE_NS
+    /// A rate that left a backlog was not sustained, however lax the objective.
+    pub fn fell_behind(&self) -> bool {
+        let (outcome, results) = (&self.outcome, &self.outcome.results);
+        let has_backlog = results.operations() > results.completed() + BACKLOG_SLACK as u64;
+        let lacks_events = ((self.events + BACKLOG_SLACK) as f64) < self.events_due * 0.9;
+        outcome.is_overrun || lacks_events || (outcome.is_behind() && has_backlog)
     }
 
-    /// Whether the generator may have been the bottleneck.
-    pub fn is_client_bound(&self) -> bool {
-        self.is_late() || self.own_us as f64 / 1e6 > self.seconds * BUSY
+    pub fn meets(&self, objective: &Objective) -> bool {
+        let missed = objective.missed(&self.latencies(), self.errors());
+        !self.fell_behind() && missed.is_empty()
+    }
+
+    /// What other than the server may be why this trial missed `objective`, or was no faster.
+    pub fn limit(&self, objective: &Objective) -> Option<Limit> {
+        let explains_miss = |late: u64| {
+            let mut prompt = crate::measured::histogram();
+            for one in self.latencies().iter_recorded() {
+                let nanos = one.value_iterated_to().saturating_sub(late);
+                prompt.saturating_record_n(nanos, one.count_at_value());
+            }
+            !self.fell_behind() && objective.missed(&prompt, self.errors()).is_empty()
+        };
+        if self.was_held_back {
+            return Some(Limit::Quota);
+        }
+        let was_late = self.outcome.late_ns().is_some_and(explains_miss);
+        (was_late || self.outcome.is_generator_limit()).then_some(Limit::Generator)
     }
 }

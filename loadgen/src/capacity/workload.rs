@@ -1,20 +1,30 @@
 //! Capacity workloads: puts, point reads, range reads and a Kubernetes mix.
 
 use std::fmt;
-use std::sync::Mutex;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize};
+use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
-use rand::RngExt;
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
+use super::demand::objects;
 use crate::client::calls::{self, Values, op, paths, put};
 use crate::client::frame;
 use crate::kubernetes::model::{Model, Resource, Verb};
+use crate::session::{Called, Caller, Slot, Source};
+use crate::threads::Share;
 
 pub const PREFIX: &str = "/stoa-loadgen/capacity/";
 /// The length of a key of the simple workloads.
 pub const KEY_BYTES: usize = PREFIX.len() + "keys/00000000".len();
+/// Twice the largest value.
+const FILLER_BYTES: usize = 2 << 20;
 const RANGE_KEYS: i64 = 100;
 
 /// The available workloads.
@@ -58,7 +68,7 @@ enum Op {
 
 /// One weighted component of a workload: an operation on a set of keys.
 #[derive(Clone, Debug)]
-struct Share {
+struct Component {
     op: Op,
     prefix: String,
     keys: usize,
@@ -68,24 +78,18 @@ struct Share {
 
 /// A weighted mix of operations.
 pub struct Workload {
-    name: Name,
-    shares: Vec<Share>,
-    pub watched: Vec<String>,
-    /// The value generator and the request encoding buffer.
-    state: Mutex<(Values, BytesMut)>,
-    written: Mutex<Written>,
-}
-
-/// The puts that a workload has generated, and the size of their keys and values.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Written {
-    pub count: u64,
-    pub bytes: u64,
-}
-
-pub struct Call {
-    pub path: &'static str,
-    pub frame: Bytes,
+    pub name: Name,
+    /// Never empty. Those with the same keys are adjacent.
+    mix: Vec<Component>,
+    /// This share of the puts become gets.
+    pub read_percent: AtomicU32,
+    /// What the watches have received in this trial.
+    pub events: AtomicUsize,
+    /// Values are slices of this.
+    filler: Bytes,
+    /// Counts on, so that no trial reads the keys that the one before left in a cache.
+    next_seed: AtomicU64,
+    written_bytes: AtomicU64,
 }
 
 impl Workload {
@@ -95,121 +99,185 @@ impl Workload {
             Name::Range => Op::Range,
             _ => Op::Put,
         };
-        let share = Share {
+        let only = Component {
             op,
             prefix: format!("{PREFIX}keys/"),
             keys,
             value_bytes,
             weight: 1.0,
         };
-        Workload::new(name, vec![share], Vec::new(), seed)
+        Workload::new(name, vec![only], seed)
     }
 
-    /// Builds the model's mix of writes and reads on at most `keys` objects per type, all watched.
+    /// Builds the model's mix of writes and reads on at most `keys` objects per type.
     pub fn kubernetes(model: &Model, keys: usize, seed: u64) -> Workload {
-        let prefix = |resource: Resource| format!("{PREFIX}{}/", resource.name());
-        let share = |(resource, verb, rate): (Resource, Verb, f64)| Share {
-            op: Op::Update,
-            prefix: prefix(resource),
-            keys: model.objects(resource).clamp(1, keys),
-            // A delete logs only its key, so model it as a tiny write.
-            value_bytes: match verb {
-                Verb::Delete => 16,
-                _ => model.sizes.of(resource),
-            },
-            weight: rate,
+        let component = |op, resource: Resource, value_bytes, rate: f64| Component {
+            op,
+            prefix: format!("{PREFIX}{}/", resource.name()),
+            keys: objects(model, resource).clamp(1, keys),
+            value_bytes,
+            weight: rate / (model.writes_per_second() + model.gets_per_second()),
         };
-        let mut shares: Vec<Share> = model.writes().into_iter().map(share).collect();
-        shares.push(Share {
-            op: Op::Get,
-            prefix: prefix(Resource::Pods),
-            keys: model.objects(Resource::Pods).clamp(1, keys),
-            value_bytes: model.sizes.pod,
-            weight: model.gets_per_second(),
-        });
-        shares.retain(|share| share.weight > 0.0);
-        let watched = Resource::ALL.map(prefix).into();
-        Workload::new(Name::Kubernetes, shares, watched, seed)
+        let write = |(resource, verb, rate)| match verb {
+            // A delete logs only its key, so model it as a tiny write.
+            Verb::Delete => component(Op::Update, resource, 16, rate),
+            _ => component(Op::Update, resource, model.sizes.of(resource), rate),
+        };
+        let mut mix: Vec<Component> = model.writes().into_iter().map(write).collect();
+        let gets = model.gets_per_second();
+        mix.push(component(Op::Get, Resource::Pods, 0, gets));
+        mix.sort_by_key(|one| (one.prefix.clone(), std::cmp::Reverse(one.value_bytes)));
+        Workload::new(Name::Kubernetes, mix, seed)
     }
 
-    fn new(name: Name, shares: Vec<Share>, watched: Vec<String>, seed: u64) -> Workload {
+    fn new(name: Name, mix: Vec<Component>, seed: u64) -> Workload {
         Workload {
             name,
-            shares,
-            watched,
-            written: Mutex::default(),
-            state: Mutex::new((Values::new(seed, 2 << 20), BytesMut::new())),
+            mix,
+            events: 0.into(),
+            read_percent: 0.into(),
+            filler: Values::new(seed, FILLER_BYTES).cut(FILLER_BYTES),
+            next_seed: seed.into(),
+            written_bytes: 0.into(),
         }
     }
 
-    pub fn name(&self) -> &'static str {
-        self.name.name()
+    /// One component for each set of keys.
+    fn sets(&self) -> impl Iterator<Item = &Component> {
+        let sets = self.mix.chunk_by(|a, b| a.prefix == b.prefix);
+        sets.map(|same| &same[0])
     }
 
-    pub fn written(&self) -> Written {
-        *self.written.lock().expect("no thread panics")
+    pub fn keys(&self) -> u64 {
+        self.sets().map(|set| set.keys as u64).sum()
     }
 
-    fn count(&self, key: &[u8], value: &[u8]) {
-        let mut sum = self.written.lock().expect("no thread panics");
-        sum.count += 1;
-        sum.bytes += (key.len() + value.len()) as u64;
-    }
-
-    /// The puts that prefill the workload's keys.
-    pub fn pairs(&self) -> Vec<pb::PutRequest> {
-        let values = &mut self.state.lock().expect("no thread panics").0;
-        let mut done: Vec<&str> = Vec::new();
-        let mut pairs = Vec::new();
-        for share in &self.shares {
-            if done.contains(&share.prefix.as_str()) {
-                continue;
-            }
-            for number in 0..share.keys {
-                let value = values.cut(share.value_bytes);
-                let key = key(&share.prefix, number);
-                self.count(&key, &value);
-                pairs.push(put(key, value));
-            }
-            done.push(&share.prefix);
+    /// Cuts the keys down to a quarter of `room_bytes` if they would take over half of it.
+    pub fn fit(&mut self, room_bytes: u64) {
+        let bytes = |set: &Component| set.keys * (2 * KEY_BYTES + set.value_bytes);
+        let times = room_bytes as f64 / self.sets().map(bytes).sum::<usize>() as f64;
+        for one in self.mix.iter_mut().filter(|_| times < 2.0) {
+            one.keys = 1 + (one.keys as f64 * times / 4.0) as usize;
         }
-        pairs
     }
 
-    pub fn next(&self) -> Call {
-        let (values, buffer) = &mut *self.state.lock().expect("no thread panics");
-        let sum: f64 = self.shares.iter().map(|share| share.weight).sum();
-        let mut left = values.random_fraction() * sum;
-        let at = self.shares.iter().position(|share| {
-            left -= share.weight;
+    /// The prefixes that an apiserver watches.
+    pub fn watched(&self) -> Vec<String> {
+        let is_watched = |one: &&Resource| self.name == Name::Kubernetes && one.is_cached();
+        let all = Resource::ALL.iter().filter(is_watched);
+        all.map(|one| format!("{PREFIX}{}/", one.name())).collect()
+    }
+
+    /// The share of the operations that an apiserver hears of.
+    pub fn watched_share(&self) -> f64 {
+        let writes = self.mix.iter().filter(|one| matches!(one.op, Op::Update));
+        let watched = writes.filter(|one| self.watched().contains(&one.prefix));
+        watched.map(|one| one.weight).sum()
+    }
+
+    pub fn writes(&self) -> bool {
+        matches!(self.name, Name::Put | Name::Kubernetes) && self.read_percent.load(Relaxed) < 100
+    }
+
+    /// The keys and values of all puts so far.
+    pub fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Relaxed)
+    }
+
+    fn random(&self) -> SmallRng {
+        SmallRng::seed_from_u64(self.next_seed.fetch_add(1, Relaxed))
+    }
+
+    /// One thread's puts that create the keys.
+    pub fn fill(&self, share: Share) -> impl Iterator<Item = pb::PutRequest> {
+        let mut random = self.random();
+        let sets = self.sets();
+        sets.flat_map(move |set| share.of(set.keys).map(move |number| (set, number)))
+            .map(move |(set, number)| self.put(set, key(set, number), &mut random))
+    }
+
+    /// The puts of the mix, until all threads together have written `bytes` in all.
+    pub fn history(&self, bytes: u64) -> impl Iterator<Item = pb::PutRequest> {
+        let mut random = self.random();
+        let next = move || {
+            let (one, key) = self.draw(&mut random);
+            let is_write = matches!(one.op, Op::Put | Op::Update);
+            let is_due = self.writes() && self.written_bytes() < bytes;
+            is_due.then(|| is_write.then(|| self.put(one, key, &mut random)))
+        };
+        std::iter::from_fn(next).flatten()
+    }
+
+    fn put(&self, of: &Component, key: Bytes, random: &mut SmallRng) -> pb::PutRequest {
+        let from = random.random_range(0..=FILLER_BYTES - of.value_bytes);
+        let bytes = (key.len() + of.value_bytes) as u64;
+        self.written_bytes.fetch_add(bytes, Relaxed);
+        put(key, self.filler.slice(from..from + of.value_bytes))
+    }
+
+    fn draw(&self, random: &mut SmallRng) -> (&Component, Bytes) {
+        let mut left: f64 = random.random();
+        let drawn = self.mix.iter().find(|one| {
+            left -= one.weight;
             left < 0.0
         });
-        let last = self.shares.len() - 1;
-        let share = &self.shares[at.unwrap_or(last)];
-        let number = values.random.random_range(0..share.keys.max(1));
-        let key = key(&share.prefix, number);
-        let value = match share.op {
-            Op::Put | Op::Update => values.cut(share.value_bytes),
-            Op::Get | Op::Range => Bytes::new(),
-        };
-        if matches!(share.op, Op::Put | Op::Update) {
-            self.count(&key, &value);
-        }
-        let (path, frame) = match share.op {
-            Op::Put => (paths::PUT, frame(buffer, &put(key, value))),
-            Op::Get => (paths::RANGE, frame(buffer, &read(key, Bytes::new(), 1))),
+        let drawn = drawn.unwrap_or(&self.mix[0]);
+        (drawn, key(drawn, random.random_range(0..drawn.keys)))
+    }
+
+    /// The path and the request of a random operation.
+    fn next(&self, random: &mut SmallRng, buffer: &mut BytesMut) -> (&'static str, Bytes) {
+        let (one, key) = self.draw(random);
+        match one.op {
+            Op::Put if !random.random_ratio(self.read_percent.load(Relaxed), 100) => {
+                (paths::PUT, frame(buffer, &self.put(one, key, random)))
+            }
+            Op::Put | Op::Get => (paths::RANGE, frame(buffer, &read(key, Bytes::new(), 1))),
             Op::Range => {
-                let end = format!("{}~", share.prefix).into();
+                let end = calls::prefix_end(&one.prefix);
                 (paths::RANGE, frame(buffer, &read(key, end, RANGE_KEYS)))
             }
-            Op::Update => (paths::TXN, frame(buffer, &update(key, value))),
-        };
-        Call { path, frame }
+            Op::Update => (
+                paths::TXN,
+                frame(buffer, &update(self.put(one, key, random))),
+            ),
+        }
     }
 }
 
-fn key(prefix: &str, number: usize) -> Bytes {
-    format!("{prefix}{number:08}").into()
+pub struct Client {
+    workload: Arc<Workload>,
+    slot: Rc<Slot>,
+    random: SmallRng,
+}
+
+impl Source for Workload {
+    type Client = Client;
+
+    fn client(self: &Arc<Self>, slot: &Rc<Slot>, _: u64) -> Client {
+        Client {
+            workload: self.clone(),
+            slot: slot.clone(),
+            random: self.random(),
+        }
+    }
+}
+
+impl Caller for Client {
+    async fn call(&mut self, due: Instant) -> Called {
+        let name = self.workload.name.name();
+        let send = async {
+            let channel = self.slot.channel().await?;
+            let (path, request) = self.workload.next(&mut self.random, &mut BytesMut::new());
+            channel.count(path, request).await
+        };
+        let result = send.await.map(|_| Some(due));
+        Called { name, result }
+    }
+}
+
+fn key(of: &Component, number: usize) -> Bytes {
+    format!("{}{number:08}", of.prefix).into()
 }
 
 fn read(key: Bytes, range_end: Bytes, limit: i64) -> pb::RangeRequest {
@@ -222,15 +290,15 @@ fn read(key: Bytes, range_end: Bytes, limit: i64) -> pb::RangeRequest {
 
 /// Puts the key if it exists and reads it otherwise. This costs the server as much as
 /// kube-apiserver's update but needs no revision tracking.
-fn update(key: Bytes, value: Bytes) -> pb::TxnRequest {
+fn update(put: pb::PutRequest) -> pb::TxnRequest {
     let compare = pb::Compare {
         result: pb::compare::CompareResult::Greater as i32,
-        ..calls::unchanged(&key, 0)
+        ..calls::unchanged(&put.key, 0)
     };
     pb::TxnRequest {
         compare: vec![compare],
-        failure: vec![op(Request::RequestRange(calls::read(key.clone())))],
-        success: vec![op(Request::RequestPut(put(key, value)))],
+        failure: vec![op(Request::RequestRange(calls::read(put.key.clone())))],
+        success: vec![op(Request::RequestPut(put))],
     }
 }
 
@@ -243,9 +311,9 @@ mod tests {
         let model = Model::of_nodes(5000);
         let workload = Workload::kubernetes(&model, 100, 1);
         let draws = 20_000;
-        let mut gets = 0;
+        let (mut gets, mut random) = (0, workload.random());
         for _ in 0..draws {
-            gets += usize::from(workload.next().path == paths::RANGE);
+            gets += usize::from(workload.next(&mut random, &mut BytesMut::new()).0 == paths::RANGE);
         }
         let asked = model.gets_per_second() + model.writes_per_second();
         let expected = model.gets_per_second() / asked * f64::from(draws);
@@ -253,11 +321,9 @@ mod tests {
             (gets as f64 / expected - 1.0).abs() < 0.2,
             "{gets} of {expected}"
         );
-        // Each key is prefilled once, even if several shares use it.
-        let pairs = workload.pairs();
-        let pods = pairs
-            .iter()
-            .filter(|pair| pair.key.windows(6).any(|w| w == b"/pods/"));
+        // Each key is prefilled once, even if several components use it.
+        let pairs = workload.fill(Share::WHOLE);
+        let pods = pairs.filter(|pair| pair.key.windows(6).any(|w| w == b"/pods/"));
         assert_eq!(pods.count(), 100);
     }
 }

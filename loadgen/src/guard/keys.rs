@@ -76,6 +76,15 @@ pub async fn survey(servers: &Servers, prefix: &str) -> Result<Content, Status> 
     Ok(content)
 }
 
+/// The number of keys under `prefix`, and the revision at which they were counted.
+pub async fn count(servers: &Servers, prefix: &str) -> Result<(u64, i64), Status> {
+    let mut request = Listing::of(prefix).request;
+    request.count_only = true;
+    let answer = servers.range(&request).await?;
+    let revision = answer.header.unwrap_or_default().revision;
+    Ok((answer.count.unsigned_abs(), revision))
+}
+
 /// Whether the store has a key that is under none of `prefixes`.
 pub async fn exists_outside(servers: &Servers, prefixes: &[String]) -> Result<bool, Status> {
     let mut prefixes = prefixes.to_vec();

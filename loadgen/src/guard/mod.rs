@@ -27,10 +27,12 @@ use servers::Servers;
 use crate::client::{Channel, Gate, Options, Status};
 use crate::progress::{Progress, Stop};
 use crate::report::number;
-use crate::shape::Shape;
+use crate::shape::{Product, Shape};
 
 /// Where Kubernetes keeps its objects.
 pub const REGISTRY: &str = "/registry/";
+
+pub const SHARED: &str = "a store that may hold other keys is never compacted";
 
 /// Interval between looks at the store's size.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -113,6 +115,7 @@ pub struct Guard {
     reclaimed_to: Cell<u64>,
     /// Whether foreign keys were ever seen. Such a store is never compacted.
     is_shared: Cell<bool>,
+    was_held_back: Cell<bool>,
     watcher: RefCell<Option<AbortHandle>>,
     notes: RefCell<Notes>,
     stop: Stop,
@@ -149,6 +152,7 @@ impl Guard {
             usage: Cell::new(admitted.usage),
             reclaimed_to: Cell::new(0),
             is_shared: Cell::new(admitted.is_shared),
+            was_held_back: Cell::new(false),
             watcher: RefCell::default(),
             notes: RefCell::new(notes),
             stop,
@@ -164,6 +168,34 @@ impl Guard {
     /// `None` if there is no quota.
     pub fn quota_bytes(&self) -> Option<u64> {
         self.notes.borrow().quota_bytes
+    }
+
+    /// The room for the run's keys. On its own store that follows from the quota alone, so that
+    /// two runs fill it alike.
+    pub async fn key_room_bytes(&self) -> u64 {
+        match self.is_shared.get() {
+            true => self.room_bytes().await,
+            false => self.limits.stop,
+        }
+    }
+
+    /// How much the store may still grow before the run is stopped.
+    pub async fn room_bytes(&self) -> u64 {
+        self.poll_usage().await;
+        let used = self.usage.get().in_use_bytes;
+        let cleanup = quota::cleanup_bytes(&self.scope, used);
+        self.limits.stop.saturating_sub(used + cleanup)
+    }
+
+    /// Whether writes have waited for room since the last call.
+    pub fn take_held_back(&self) -> bool {
+        self.was_held_back.take()
+    }
+
+    /// Ends the run early, with a warning.
+    pub fn abort(&self, why: &str) {
+        self.notes.borrow_mut().warn(why);
+        self.stop.set();
     }
 
     /// Names the endpoint that is meant to be down, and so is not defragmented.
@@ -204,12 +236,17 @@ impl Guard {
             let Some(usage) = self.poll_usage().await else {
                 continue;
             };
-            let own = usage.bytes.saturating_sub(foreign);
-            let size = usage.bytes + quota::cleanup_bytes(&self.scope, own);
+            // Stoa's quota leaves out the garbage of compactions, which it collects by itself.
+            let bytes = match self.shape.product {
+                Some(Product::Stoa) if foreign == 0 => usage.in_use_bytes,
+                _ => usage.bytes,
+            };
+            let size = bytes + quota::cleanup_bytes(&self.scope, bytes.saturating_sub(foreign));
             let room = self.limits.room(size, &self.scope);
             self.gate.set_budget(counted + room);
             let waiting = self.gate.take_waiting();
             self.notes.borrow_mut().writes_held_back |= waiting > 0;
+            self.was_held_back.update(|was| was || waiting > 0);
             if size >= self.limits.stop || waiting > room || usage.has_alarm {
                 self.stop_at_quota(usage);
             }
@@ -234,7 +271,7 @@ impl Guard {
     }
 
     /// Whether the store holds the run's keys alone. False if that cannot be found out.
-    async fn is_exclusive(&self) -> bool {
+    pub async fn is_exclusive(&self) -> bool {
         if self.is_shared.get() {
             return false;
         }
@@ -252,6 +289,23 @@ impl Guard {
             self.notes.borrow_mut().warn(text);
         }
         may
+    }
+
+    /// Compacts to `revision` if the store holds nothing but the run's `own_keys`. Counting them
+    /// finds a foreign key among them without a listing. Returns the revision of that count.
+    pub async fn compact(&self, revision: i64, own_keys: u64) -> Result<i64, String> {
+        let failed = |status| format!("a compaction failed ({status})");
+        let (mut found, mut newest) = (0, 0);
+        for prefix in &self.scope.written {
+            let counted = keys::count(&self.servers, prefix).await.map_err(failed)?;
+            (found, newest) = (found + counted.0, counted.1);
+        }
+        self.is_shared.update(|was| was || found != own_keys);
+        if !self.may_compact().await {
+            return Err(SHARED.to_owned());
+        }
+        self.servers.compact(revision).await.map_err(failed)?;
+        Ok(newest)
     }
 
     /// Deletes the generated keys of the scope.

@@ -17,6 +17,8 @@ const TOMBSTONE_BYTES: u64 = 64;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Usage {
     pub bytes: u64,
+    /// Without the space that compactions have freed.
+    pub in_use_bytes: u64,
     pub has_alarm: bool,
 }
 
@@ -25,10 +27,12 @@ impl Usage {
     pub fn of<'a>(statuses: impl Iterator<Item = &'a pb::StatusResponse>) -> Option<Usage> {
         let one = |status: &pb::StatusResponse| Usage {
             bytes: status.db_size.unsigned_abs(),
+            in_use_bytes: status.db_size_in_use.unsigned_abs(),
             has_alarm: status.errors.iter().any(|text| text.contains("NOSPACE")),
         };
         statuses.map(one).reduce(|a, b| Usage {
             bytes: a.bytes.max(b.bytes),
+            in_use_bytes: a.in_use_bytes.max(b.in_use_bytes),
             has_alarm: a.has_alarm || b.has_alarm,
         })
     }

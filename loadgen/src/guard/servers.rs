@@ -78,21 +78,24 @@ impl Servers {
         join_all(self.lines.iter().map(ask)).await
     }
 
-    /// Drops all history and defragments each server that answers, one at a time.
-    pub async fn reclaim(&self) -> Result<(), Status> {
-        let now = self.range(&calls::read("\0")).await?;
+    /// Drops the history before `revision`, and waits until it is gone.
+    pub async fn compact(&self, revision: i64) -> Result<(), Status> {
         let request = pb::CompactionRequest {
-            revision: now.header.unwrap_or_default().revision,
+            revision,
             physical: true,
         };
-        match self
-            .call(async |channel| channel.compact(&request).await)
-            .await
-        {
+        let compact = async |channel: Channel| channel.compact(&request).await;
+        match self.call(compact).await {
             // It is compacted that far already.
-            Err(status) if status.code == Status::OUT_OF_RANGE => {}
-            compacted => drop(compacted?),
+            Err(status) if status.code == Status::OUT_OF_RANGE => Ok(()),
+            compacted => compacted.map(drop),
         }
+    }
+
+    /// Drops all history and defragments each server that answers, one at a time.
+    pub async fn reclaim(&self) -> Result<(), Status> {
+        let now = self.range(&calls::read("\0")).await?.header;
+        self.compact(now.unwrap_or_default().revision).await?;
         let mut all = Ok(());
         for (number, line) in self.lines.iter().enumerate() {
             if self.absent.get() == Some(number) {

@@ -14,6 +14,7 @@ mod terminal;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashMap;
 use std::path::PathBuf;
 
 use hdrhistogram::Histogram;
@@ -105,6 +106,16 @@ pub struct Table {
     /// Names of the columns, with units.
     pub columns: Vec<String>,
     pub rows: Vec<Vec<String>>,
+    /// For a heat map, the shade of the cell in each row and column.
+    pub heat: HashMap<(usize, usize), f64>,
+}
+
+pub struct HeatCell {
+    /// Its row and its column.
+    pub labels: [String; 2],
+    pub text: String,
+    /// From -1 (orange) over 0 (no colour) to 1 (blue).
+    pub heat: f64,
 }
 
 impl Table {
@@ -118,7 +129,31 @@ impl Table {
             title: title.into(),
             columns: columns.into_iter().map(Into::into).collect(),
             rows: rows.into_iter().map(Into::into).collect(),
+            heat: HashMap::new(),
         }
+    }
+
+    /// Rows and columns come in the order of their first cells.
+    pub fn heat_map(title: &str, cells: impl Iterator<Item = HeatCell>) -> Table {
+        let mut map = Table::new(title, ["load"], Vec::<Vec<String>>::new());
+        for cell in cells {
+            let [row, column] = cell.labels;
+            let y = map.rows.iter().take_while(|it| it[0] != row).count();
+            let x = map.columns.iter().take_while(|it| **it != column).count();
+            map.rows.resize(map.rows.len().max(y + 1), vec![row]);
+            map.columns.resize(map.columns.len().max(x + 1), column);
+            map.rows[y].resize(map.columns.len(), String::new());
+            map.rows[y][x] = cell.text;
+            map.heat.insert((y, x), cell.heat.clamp(-1.0, 1.0));
+        }
+        map
+    }
+
+    /// The CSS colour of a cell, pale enough to read on.
+    fn shade(&self, row: usize, column: usize) -> Option<String> {
+        let heat = self.heat.get(&(row, column))?;
+        let (colour, percent) = (u8::from(*heat < 0.0), heat.abs() * 55.0);
+        Some(format!("var(--s{colour}) {percent:.0}%"))
     }
 
     /// The header and all rows, padded to equal length. Each cell is paired with whether it is

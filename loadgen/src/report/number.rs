@@ -50,6 +50,11 @@ pub fn rate(per_second: f64) -> String {
     format!("{}/s", plain(per_second))
 }
 
+/// Marks a formatted number if it is only a lower bound: `≥ 400/s`.
+pub fn at_least(is_bound: bool, number: &str) -> String {
+    format!("{}{number}", if is_bound { "≥ " } else { "" })
+}
+
 /// Formats a size in the largest binary unit that fits: `4 KiB`, `1.5 GiB`.
 pub fn bytes(number: u64) -> String {
     let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];

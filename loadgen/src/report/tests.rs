@@ -44,6 +44,7 @@ fn evil_everywhere() -> Report {
                 title: title(),
                 columns: vec![title()],
                 rows: vec![vec![title()]],
+                ..Table::default()
             }),
             Part::Plot(Plot::Percentiles {
                 title: title(),
@@ -108,6 +109,7 @@ fn text_aligns_numbers_and_ends_with_verdict() {
                 strings(&["wal", "45,600/s", "here"]),
                 strings(&["overwrite-fdatasync", "812/s"]),
             ],
+            ..Table::default()
         })],
         ..Report::default()
     };

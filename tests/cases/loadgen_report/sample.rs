@@ -103,6 +103,7 @@ fn syncs() -> Table {
         title: "Sync latency of /mnt/fast/etcd".to_owned(),
         columns: strings(&columns),
         rows,
+        ..Table::default()
     }
 }
 
@@ -265,6 +266,7 @@ pub fn extreme() -> Report {
                 title: long.clone(),
                 columns: vec![long.clone(), evil.clone()],
                 rows: vec![vec![evil.clone(), long.clone()], vec![long.clone()]],
+                ..Table::default()
             }),
             Part::Plot(Plot::Percentiles {
                 title: evil.clone(),

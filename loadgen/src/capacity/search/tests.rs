@@ -16,7 +16,11 @@ struct FakeServer {
 impl Load for FakeServer {
     async fn hold(&mut self, rate: f64, span: Duration) -> Result<Trial, String> {
         self.tried.push(rate);
-        let mut held = Trial::new(rate);
+        let mut trial = Trial {
+            rate,
+            ..Trial::default()
+        };
+        let results = &mut trial.outcome.results;
         let limit = if span > Duration::from_secs(10) {
             self.long
         } else {
@@ -25,16 +29,18 @@ impl Load for FakeServer {
         let is_late = self.late.contains(&(self.tried.len() - 1));
         let ms = if rate <= limit && !is_late { 1 } else { 1000 };
         if is_late {
-            held.lateness.record(500_000_000).unwrap();
+            results.lateness.note(999_000_000);
         }
-        held.latencies.record(ms * 1_000_000).unwrap();
-        Ok(held)
+        let tally = results.by_operation.entry("put".into()).or_default();
+        tally.latencies.note(ms * 1_000_000);
+        Ok(trial)
     }
 }
 
 const PLAN: Plan = Plan {
     first: 100.0,
     most: 100_000.0,
+    needed: 50.0,
     near: 0.05,
     trial: Duration::from_secs(5),
     hold: Duration::from_secs(60),
@@ -53,9 +59,7 @@ fn searched_late(short: f64, long: f64, late: std::ops::Range<usize>) -> (Search
         tried: Vec::new(),
     };
     let objective = Objective::parse("p99<10ms").unwrap();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .build()
-        .unwrap();
+    let runtime = crate::threads::runtime().unwrap();
     let found = runtime.block_on(search(&mut load, &objective, PLAN, || false));
     (found.unwrap(), load.tried)
 }
@@ -73,6 +77,7 @@ fn finds_max_rate_within_tolerance() {
 fn unsustained_rate_is_rejected() {
     let (rate, _) = searched(1000.0, 800.0);
     assert!((700.0..=800.0).contains(&rate), "{rate}");
+    assert_eq!(searched(1000.0, 50.0).0, PLAN.needed);
 }
 
 #[test]
@@ -84,7 +89,7 @@ fn search_respects_max_rate_and_may_find_none() {
 }
 
 #[test]
-fn interrupted_trial_gives_no_result() {
+fn an_interrupted_search_gives_a_lower_bound() {
     let objective = Objective::parse("p99<10ms").unwrap();
     for cut_in in 1..20 {
         let mut load = FakeServer {
@@ -96,18 +101,28 @@ fn interrupted_trial_gives_no_result() {
         // Simulate Ctrl-C during trial `cut_in`.
         let looks = std::cell::Cell::new(0);
         let is_over = || looks.replace(looks.get() + 1) >= 2 * cut_in - 1;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .build()
-            .unwrap();
+        let runtime = crate::threads::runtime().unwrap();
         let found = runtime.block_on(search(&mut load, &objective, PLAN, is_over));
         let found = found.unwrap();
         let is_whole = found.steps.len() == load.tried.len();
-        assert_eq!(
-            found.found.is_some(),
-            is_whole,
-            "{cut_in}: {:?}",
-            load.tried
-        );
+        assert_eq!(found.found.is_some(), is_whole, "{:?}", load.tried);
+        assert_eq!(found.limit, (!is_whole).then_some(Limit::EarlyEnd));
+        let passed = load.tried.iter().take(cut_in - 1).filter(|it| **it <= 1e3);
+        assert_eq!(found.rate(), passed.copied().fold(0.0, f64::max));
+    }
+}
+
+#[test]
+fn a_rate_that_leaves_a_backlog_is_not_met() {
+    for (completed, events, is_met) in [(9900, 9900, true), (7000, 9900, false), (9900, 9, false)] {
+        let mut trial = Trial::default();
+        (trial.events, trial.events_due) = (events, 1e4);
+        trial.outcome.is_open_loop = true;
+        let tallies = &mut trial.outcome.results.by_operation;
+        let tally = tallies.entry("put".into()).or_default();
+        (0..10_000).for_each(|_| tally.latencies.note(900_000_000));
+        tally.completed = completed;
+        assert_eq!(trial.meets(&Objective::parse("p99<1s").unwrap()), is_met);
     }
 }
 
@@ -115,10 +130,10 @@ fn interrupted_trial_gives_no_result() {
 fn rate_is_retried_when_generator_lags() {
     let (found, tried) = searched_late(1000.0, 1000.0, 1..2);
     assert_eq!(tried[..4], [100.0, 200.0, 200.0, 400.0]);
-    assert!(found.rate() > 900.0 && !found.is_client_bound());
+    assert!(found.rate() > 900.0 && found.limit.is_none());
     // If the retry lags too, the result is flagged as limited by the generator.
     let (found, tried) = searched_late(1e9, 1e9, 2..4);
     assert_eq!(tried[..4], [100.0, 200.0, 400.0, 400.0]);
     assert!(found.rate() < 400.0);
-    assert!(found.is_client_bound());
+    assert_eq!(found.limit, Some(Limit::Generator));
 }

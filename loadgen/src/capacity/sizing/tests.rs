@@ -3,29 +3,17 @@
 
 use super::*;
 use crate::capacity::footprint::{Growth, Memory, Sample};
-use crate::capacity::workload::Written;
 use crate::kubernetes::model::Model;
 
 /// 1,000 writes of 1,000 bytes to a store of 1 MB.
 fn growth(revision: i64, store_bytes: i64) -> Growth {
-    let before = Sample {
-        written: Written::default(),
-        revision: 0,
-        store_bytes: 1_000_000,
+    let sample = |written_bytes, revision, store_bytes| Sample {
+        written_bytes,
+        revision,
+        store_bytes,
     };
-    let written = Written {
-        count: 1000,
-        bytes: 1_000_000,
-    };
-    let mut growth = Growth::default();
-    growth.add(
-        before,
-        Sample {
-            written,
-            revision,
-            store_bytes,
-        },
-    );
+    let (mut growth, before) = (Growth::default(), sample(0, 0, 1_000_000));
+    growth.add(before, sample(1_000_000, revision, store_bytes), 1000);
     growth
 }
 
@@ -51,10 +39,11 @@ fn sizing(product: Option<Product>) -> Sizing {
             history_seconds: 600.0,
         },
         highest: 6000.0,
-        most: 1e6,
+        limit: None,
         footprint: Footprint {
             growth: growth(1000, 2_500_000),
             memory,
+            ..Footprint::default()
         },
         copy_speed: Ok(1e8),
         outage: None,
@@ -71,7 +60,7 @@ fn answers_follow_from_the_measurements() {
     let [_, _, memory, disk, ..] = values(Product::Stoa);
     assert_eq!(
         [memory, disk],
-        [Some(440.8e6), Some(7704.0 * MIB + 140.8e6)]
+        [Some(440.8e6), Some(7104.0 * MIB + 140.8e6)]
     );
 }
 
@@ -97,12 +86,12 @@ fn a_capped_search_shows_no_lack_of_headroom() {
         ..sizing(None)
     };
     assert_eq!(sizing.headroom().unwrap().value, Some(-0.25));
-    assert_eq!(sizing.shortfalls(None).len(), 1);
-    sizing.most = 1200.0;
-    assert!(sizing.headroom().unwrap_err().contains("--max-rate"));
-    assert!(sizing.shortfalls(None).is_empty());
-    (sizing.most, sizing.highest) = (200.0, 200.0);
-    assert!(sizing.shortfalls(None)[0].contains("raise --max-rate"));
+    assert!(sizing.shortfall().is_some());
+    sizing.limit = Some(Limit::Generator);
+    assert!(sizing.headroom().unwrap_err().contains("too early"));
+    assert_eq!(sizing.shortfall(), None);
+    sizing.highest = 200.0;
+    assert!(sizing.shortfall().unwrap().contains("not tested"));
 }
 
 #[test]
