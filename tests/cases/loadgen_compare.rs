@@ -39,7 +39,7 @@ fn compare(a: impl AsRef<[u8]>, b: impl AsRef<[u8]>) -> Compared {
 fn bench(changes: Value) -> String {
     let mut report = json!({
         "format": "stoa-loadgen", "version": 1, "command": "bench",
-        "arguments": ["bench", "--clients", "8", "--seed", "1", "--json", "a.json"],
+        "arguments": ["bench", "--conns", "8", "--seed", "1", "--json", "a.json"],
         "machine": { "cpus": 2, "booted": "yesterday" }, "summary": { "verdict": "p99 400 µs" },
         "operations_per_second": 1000.0, "errors": 0, "latency_us": { "p50": 100, "p99": 400 },
     });
@@ -61,17 +61,17 @@ fn columns(rows: &Value, keys: [&str; 3]) -> Value {
 #[test]
 fn ratios_directions_and_differences_are_shown() {
     let b = bench(json!({
-        "arguments": ["bench", "--seed=1", "--check", "--clients=64", "--json", "b.json"],
+        "arguments": ["bench", "--seed=1", "--wipe", "--conns=64", "--json", "b.json"],
         "machine": { "cpus": 16, "booted": "today" }, "server": { "members": 3 },
-        "operations_per_second": 2500, "errors": 7, "latency_us": { "p50": 102, "p99": 800 },
+        "operations_per_second": 2500, "latency_us": { "p50": 102, "p99": 800 },
         "server_rss_bytes": 1024,
     }));
     let out = compare(bench(json!({})), b);
     let figures = json!([
+        ["errors", null, "same"],
         ["operations", 2.5, "B"],
         ["latency, p50", 1.02, "same"],
         ["latency, p99", 2.0, "A"],
-        ["errors", null, "A"],
         ["server memory", null, null],
     ]);
     assert_eq!(
@@ -79,8 +79,8 @@ fn ratios_directions_and_differences_are_shown() {
         figures
     );
     let differences = json!([
-        ["--check", null, "given"],
-        ["--clients", "8", "64"],
+        ["--conns", "8", "64"],
+        ["--wipe", null, "given"],
         ["cpus", "2", "16"],
         ["members", null, "3"],
     ]);
@@ -90,7 +90,7 @@ fn ratios_directions_and_differences_are_shown() {
     );
     for text in [out.said, out.html] {
         assert!(
-            text.contains("2,500/s") && text.contains("better in 1, worse in 2"),
+            text.contains("2,500/s") && text.contains("better in 1, worse in 1"),
             "{text}"
         );
     }
@@ -101,6 +101,63 @@ fn a_run_without_answers_does_not_win_on_latency() {
     let silent = json!({ "operations_per_second": 0, "latency_us": { "p99": 0, "count": 0 } });
     let out = compare(bench(json!({})), bench(silent));
     assert!(out.said.contains("better in 0, worse in 1"), "{}", out.said);
+}
+
+/// The ranking of the figure `name`, or why it has none.
+fn ranking(a: Value, b: Value, name: &str) -> String {
+    let out = compare(bench(a), bench(b));
+    let mut figures = out.json["figures"].as_array().expect(&out.said).iter();
+    let figure = figures.find(|it| it["name"] == name).unwrap();
+    let said = figure["winner"].as_str().or(figure["not_ranked"].as_str());
+    said.unwrap().to_owned()
+}
+
+#[test]
+fn a_rate_is_ranked_only_if_its_run_supports_that() {
+    let cases = json!([
+        [9000, { "operations_in_time": 800, "measured_seconds": 1 }, "A"],
+        [9000, { "errors": 7 }, "errors"],
+        [9000, { "complete": false }, "ended early"],
+        [9000, { "value_size": 1 }, "different loads"],
+        [9000, { "arguments": ["bench", "--range-keys=1"] }, "different loads"],
+        [9000, { "arguments": ["bench", "--range-keys=100"] }, "B"],
+        [9000, { "generator": { "was_limit": true } }, "B"],
+        [500, { "generator": { "was_limit": true } }, "generator was the limit"],
+    ]);
+    for case in cases.as_array().unwrap() {
+        let mut b = case[1].clone();
+        b["operations_per_second"] = case[0].clone();
+        assert_eq!(ranking(json!({}), b, "operations"), case[2], "{case}");
+    }
+}
+
+#[test]
+fn bounds_noise_and_unsafe_disks_decide_no_ranking() {
+    let search = |rate: u32, tried: u32| {
+        let one = json!({ "operations_per_second": rate, "steps": [{ "rate": tried }] });
+        json!({ "command": "capacity", "searches": [one] })
+    };
+    let nodes = |held: u32| json!({ "command": "kubernetes", "nodes_held": held });
+    let sweep = |rates: [u32; 3]| {
+        let point = json!({ "operations_per_second": rates[1], "rounds": { "rates": rates } });
+        json!({ "command": "capacity", "sweep": [point] })
+    };
+    let disk = |rate: u32, gravity: &str| {
+        let number = json!({ "what": "syncs", "unit": "1/s", "measured": rate, "is_limit": false });
+        let disk = json!({ "etcd": { "numbers": [number] }, "findings": [{ "gravity": gravity }] });
+        json!({ "command": "disk", "disks": [disk] })
+    };
+    let (point, syncs) = ("0% reads, 0 B, 0 clients", "etcd: syncs, 1/s");
+    for (a, b, name, expected) in [
+        (search(4, 4), search(8, 9), "operations", "lower bound"),
+        (search(4, 5), search(8, 8), "operations", "B"),
+        (nodes(100), nodes(200), "nodes held", "lower bound"),
+        (sweep([1, 2, 5]), sweep([4, 6, 7]), point, "ranges overlap"),
+        (sweep([1, 2, 3]), sweep([4, 6, 7]), point, "B"),
+        (disk(1, "note"), disk(9, "unfit"), syncs, "may lose data"),
+    ] {
+        assert_eq!(ranking(a, b, name), expected);
+    }
 }
 
 #[test]
@@ -220,7 +277,7 @@ fn the_reports_of_every_command_compare_also_with_older_ones() {
         let out = compare(as_first_builds_wrote(&run.stdout), &run.stdout);
         let mut lines = out.said.lines();
         assert!(
-            lines.any(|line| line.contains(figure) && line.ends_with("same")),
+            lines.any(|line| line.contains(figure) && !line.contains("one run only")),
             "{}",
             out.said
         );

@@ -77,9 +77,12 @@ fn a_plan_and_a_comparison_are_readable_on_a_phone_and_on_a_desktop() {
         "capacity {quick} --json a.json --endpoints {}",
         target.endpoint()
     );
+    let sweep = plan.replace(quick, "--sweep --keys 9 --trial 1s --rounds 1 --clients 1");
     for (words, shown) in [
         (plan.as_str(), " at 400/s</title>"),
         ("compare a.json a.json", "B / A"),
+        (sweep.as_str(), "--heat: var"),
+        ("compare a.json a.json", "--heat: var"),
     ] {
         let mut command = Command::new(loadgen().unwrap());
         command.args(words.split(' ')).args(["--html", "out.html"]);

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::report::saved::{items, text};
+use crate::{bench, capacity, kubernetes};
 
 /// Flags and properties that do not bear on a result.
 const IGNORED: [&str; 9] = [
@@ -19,6 +21,12 @@ const IGNORED: [&str; 9] = [
     "booted",
     "unknown",
 ];
+
+/// Flags that leave the work of a figure as it is, or whose effect a report's own keys tell better.
+const NOT_LOAD: &str = "endpoints cacert cert key insecure-skip-tls-verify insecure-transport user \
+    password dial-timeout wipe keep-keys quota-backend-bytes threads conns connections seed warmup \
+    duration objective workload clients rate steps ramp value-size trial first-rate max-rate \
+    within member-down read-percent rounds nodes max-nodes find-nodes";
 
 type Properties = BTreeMap<String, String>;
 
@@ -70,6 +78,25 @@ fn add_all(to: &mut Properties, prefix: &str, object: &Value) {
 /// For a merged report its first generator, since the merge itself bears on no result.
 fn generator(json: &Value) -> &Value {
     items(&json["generators"]).first().unwrap_or(json)
+}
+
+/// The flags that shape a run's load, unless they repeat a default.
+pub fn load_flags(json: &Value) -> String {
+    let command = clap::Command::new("run");
+    let command = match json["command"].as_str() {
+        Some("bench") => bench::Args::augment_args(command),
+        Some("capacity") => capacity::Args::augment_args(command),
+        Some("kubernetes") => kubernetes::Args::augment_args(command),
+        _ => command,
+    };
+    let settings = settings(json);
+    let given = |flag: &clap::Arg| {
+        let name = flag.get_long()?;
+        let value = settings.get(&format!("--{name}"))?.as_str();
+        let is_load = !NOT_LOAD.split(' ').any(|it| it == name);
+        (is_load && flag.get_default_values() != [value]).then(|| format!("{name}={value} "))
+    };
+    command.get_arguments().filter_map(given).collect()
 }
 
 fn settings(json: &Value) -> Properties {

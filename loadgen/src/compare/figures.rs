@@ -3,44 +3,61 @@
 
 use serde_json::Value;
 
+use super::context::load_flags;
+use super::rank::{Evidence, Figure};
 use crate::capacity::answer::TOPICS;
+use crate::capacity::sweep;
 use crate::report::number::Unit;
 use crate::report::saved::{Saved, items, text};
 
-pub struct Figure {
-    /// The table that it belongs to.
-    pub group: String,
-    pub name: String,
-    pub unit: Unit,
-    pub value: f64,
-    pub higher_is_better: bool,
-    pub is_estimate: bool,
-}
+const BOUND: &str = "lower bound";
+const ERRORS: &str = "errors";
 
 struct Figures {
-    /// The group of the figures that are added next.
+    /// The group and the evidence of the figures that are added next.
     group: String,
+    evidence: Evidence,
     all: Vec<Figure>,
 }
 
 /// The figures of `saved`, named so that they pair with those of `other`.
 pub fn of(saved: &Saved, other: &Saved) -> Vec<Figure> {
+    let (json, mut evidence) = (&saved.json, Evidence::default());
+    evidence.load = load_flags(json);
+    let is_cut = [&json["ended_early"], &json["interrupted"]].contains(&&true.into());
+    let is_cut = is_cut || json["complete"] == false || warns(json, "run was interrupted");
+    evidence.void(is_cut, "ended early");
     let mut figures = Figures {
         group: "Results".to_owned(),
+        evidence,
         all: Vec::new(),
     };
-    let json = &saved.json;
     match saved.command {
         "bench" => figures.bench(json),
         "kubernetes" => figures.kubernetes(json),
+        "capacity" if json["sweep"].is_array() => figures.sweep(json),
         "capacity" => figures.capacity(json, &other.json),
         _ => figures.disks(json),
     }
     figures.all
 }
 
+/// Older builds tell some things only in a warning.
+fn warns(json: &Value, words: &str) -> bool {
+    text(&json["summary"]["warnings"]).contains(words)
+}
+
+fn is_positive(value: &Value) -> bool {
+    value.as_f64() > Some(0.0)
+}
+
 impl Figures {
     fn add(&mut self, name: &str, unit: Unit, value: &Value) -> Option<&mut Figure> {
+        let mut evidence = self.evidence.clone();
+        // A server that was spared some of the load looks cheaper and quicker than it is.
+        if matches!(unit, Unit::Microseconds | Unit::Bytes) {
+            evidence.cannot_win = evidence.cannot_win.or(evidence.cannot_lose);
+        }
         self.all.push(Figure {
             group: self.group.clone(),
             name: name.to_owned(),
@@ -48,77 +65,121 @@ impl Figures {
             value: value.as_f64()?,
             higher_is_better: matches!(unit, Unit::Rate | Unit::Fraction),
             is_estimate: false,
+            cell: None,
+            evidence,
         });
         self.all.last_mut()
     }
 
+    /// The figures from here on are ranked only if the other run has the same values of `keys`.
+    fn depends_on(&mut self, json: &Value, keys: &[&str]) {
+        let values = keys.iter().map(|key| text(&json[key]) + " ");
+        self.evidence.load.extend(values);
+    }
+
     fn latency(&mut self, name: &str, latency: &Value, keys: &[&str]) {
+        let count = latency["count"].as_f64().unwrap_or(f64::MAX);
         // Without samples the percentiles are 0, which is no result.
-        if latency["count"].as_f64() != Some(0.0) {
-            for key in keys {
-                self.add(&format!("{name}, {key}"), Unit::Microseconds, &latency[key]);
+        for key in keys.iter().filter(|_| count > 0.0) {
+            let (name, nines) = (format!("{name}, {key}"), key.matches('9').count());
+            if let Some(Figure { evidence, .. }) =
+                self.add(&name, Unit::Microseconds, &latency[key])
+            {
+                evidence.void(count.log10() < nines.max(1) as f64, "few samples");
+                evidence.void(*key == "max", "one sample");
             }
         }
     }
 
-    /// The keys that the commands with a server share.
-    fn load(&mut self, json: &Value) {
-        self.add("operations", Unit::Rate, &json["operations_per_second"]);
-        self.latency(
-            "latency",
-            &json["latency_us"],
-            &["p50", "p90", "p99", "p999", "max"],
+    /// Adds the counts of what went wrong. A run with any wins on none of the figures that follow,
+    /// since those leave the failed work out.
+    fn failures(&mut self, json: &Value, counts: &[(&str, &Value)]) {
+        let seconds = json["measured_seconds"].as_f64().map(f64::round);
+        for (name, count) in counts {
+            if let Some(figure) = self.add(name, Unit::Count, count) {
+                figure.evidence.load += &format!("{seconds:?}");
+            }
+        }
+        let (evidence, has_failed) = (
+            &mut self.evidence,
+            counts.iter().any(|it| is_positive(it.1)),
         );
-        self.add("errors", Unit::Count, &json["errors"]);
+        evidence.flattered(has_failed || json["caches_equal"] == false, ERRORS);
+        let was_limit = json["generator"]["was_limit"] == true || warns(json, "of its one CPU");
+        evidence.held_back(was_limit, "generator was the limit");
+        evidence.held_back(json["target"]["writes_held_back"] == true, "quota");
+    }
+
+    /// The keys that the commands with a server share.
+    fn costs(&mut self, json: &Value) {
+        let percentiles = ["p50", "p90", "p99", "p999", "max"];
+        self.latency("latency", &json["latency_us"], &percentiles);
         let cpu = &json["server_cpu_us_per_operation"];
         self.add("server CPU per operation", Unit::Microseconds, cpu);
         self.add("server memory", Unit::Bytes, &json["server_rss_bytes"]);
     }
 
     fn bench(&mut self, json: &Value) {
-        self.load(json);
-        // An open loop's rate equals its target even if the server fell behind.
-        let in_time = json["operations_in_time"]
-            .as_f64()
-            .zip(json["measured_seconds"].as_f64());
-        if let Some((operations, seconds)) = in_time.filter(|_| json["loop"] != "closed loop") {
-            self.add(
-                "operations in time",
-                Unit::Rate,
-                &(operations / seconds).into(),
-            );
-        }
-        self.add(
-            "faults found by --check",
-            Unit::Count,
-            &json["check"]["faults"],
-        );
+        let (is_old, is_closed) = (json["generator"].is_null(), json["loop"] == "closed loop");
+        self.depends_on(json, &["workload", "loop", "keys", "value_size"]);
+        self.depends_on(json, if is_closed { &["clients"] } else { &[] });
+        let deletes = text(&json["workload"]).contains("delete");
+        self.evidence.void(is_old && deletes, "deleted absent keys");
+        let faults = ("faults found by --check", &json["check"]["faults"]);
+        self.failures(json, &[("errors", &json["errors"]), faults]);
+        // The rates of older builds count what was due, however late it ended.
+        let [done, due, seconds] =
+            ["operations_in_time", "operations", "measured_seconds"].map(|key| json[key].as_f64());
+        let in_time = done.zip(seconds).map(|(done, seconds)| done / seconds);
+        let rate = in_time.or(json["operations_per_second"].as_f64());
+        self.add("operations", Unit::Rate, &rate.into());
+        self.costs(json);
         self.group = "By operation".to_owned();
         let mix = json["latency_us_by_operation"].as_object();
         for (name, latency) in mix.filter(|mix| mix.len() > 1).into_iter().flatten() {
             self.latency(name, latency, &["p50", "p99"]);
         }
         self.group = "By step".to_owned();
+        let is_late = is_old && done < due.map(|due| due * 0.95);
+        self.evidence.flattered(is_late, "fell behind");
         for step in items(&json["steps"]) {
             let asked = Unit::Rate.show(step["rate_asked"].as_f64().unwrap_or_default());
-            self.add(
-                &format!("at {asked}, reached"),
-                Unit::Rate,
-                &step["rate_reached"],
-            );
+            let name = format!("at {asked}, reached");
+            self.add(&name, Unit::Rate, &step["rate_reached"]);
             self.latency(&format!("at {asked}"), &step["latency_us"], &["p99"]);
         }
     }
 
     fn kubernetes(&mut self, json: &Value) {
+        // The builds that wrote no `generator` listed in smaller pages, and watched less.
+        self.evidence.load += &json["generator"].is_null().to_string();
+        let any_size = self.evidence.load.clone();
+        self.depends_on(json, &["nodes", "pods", "changes_per_second"]);
+        let counts = [
+            ("errors", &json["errors"]),
+            ("lost writes", &json["lost"]),
+            ("gaps in watches", &json["gaps"]),
+            ("unfinished lists", &json["lists_unfinished"]),
+        ];
+        self.failures(json, &counts);
         if let Some(nodes) = self.add("nodes held", Unit::Count, &json["nodes_held"]) {
-            nodes.higher_is_better = true;
+            let failed = items(&json["steps"])
+                .iter()
+                .filter(|it| it["held"] == false);
+            let ceiling = failed
+                .filter_map(|it| it["nodes"].as_f64())
+                .reduce(f64::min);
+            (nodes.higher_is_better, nodes.evidence.load) = (true, any_size);
+            let is_bound = ceiling.is_none() || json["at_least"] == true;
+            nodes.evidence.held_back(is_bound, BOUND);
+            nodes.evidence.rounds = vec![nodes.value, ceiling.map_or(nodes.value, |it| it - 1.0)];
         }
-        self.load(json);
+        if let Some(rate) = self.add("operations", Unit::Rate, &json["operations_per_second"]) {
+            rate.evidence.void(true, "set by the load");
+        }
+        self.costs(json);
         self.latency("watch lag", &json["watch_lag_us"], &["p50", "p99"]);
         self.latency("list", &json["list_us"], &["p50", "p99"]);
-        self.add("lost writes", Unit::Count, &json["lost"]);
-        self.add("gaps in watches", Unit::Count, &json["gaps"]);
         self.group = "By resource".to_owned();
         for one in items(&json["by_resource"]) {
             let name = format!("{} {}", text(&one["verb"]), text(&one["resource"]));
@@ -127,8 +188,8 @@ impl Figures {
     }
 
     fn capacity(&mut self, json: &Value, other: &Value) {
-        self.add("headroom", Unit::Fraction, &json["question"]["spare"]);
-        let searches = items(&json["searches"]);
+        self.depends_on(json, &["objective"]);
+        let (searches, run) = (items(&json["searches"]), self.evidence.clone());
         // Two single searches pair even if their workloads differ.
         let are_single = searches.len() == 1 && items(&other["searches"]).len() == 1;
         for search in searches {
@@ -138,11 +199,58 @@ impl Figures {
                 "kubernetes" => self.group = workload,
                 _ => self.group = format!("{workload}, {size} bytes"),
             }
-            self.load(search);
+            self.evidence = run.clone();
+            self.depends_on(search, &["workload", "value_bytes"]);
+            if search["keys"] != search["planned_keys"] {
+                self.depends_on(search, &["keys"]);
+            }
+            // Older builds never compacted under load, which only spared the writes.
+            let reads = search["workload"] == "get" || search["workload"] == "range";
+            self.evidence.load += &(reads || search["steady_state"] == true).to_string();
+            let (rate, unbounded) = (&search["operations_per_second"], self.evidence.clone());
+            let is_above = |step: &Value| step["rate"].as_f64() > rate.as_f64();
+            let is_bound = search["limited_by"].is_string()
+                || search["client_was_limit"] == true
+                || !items(&search["steps"]).iter().any(is_above);
+            self.evidence.held_back(is_bound, BOUND);
+            self.add("operations", Unit::Rate, rate);
+            if search["workload"] == "kubernetes" {
+                self.add("headroom", Unit::Fraction, &json["question"]["spare"]);
+            }
             for topic in &TOPICS {
                 let (name, answer) = (topic.name.to_lowercase(), &search["plan"][topic.key]);
                 if let Some(figure) = self.add(&name, topic.unit, &answer["value"]) {
                     figure.is_estimate = answer["basis"] != "measured";
+                    figure.evidence.held_back(answer["at_least"] == true, BOUND);
+                    let is_rejoin = topic.key == "rejoin_seconds";
+                    figure.evidence.void(is_rejoin, "different outages");
+                }
+            }
+            self.evidence = unbounded;
+            self.depends_on(search, &["operations_per_second"]);
+            self.costs(search);
+        }
+    }
+
+    fn sweep(&mut self, json: &Value) {
+        for point in items(&json["sweep"]) {
+            let at = |key: &str| point[key].as_f64().unwrap_or_default() as u32;
+            let labels = sweep::labels(["read_percent", "value_bytes", "clients"].map(at));
+            let (rounds, mut evidence) = (&point["rounds"], Evidence::default());
+            // A sweep that ends early leaves out the trial that was cut.
+            evidence.load =
+                load_flags(json) + &text(&rounds["keys"]) + &text(&rounds["steady_state"]);
+            evidence.flattered(is_positive(&rounds["errors"]), ERRORS);
+            evidence.held_back(rounds["limited_by"].is_string(), BOUND);
+            self.evidence = evidence;
+            for (group, unit, median, each) in [
+                ("Throughput", Unit::Rate, "operations_per_second", "rates"),
+                ("Latency, p99", Unit::Microseconds, "p99_us", "p99s_us"),
+            ] {
+                self.group = group.to_owned();
+                if let Some(figure) = self.add(&labels.join(", "), unit, &point[median]) {
+                    let each = items(&rounds[each]).iter().filter_map(Value::as_f64);
+                    (figure.cell, figure.evidence.rounds) = (Some(labels.clone()), each.collect());
                 }
             }
         }
@@ -150,7 +258,14 @@ impl Figures {
 
     /// Disks pair in the order of `--dir`.
     fn disks(&mut self, json: &Value) {
+        let run = self.evidence.clone();
         for (n, disk) in (1..).zip(items(&json["disks"])) {
+            self.evidence = run.clone();
+            let is_unsafe = |it: &Value| it["gravity"] == "unfit" || it["name"] == "too-fast";
+            let is_unsafe = items(&disk["findings"]).iter().any(is_unsafe);
+            self.evidence.flattered(is_unsafe, "may lose data");
+            let is_busy = disk["attention"]["waited"].as_f64() > Some(0.05);
+            self.evidence.held_back(is_busy, "busy host");
             self.group = format!("Disk {n}: basis of the verdict");
             for (server, key) in [("etcd", "etcd"), ("Stoa", "stoa")] {
                 for number in items(&disk[key]["numbers"]) {
@@ -158,6 +273,9 @@ impl Figures {
                     let name = format!("{server}: {}, {unit}", crate::disk::metric_label(&what));
                     if let Some(figure) = self.add(&name, Unit::Count, &number["measured"]) {
                         figure.higher_is_better = number["is_limit"] == false;
+                        figure
+                            .evidence
+                            .held_back(number["doubt"].is_string(), "in doubt");
                     }
                 }
             }

@@ -2,10 +2,12 @@
 //!
 //! - `figures`: the results of each command that can be compared.
 //! - `context`: the settings, machine and server of a run.
+//! - `rank`: which of two figures is ahead, if that is known.
 //! - `summary`: pairs them and builds the report.
 
 mod context;
 mod figures;
+mod rank;
 mod summary;
 
 use std::path::PathBuf;

@@ -1,13 +1,14 @@
 //! Pairs the figures of two runs and builds the `compare` report.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use serde_json::{Value, json};
 
 use super::context::{self, Difference};
-use super::figures::{self, Figure};
+use super::figures;
+use super::rank::{self, Figure};
 use crate::report::saved::{Saved, items, text};
-use crate::report::{self, Part, Report, Table, Tone, number};
+use crate::report::{self, HeatCell, Part, Report, Table, Tone, number};
 
 /// Longer text is cut in tables, where it would widen every row.
 const CELL_COLUMNS: usize = 72;
@@ -27,19 +28,23 @@ impl Pair<'_> {
         (a > 0.0 && b >= 0.0).then(|| b / a)
     }
 
-    /// `A`, `B` or `same`. Estimates are not ranked: a faster server is planned a larger store.
-    fn winner(&self, within: u32) -> Option<&'static str> {
-        let measured = |one: Option<&Figure>| Some(one.filter(|one| !one.is_estimate)?.value);
-        let (a, b) = (measured(self.a)?, measured(self.b)?);
-        Some(
-            if (a - b).abs() <= a.abs().min(b.abs()) * f64::from(within) / 100.0 {
-                "same"
-            } else if (b > a) == self.figure.higher_is_better {
-                "B"
-            } else {
-                "A"
-            },
-        )
+    fn winner(&self, within: u32) -> Result<&'static str, &'static str> {
+        let (a, b) = self.a.zip(self.b).ok_or("in one run only")?;
+        rank::winner(a, b, within)
+    }
+
+    /// Fully coloured where one run is ahead fourfold.
+    fn heat_cell(&self, within: u32) -> Option<HeatCell> {
+        let ratio = self.ratio()?;
+        let (text, heat) = (number::plain(ratio), ratio.log(4.0).abs());
+        let (text, heat) = match self.winner(within) {
+            Ok("A") => (text, -heat),
+            Ok("B") => (text, heat),
+            Ok(_) => (text, 0.0),
+            Err(_) => (text + "?", 0.0),
+        };
+        let labels = self.figure.cell.clone()?;
+        Some(HeatCell { labels, text, heat })
     }
 
     fn direction(&self) -> &'static str {
@@ -62,7 +67,8 @@ impl Pair<'_> {
             value(self.b),
             self.ratio().map_or("–".to_owned(), number::plain),
             self.direction().to_owned(),
-            self.winner(within).unwrap_or("–").to_owned(),
+            self.winner(within)
+                .map_or_else(|why| format!("– ({why})"), str::to_owned),
         ]
     }
 
@@ -71,7 +77,8 @@ impl Pair<'_> {
             "group": self.figure.group, "name": self.figure.name, "unit": self.figure.unit,
             "a": self.a.map(|one| one.value), "b": self.b.map(|one| one.value),
             "estimated": self.a.iter().chain(&self.b).any(|one| one.is_estimate),
-            "ratio": self.ratio(), "better": self.direction(), "winner": self.winner(within),
+            "ratio": self.ratio(), "better": self.direction(), "winner": self.winner(within).ok(),
+            "not_ranked": self.winner(within).err(),
         })
     }
 }
@@ -150,19 +157,30 @@ fn verdict(pairs: &[Pair<'_>], within: u32) -> (Tone, String) {
     let [better, worse, same] = ["B", "A", "same"].map(|who| {
         pairs
             .iter()
-            .filter(|pair| pair.winner(within) == Some(who))
+            .filter(|pair| pair.winner(within) == Ok(who))
             .count()
     });
+    let all = better + worse + same;
+    let reasons: BTreeSet<_> = pairs
+        .iter()
+        .filter_map(|it| it.winner(within).err())
+        .collect();
     let tone = match (better, worse) {
-        (_, 0) => Tone::Good,
-        (0, _) => Tone::Bad,
+        (_, 0) if 2 * all > pairs.len() => Tone::Good,
+        (0, 1..) => Tone::Bad,
         _ => Tone::Fair,
     };
-    let all = better + worse + same;
-    let text = format!(
-        "Of {all} figures, B is better in {better}, worse in {worse} and within {within}% of A in \
-         {same}."
-    );
+    let mut text = match all {
+        0 => "Neither run is shown to be ahead.".to_owned(),
+        _ => format!(
+            "Of {all} figures, B is better in {better}, worse in {worse} and within {within}% of A \
+             in {same}."
+        ),
+    };
+    if all < pairs.len() {
+        let reasons = Vec::from_iter(reasons).join(", ");
+        text += &format!(" Not ranked: {} ({reasons}).", pairs.len() - all);
+    }
     (tone, text)
 }
 
@@ -177,7 +195,7 @@ pub fn report(runs: [&Saved; 2], within: u32) -> Result<Report, String> {
         return Err(format!("{} holds no results", runs[at].name));
     }
     let pairs = pairs(&figures[0], &figures[1]);
-    if pairs.iter().all(|pair| pair.winner(within).is_none()) {
+    if pairs.iter().all(|pair| pair.a.zip(pair.b).is_none()) {
         return Err(format!(
             "{} and {} measured nothing in common",
             a.name, b.name
@@ -192,21 +210,19 @@ pub fn report(runs: [&Saved; 2], within: u32) -> Result<Report, String> {
         let warnings = items(&summary["warnings"]).iter();
         parts.extend(warnings.map(|one| Part::Warning(format!("{side}: {}", text(one)))));
     }
-    parts.push(differed(&differences));
+    let mut tables = vec![differed(&differences)];
     for group in pairs.chunk_by(|one, next| one.figure.group == next.figure.group) {
+        let name = cell(&group[0].figure.group);
+        if group[0].figure.cell.is_some() {
+            let title = format!("{name}: B / A (blue: B ahead; orange: A ahead; ?: not ranked)");
+            let cells = group.iter().filter_map(|pair| pair.heat_cell(within));
+            parts.push(Part::Table(Table::heat_map(&title, cells)));
+        }
         let columns = ["figure", "A", "B", "B / A", "better is", "ahead"];
         let rows = group.iter().map(|pair| pair.row(within));
-        parts.push(Part::Table(Table::new(
-            cell(&group[0].figure.group),
-            columns,
-            rows,
-        )));
+        tables.push(Part::Table(Table::new(name, columns, rows)));
     }
-    if figures.iter().flatten().any(|one| one.is_estimate) {
-        parts.push(Part::Text(
-            "~ marks an estimate, which is not ranked.".to_owned(),
-        ));
-    }
+    parts.extend(tables);
     Ok(Report {
         command: "compare",
         title: format!("Two runs of {}", a.command),
