@@ -158,7 +158,7 @@ fn a_signalled_run_removes_its_keys_and_leases_and_no_others() {
             "/stoa-loadgen/capacity/keys/00000003x",
         ),
         (
-            format!("{KUBERNETES} --duration 4m"),
+            format!("{KUBERNETES} --duration 4m --compact-every 0s"),
             libc::SIGTERM,
             "/registry/pods/ns-0000/theirs",
         ),

@@ -1,301 +1,232 @@
-//! Runs `stoa-loadgen kubernetes` against real servers: the load matches its model, its caches
-//! match the server's lists, and neither an apiserver restart nor a server crash loses an event.
+//! Runs `stoa-loadgen kubernetes` against real servers: the load matches its model, no restart or
+//! crash loses an event, and every verdict is earned.
 #![allow(clippy::unwrap_used)]
 
-use std::process::Command;
-use std::time::{Duration, Instant};
+mod real;
+mod recorder;
 
-use serde_json::Value;
-use testkit::node::loadgen;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use testkit::client::{Client, pb, run};
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::process::Process;
 use testkit::target::{Kind, Target};
 
-/// How long a run may take beyond its own duration. Long, because the machine may be busy.
-const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
+use crate::loadgen_guard::{closed_endpoint, keys, wait_until};
 
-/// Exit code for missed objectives, which a busy machine can cause.
-const NOT_HELD: i32 = 3;
-const NO_VERDICT: i32 = 5;
+const SMALL: &str = "--nodes 20 --changes 20 --node-bytes 2000";
+/// Objectives that a busy machine meets too.
+const LAX: &str = "--write-objective 1h --lag-objective 1h --list-objective 1h --read-every 0s \
+                   --count-every 0s";
 
-/// One run of the program.
-struct Run {
-    target: Target,
-    process: Process,
-}
+struct Run(Process, tempfile::TempDir);
 
 impl Run {
-    /// Starts a run against a fresh server.
-    fn begin(kind: Kind, args: &[&str]) -> Run {
-        let target = Target::start(kind, &[]).unwrap();
-        let process = play(&target, args);
-        Run { target, process }
+    fn start(endpoints: &str, flags: &str) -> Run {
+        let dir = tempfile::tempdir().unwrap();
+        let words = format!("kubernetes --json json --endpoints {endpoints} {flags}");
+        let mut command = Command::new(testkit::node::loadgen().unwrap());
+        command.args(words.split_whitespace()).current_dir(&dir);
+        let log = dir.path().join("log");
+        Run(Process::spawn(&mut command, &log).unwrap(), dir)
     }
 
-    /// Waits for the run to exit. Returns its exit code and JSON report.
-    fn end(&mut self) -> (i32, Value) {
-        let status = self.process.wait_exit(LIMIT).unwrap();
-        let json = std::fs::read(self.target.home().join("found.json"));
-        let log = self.process.log_text();
-        let json = json.unwrap_or_else(|e| panic!("{status}, no JSON ({e}):\n{log}"));
-        (
-            status.code().unwrap_or(-1),
-            serde_json::from_slice(&json).unwrap(),
-        )
+    /// Waits for the measured load, which shows in a pod of the second generation.
+    fn under_load(mut self, target: &Target) -> Run {
+        let is_new = |key: &String| key.contains("-00000001-");
+        wait_until(&mut self.0, || keys(target).iter().any(is_new));
+        self
     }
 
-    /// Waits for the measured phase, which shows in the first Kubernetes events.
-    fn wait_for_events(&mut self) {
-        let began = Instant::now();
-        while count(&self.target, "/registry/events/") == 0 {
-            assert!(began.elapsed() < LIMIT, "{}", self.process.log_text());
-            let ended = self.process.try_wait().unwrap();
-            assert!(ended.is_none(), "{}", self.process.log_text());
-            std::thread::sleep(Duration::from_millis(50));
-        }
+    /// The JSON report, with the `exit` code and what the program `said`.
+    fn end(mut self) -> Value {
+        let exit = self.0.wait_exit(WAIT_TIMEOUT).unwrap().code();
+        let json = std::fs::read(self.1.path().join("json")).unwrap_or_default();
+        let mut json: Value = serde_json::from_slice(&json).unwrap_or_default();
+        (json["exit"], json["said"]) = (json!(exit), json!(self.0.log_text()));
+        json
     }
 }
 
-fn play(target: &Target, args: &[&str]) -> Process {
-    let mut command = Command::new(loadgen().unwrap());
-    command
-        .arg("kubernetes")
-        .args(["--endpoints", &target.endpoint()]);
-    command.arg("--json").arg(target.home().join("found.json"));
-    command
-        .args(["--html"])
-        .arg(target.home().join("found.html"));
-    command.args(args);
-    Process::spawn(&mut command, &target.home().join("loadgen.log")).unwrap()
+fn play(target: &Target, flags: &str) -> Run {
+    Run::start(&target.endpoint(), &format!("{SMALL} {flags}"))
 }
 
-fn count(target: &Target, prefix: &str) -> i64 {
-    use testkit::client::{Client, pb, run};
-    run(async {
-        let Ok(client) = Client::connect(target.addr()).await else {
-            return 0;
-        };
-        let mut end = prefix.as_bytes().to_vec();
-        *end.last_mut().unwrap() += 1;
-        let request = pb::RangeRequest {
-            key: prefix.as_bytes().to_vec().into(),
-            range_end: end.into(),
-            count_only: true,
-            ..Default::default()
-        };
-        client
-            .with_timeout(LIMIT)
-            .range(&request)
-            .await
-            .map_or(0, |answer| answer.count)
-    })
-}
-
-fn number(json: &Value, key: &str) -> f64 {
-    json[key]
-        .as_f64()
-        .unwrap_or_else(|| panic!("{key}: {}", json[key]))
-}
-
-/// Asserts that every cache matches the server's list and saw no gaps.
-fn assert_caches(json: &Value, apiservers: usize) {
-    let caches = json["caches"].as_array().unwrap();
-    assert_eq!(caches.len(), apiservers * 7);
-    for cache in caches {
-        assert_eq!(cache["equal"], true, "{cache}");
+/// Asserts a report's values, and that the program said `words`.
+#[track_caller]
+fn expect(json: &Value, values: Value, words: &str) {
+    let said = json["said"].as_str().unwrap();
+    for (key, value) in values.as_object().unwrap() {
+        assert_eq!(json[key], *value, "{key}: {said}");
     }
-    assert_eq!(json["caches_equal"], true);
-    assert_eq!(number(json, "gaps"), 0.0);
-    assert_eq!(number(json, "lost"), 0.0);
+    assert!(said.contains(words), "{words}: {said}");
 }
 
-fn kinds() -> Vec<Kind> {
-    Kind::Stoa(2).and_etcd()
+#[track_caller]
+fn assert_consistent(json: &Value) {
+    let consistent = json!({"caches_equal": true, "gaps": 0, "lost": 0});
+    expect(json, consistent, "");
+    assert_eq!(json["caches"].as_array().unwrap().len(), 2 * 6);
 }
 
-/// Arguments that simulate a small cluster for `duration`.
-fn small(duration: &'static str, more: &[&'static str]) -> Vec<&'static str> {
-    let mut args = vec![
-        "--nodes",
-        "20",
-        "--pods-per-node",
-        "15",
-        "--apiservers",
-        "2",
-    ];
-    args.extend(["--changes", "20", "--node-bytes", "2000", "--seed", "7"]);
-    args.extend(["--duration", duration]);
-    args.extend(more);
-    args
+/// The sum of `key` over the entries of a list that have all of the comma-separated `values`.
+fn sum(list: &Value, values: &str, key: &str) -> u64 {
+    let has = |one: &&Value| values.split(',').all(|v| one.to_string().contains(v));
+    let entries = list.as_array().unwrap().iter().filter(has);
+    entries.map(|one| one[key].as_f64().unwrap() as u64).sum()
 }
 
 #[test]
 #[ignore = "tests/run compat"]
 fn load_follows_model_and_caches_match_lists() {
-    for kind in kinds() {
-        let more = ["--compact-every", "2s", "--keep-keys"];
-        let mut game = Run::begin(kind, &small("8s", &more));
-        let (code, json) = game.end();
-        assert!(
-            code == 0 || code == NOT_HELD,
-            "{code}: {}",
-            game.process.log_text()
-        );
-        assert_eq!(json["command"], "kubernetes");
-        assert_eq!(
-            (number(&json, "nodes"), number(&json, "pods")),
-            (20.0, 300.0)
-        );
-        assert_caches(&json, 2);
-        assert_eq!(number(&json, "errors"), 0.0, "{json:#}");
-        // Each cache is complete: 20 leases, 20 nodes, 300 pods, 3 objects for each of 20 apps, and
-        // events.
-        let objects = |resource: &str| {
-            let caches = json["caches"].as_array().unwrap();
-            let of = caches.iter().filter(|c| c["resource"] == resource);
-            of.map(|c| c["objects"].as_u64().unwrap())
-                .collect::<Vec<_>>()
-        };
-        assert_eq!(objects("leases"), [20, 20]);
-        assert_eq!(objects("pods"), [300, 300]);
-        assert_eq!(objects("endpointslices"), [20, 20]);
-        // Every pod replacement ran all of the model's steps. Their number is random.
-        let by = json["by_resource"].as_array().unwrap();
-        let done = |resource: &str, verb: &str| {
-            let of = by
-                .iter()
-                .find(|w| w["resource"] == resource && w["verb"] == verb);
-            of.map_or(0, |w| w["count"].as_u64().unwrap())
-        };
-        let replaced = done("pods", "create");
-        assert!((20..200).contains(&replaced), "{replaced} of about 80");
-        assert_eq!(done("pods", "update"), replaced * 6);
-        assert_eq!(done("pods", "delete"), replaced);
-        assert_eq!(done("events", "create"), replaced * 5);
-        assert_eq!(objects("events"), [replaced * 5; 2]);
-        assert_eq!(done("deployments", "update"), replaced * 2);
-        // Every node renews its lease once in 10 s; 8 s are less than one round.
-        assert!((1..=20).contains(&done("leases", "update")));
-        // Every write is seen by every cache.
-        let writes = number(&json, "writes");
-        assert_eq!(
-            json["watch_lag_us"]["count"].as_f64().unwrap(),
-            writes * 2.0
-        );
-        // The first round only reads the present revision; one of two apiservers wins each turn.
-        // On a busy machine there may be no second one.
-        let compactions = json["apiservers"].as_array().unwrap().iter();
-        let compactions: u64 = compactions
-            .map(|a| a["compactions"].as_u64().unwrap())
-            .sum();
-        assert!(compactions <= 3, "{compactions}");
-        assert_eq!(count(&game.target, "compact_rev_key"), 1, "none took turns");
-        assert!(
-            number(&json, "server_rss_bytes") > 1e6,
-            "a local server is found"
-        );
-        let html = std::fs::read_to_string(game.target.home().join("found.html")).unwrap();
-        assert!(html.contains("watch lag"));
+    for kind in [Kind::Stoa(4).and_etcd(), vec![Kind::Stoa(1)]].concat() {
+        let target = Target::start(kind, &[]).unwrap();
+        // The pods take two pages.
+        let flags = "--duration 8s --restart-apiserver-every 0s --threads 3 --pods-per-node 510";
+        let json = play(&target, &format!("{flags} --pod-bytes 16")).end();
+        assert_consistent(&json);
+        expect(&json, json!({"errors": 0, "conflicts": 0}), "no relists");
+        assert_eq!(sum(&json["caches"], "pods", "objects"), 2 * 10_200);
+        let done = |what| sum(&json["by_resource"], what, "count");
+        let replaced = done("pods,create");
+        assert!((40..140).contains(&replaced), "{replaced} of about 80");
+        let steps = ["pods,update", "pods,delete", "events", "deployments"];
+        assert_eq!(steps.map(done), [6, 1, 5, 2].map(|each| each * replaced));
+        assert!((1..=20).contains(&done("leases")));
+        let watched = done("") - done("events");
+        assert_eq!(json["watch_lag_us"]["count"], 2 * watched);
+        assert!(json["server_rss_bytes"].as_u64() > Some(1 << 20));
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_default_run_has_the_hard_parts() {
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
+    let json = play(&target, "--duration 20s --keep-keys").end();
+    assert_eq!(sum(&json["apiservers"], "", "compactions"), 1);
+    expect(&json, json!({"left_out": []}), "");
+    assert_consistent(&json);
+    let again = |flags| play(&target, &format!("--duration 1s {flags}")).end();
+    expect(&again(""), json!({"exit": 1}), "give --wipe");
+    let young = again("--wipe --age 0s --compact-every 0s");
+    expect(&young, json!({}), "no compactions and no expired events");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn storms_leave_the_caches_consistent() {
+    for kind in Kind::Stoa(2).and_etcd() {
+        let target = Target::start(kind, &[]).unwrap();
+        let flags = "--nodes 6 --changes 0 --duration 1s --threads 2 --range-stream --storm";
+        let json = Run::start(&target.endpoint(), &format!("{flags} create,zone,restart")).end();
+        assert_consistent(&json);
+        expect(&json, json!({"errors": 0}), "writes in the zone failure");
+        assert_eq!(sum(&json["caches"], "pods", "objects"), 2 * (180 + 6));
+        let updates = sum(&json["by_resource"], "pods,update", "count");
+        assert_eq!(updates, 4 * 6 + 2 * 180 / 3);
+        assert!(sum(&json["apiservers"], "", "lists") >= (2 + 1 + 2) * 56);
     }
 }
 
 #[test]
 #[ignore = "tests/run compat"]
-fn restarted_apiserver_relists() {
-    let more = ["--restart-apiserver-every", "2s", "--range-stream"];
-    for kind in kinds() {
-        let mut game = Run::begin(kind, &small("8s", &more));
-        let (code, json) = game.end();
-        assert!(
-            code == 0 || code == NOT_HELD,
-            "{code}: {}",
-            game.process.log_text()
-        );
-        assert_caches(&json, 2);
-        assert_eq!(number(&json, "errors"), 0.0, "{json:#}");
-        let lists: u64 = (0..2)
-            .map(|n| json["apiservers"][n]["lists"].as_u64().unwrap())
-            .sum();
-        // Two begin with 7 each; restarts after 2, 4 and 6 seconds.
-        assert!(lists >= 14 + 7, "{lists}");
-        assert_eq!(lists % 7, 0);
-    }
-}
-
-#[test]
-#[ignore = "tests/run compat"]
-fn server_kill_loses_no_events() {
-    for kind in kinds() {
-        let mut game = Run::begin(kind, &small("12s", &[]));
-        game.wait_for_events();
-        game.target.kill();
-        game.target.restart().unwrap();
-        let (code, json) = game.end();
-        assert_eq!(code, NOT_HELD, "{}", game.process.log_text());
-        assert_caches(&json, 2);
-        assert!(json["errors_by_code"]["UNAVAILABLE"].as_u64().unwrap() > 0);
-        for apiserver in json["apiservers"].as_array().unwrap() {
-            assert!(apiserver["resumes"].as_u64().unwrap() >= 7, "{apiserver}");
-            assert_eq!(apiserver["lists"], 7, "watches went on without a list");
+fn crashes_among_compactions_lose_no_events() {
+    for kind in Kind::Stoa(3).and_etcd() {
+        let mut target = Target::start(kind, &[]).unwrap();
+        let flags = "--duration 1h --compact-every 1s --read-every 50ms --threads 2";
+        let mut played = play(&target, flags).under_load(&target);
+        for _ in 0..3 {
+            target.kill();
+            target.restart().unwrap();
+            let revision = || run(target.status()).unwrap().header.unwrap().revision;
+            let goal = revision() + 700;
+            wait_until(&mut played.0, || revision() > goal);
         }
+        played.0.signal(libc::SIGINT).unwrap();
+        let json = played.end();
+        assert_consistent(&json);
+        expect(&json, json!({"exit": 5, "ended_early": true}), "UNAVAIL");
+        assert!(sum(&json["apiservers"], "", "resumes") >= 2 * 56);
+        assert!(sum(&json["apiservers"], "", "compactions") > 0);
     }
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn ctrl_c_reports_partial_results() {
-    let args = small("10m", &[]);
-    let mut game = Run::begin(Kind::Stoa(2), &args);
-    game.wait_for_events();
-    game.process.signal(libc::SIGINT).unwrap();
-    let (code, json) = game.end();
-    assert_eq!(code, NO_VERDICT);
-    assert_eq!(json["ended_early"], true);
-    assert!(number(&json, "measured_seconds") < 600.0);
-    assert!(number(&json, "writes") > 0.0);
-    assert_caches(&json, 2);
+fn apiservers_leave_a_dead_leader() {
+    let mut members = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
+    let leader = run(Target::leader(&members));
+    members.swap(0, leader);
+    let endpoints: Vec<_> = members.iter().map(Target::endpoint).collect();
+    let played = Run::start(&endpoints.join(","), &format!("{SMALL} --duration 10s"));
+    let played = played.under_load(&members[0]);
+    members[0].kill();
+    let json = played.end();
+    assert_consistent(&json);
+    expect(&json, json!({"exit": 3}), "UNAVAILABLE");
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn existing_registry_keys_require_wipe() {
-    let mut game = Run::begin(Kind::Stoa(2), &small("1s", &["--keep-keys"]));
-    let _ = game.end();
-    let mut again = play(&game.target, &small("1s", &[]));
-    assert_eq!(again.wait_exit(LIMIT).unwrap().code(), Some(1));
-    let text = again.log_text();
-    assert!(text.contains("keys below /registry/"), "{text}");
-    assert!(text.contains("--wipe"), "{text}");
-    let mut again = play(&game.target, &small("1s", &["--wipe"]));
-    let code = again.wait_exit(LIMIT).unwrap().code();
-    assert!(
-        code == Some(0) || code == Some(NOT_HELD),
-        "{}",
-        again.log_text()
-    );
-    assert_eq!(count(&game.target, "/registry/"), 0);
+fn a_lost_object_is_a_violation_although_nobody_writes_it_again() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let played = play(&target, "--duration 1h --threads 2").under_load(&target);
+    let key = "/registry/minions/node-000001".into();
+    let request = pb::DeleteRangeRequest {
+        key,
+        ..Default::default()
+    };
+    let connect = async || Client::connect(target.addr()).await.unwrap();
+    run(async { connect().await.delete_range(&request).await }).unwrap();
+    played.0.signal(libc::SIGINT).unwrap();
+    expect(&played.end(), json!({"exit": 4}), "Consistency violation");
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_search_that_is_stopped_or_capped_says_at_least() {
+    let target = Target::start(Kind::Stoa(1), &["--quota-backend-bytes", "33554432"]).unwrap();
+    for (flags, exit) in [("", 5), ("--threads 4", 5), ("--max-nodes 100", 0)] {
+        let flags = format!("--find-nodes --nodes 50 --duration 1s {LAX} {flags}");
+        let json = Run::start(&target.endpoint(), &flags).end();
+        expect(&json, json!({"exit": exit}), "met for at least");
+        assert!(run(target.status()).unwrap().errors.is_empty() && keys(&target).is_empty());
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_consistent_read_may_take_three_seconds() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let json = play(&target, "--duration 1s --read-every 50ms").end();
+    assert_eq!(sum(&json["objectives"], "read of pods", "limit"), 3000);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn the_server_is_not_blamed_for_too_few_pods() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let flags = format!("--nodes 1 --pods-per-node 1 --changes 99 --duration 1s {LAX}");
+    let json = Run::start(&target.endpoint(), &flags).end();
+    expect(&json, json!({"exit": 5}), "too few pods");
 }
 
 #[test]
 #[ignore = "tests/run system"]
 fn bad_arguments_give_clear_errors() {
-    let (_socket, gone) = crate::loadgen_guard::closed_endpoint();
-    let bad = [
-        (vec!["--nodes", "0"], "--nodes"),
-        (vec!["--duration", "5"], "500ms, 60s, 5m or 1h"),
-        (vec!["--duration", "10ms"], "at least 1s"),
-        (vec!["--changes=-1"], "--changes must be"),
-        (vec!["--endpoints", "ftp://localhost"], "http or https"),
-        (vec![], "cannot connect to 127.0.0.1:"),
-    ];
-    for (args, words) in bad {
-        let out = Command::new(loadgen().unwrap())
-            .args(["kubernetes", "--endpoints", &gone])
-            .args(&args)
-            .output()
-            .unwrap();
-        assert!(!out.status.success());
-        let text = String::from_utf8_lossy(&out.stderr).into_owned();
-        assert!(text.contains(words), "{args:?}: {text}");
-        assert!(!text.contains("panicked"), "{text}");
+    let (_socket, gone) = closed_endpoint();
+    for (flags, exit, words) in [
+        ("--nodes 0", 2, "--nodes"),
+        ("--duration 5", 2, "500ms, 60s, 5m or 1h"),
+        ("--duration 10ms", 1, "at least 1s"),
+        ("--read-every 1us", 1, "at least 1ms"),
+        ("--changes=-1", 1, "--changes must be"),
+        ("--endpoints ftp://localhost", 1, "http or https"),
+        ("", 1, "cannot connect to 127.0.0.1:"),
+    ] {
+        let json = Run::start(&gone, flags).end();
+        expect(&json, json!({"exit": exit}), words);
     }
 }

@@ -22,7 +22,6 @@ mod h2spec;
 mod host_limits;
 mod host_settings;
 mod kept_data;
-mod kubernetes;
 mod large;
 mod listeners;
 mod loadgen_bench;

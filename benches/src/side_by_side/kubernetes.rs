@@ -15,10 +15,14 @@ const DURATION_MIN: Duration = Duration::from_secs(15);
 
 /// The exit code of a complete run whose latency missed the objectives.
 const MISSED: i32 = 3;
+/// That of a run that was stopped, or whose generator may have caused the miss.
+const INCONCLUSIVE: i32 = 5;
 
 #[derive(Deserialize)]
 struct Report {
     operations: u64,
+    operations_per_second: f64,
+    ended_early: bool,
     errors: u64,
     measured_seconds: f64,
     latency_us: Latency,
@@ -42,17 +46,17 @@ pub fn play(options: &Options, nodes: u32, duration: Duration) -> Result<Sample,
         .args(files.iter().flatten())
         .stdin(Stdio::null())
         .output()?;
-    if !matches!(output.status.code(), Some(0 | MISSED)) {
+    if !matches!(output.status.code(), Some(0 | MISSED | INCONCLUSIVE)) {
         return Err(String::from_utf8_lossy(&output.stderr).into());
     }
     let report: Report = serde_json::from_slice(&output.stdout)?;
-    if report.errors > 0 {
-        return Err(format!("{} errors", report.errors).into());
+    if report.errors > 0 || report.ended_early {
+        return Err(String::from_utf8_lossy(&output.stderr).into());
     }
     Ok(Sample {
         operations: report.operations,
         seconds: report.measured_seconds,
-        operations_per_second: report.operations as f64 / report.measured_seconds,
+        operations_per_second: report.operations_per_second,
         latency_us: report.latency_us,
         server_cpu_us_per_operation: report.server_cpu_us_per_operation,
         client_cpu_us_per_operation: report.client_cpu_us_per_operation,

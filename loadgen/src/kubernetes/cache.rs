@@ -1,357 +1,329 @@
-//! The apiserver's per-resource watch cache: a list followed by a watch from its revision. It
-//! stores only a key hash, revision and checksum per object. That is enough to compare it with a
-//! fresh list and cheap enough for a million objects.
+//! An apiserver's watch cache of one resource: a list, then a watch from its revision. It checks
+//! every event against what it holds and against the acknowledged writes.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, DefaultHasher, Hasher};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use proto::{etcdserverpb as pb, mvccpb};
+use proto::etcdserverpb as pb;
+use proto::mvccpb::Event;
+use proto::mvccpb::event::EventType;
 use tokio::sync::Notify;
+use tokio::time::timeout;
 
-use super::api::{self, LazyChannel};
+use super::api;
+use super::cluster::Cluster;
+use super::connection::{Connection, RETRY_DELAY};
+use super::list::{List, hash, version};
 use super::model::Resource;
-use super::record::{Kind, Record};
-use crate::client::calls::prefix_end;
-use crate::client::{Status, Stream};
+use super::record::Kind;
+use crate::client::Status;
 
-const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Interval between progress requests while a read waits.
+const PROGRESS_EVERY: Duration = Duration::from_millis(100);
+/// kube-apiserver fails a consistent read whose cache has not caught up by then.
+pub const CONSISTENT_READ_LIMIT: Duration = Duration::from_secs(3);
+/// How long a cache is waited for.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
 
-/// Cap on the capacity reserved from the server's reported count. Reserving avoids rehashing during
-/// a list, which would stall other calls.
-const RESERVE_MAX: i64 = 8 << 20;
-
-/// An object's mod revision and value checksum.
-pub type Seen = (i64, u32);
-
-/// Cached objects by key hash.
-pub type Objects = HashMap<u64, Seen, BuildHasherDefault<IdentityHasher>>;
-
-#[derive(Default)]
-pub struct IdentityHasher(u64);
-
-impl Hasher for IdentityHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = hash(bytes);
-    }
-
-    fn write_u64(&mut self, hash: u64) {
-        self.0 = hash;
-    }
-}
-
-/// An apiserver's counters, summed over all caches and restarts.
-#[derive(Clone, Copy, Debug, Default, serde::Serialize)]
-pub struct Counts {
-    /// Events that were out of order or did not match the cached previous revision.
-    pub gaps: u64,
-    /// Times a broken watch was resumed.
-    pub resumes: u64,
-    pub events: u64,
-    /// Completed lists, including the initial ones.
-    pub lists: u64,
-    /// Compactions performed by this apiserver.
-    pub compactions: u64,
+#[derive(Clone, Copy)]
+enum State {
+    Stopped,
+    Listing { since: Instant },
+    Watching,
 }
 
 pub struct Cache {
-    pub resource: Resource,
-    pub objects: RefCell<Objects>,
-    /// The cache reflects all changes up to this revision.
-    pub revision: Cell<i64>,
-    /// When the last list completed. Watch lag is measured from this time at the earliest.
-    listed_at: Cell<Option<Instant>>,
-    /// Due time of the list in progress, if any.
-    wanted: Cell<Option<Instant>>,
-    counts: Rc<RefCell<Counts>>,
-    is_streaming: Cell<bool>,
-    asked: Notify,
-    moved: Notify,
-}
-
-pub fn hash(key: &[u8]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    hasher.write(key);
-    hasher.finish()
-}
-
-fn seen(kv: &mvccpb::KeyValue) -> Seen {
-    (kv.mod_revision, crc32c::crc32c(&kv.value))
+    pub apiserver: usize,
+    /// `None` for an idle resource.
+    pub resource: Option<Resource>,
+    pub list: RefCell<List>,
+    pub connection: Rc<Connection>,
+    prefix: String,
+    cluster: Arc<Cluster>,
+    state: Cell<State>,
+    wants_progress: Notify,
+    changed: Notify,
 }
 
 impl Cache {
-    pub fn new(resource: Resource, is_streaming: bool, counts: &Rc<RefCell<Counts>>) -> Rc<Cache> {
-        Rc::new(Cache {
+    pub fn new(
+        cluster: &Arc<Cluster>,
+        apiserver: usize,
+        (resource, prefix): (Option<Resource>, String),
+        connection: Rc<Connection>,
+    ) -> Cache {
+        Cache {
+            apiserver,
             resource,
-            objects: RefCell::default(),
-            revision: Cell::default(),
-            listed_at: Cell::default(),
-            wanted: Cell::default(),
-            counts: counts.clone(),
-            is_streaming: Cell::new(is_streaming),
-            asked: Notify::new(),
-            moved: Notify::new(),
-        })
+            list: RefCell::default(),
+            connection,
+            prefix,
+            cluster: cluster.clone(),
+            state: Cell::new(State::Stopped),
+            wants_progress: Notify::new(),
+            changed: Notify::new(),
+        }
     }
 
-    /// Lists and watches forever. The first list's latency is measured from `due`.
-    pub async fn run(self: Rc<Cache>, line: Rc<LazyChannel>, record: Rc<Record>, due: Instant) {
-        let mut due = due;
+    fn set_state(&self, state: State) {
+        self.state.set(state);
+        self.changed.notify_waiters();
+    }
+
+    fn is_watching(&self) -> bool {
+        matches!(self.state.get(), State::Watching)
+    }
+
+    fn revision(&self) -> i64 {
+        self.list.borrow().revision
+    }
+
+    /// Must follow the end of [`Cache::run`].
+    pub fn stop(&self) {
+        self.note_overdue_list();
+        self.set_state(State::Stopped);
+        self.connection.close();
+    }
+
+    /// Lists and watches until it is dropped.
+    pub async fn run(self: Rc<Cache>) {
         loop {
-            self.wanted.set(Some(due));
-            while let Err(status) = self.list(&line, &record, due).await {
-                record.failed(&status);
+            let listed_at = self.fill().await;
+            let mut is_resumed = false;
+            while let Err(status) = self.follow(listed_at, &mut is_resumed).await {
+                self.cluster.record().call::<()>(Err(status));
                 tokio::time::sleep(RETRY_DELAY).await;
             }
-            self.moved.notify_waiters();
-            // Keep resuming the watch. Relist only if its revision has been compacted.
-            let mut is_first = true;
-            while let Err(status) = self.follow(&line, &record, &mut is_first).await {
-                record.failed(&status);
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
-            due = Instant::now();
         }
     }
 
-    async fn list(&self, line: &LazyChannel, record: &Record, due: Instant) -> Result<(), Status> {
-        let listed = list(line, self.resource, &self.is_streaming).await;
-        record.called();
-        let (objects, revision) = listed?;
-        record.took(Kind::List, self.resource, due);
-        self.wanted.set(None);
-        if record.is_on() {
-            record.measured.borrow_mut().listed += objects.len() as u64;
+    /// Lists until that succeeds, and returns when it did.
+    async fn fill(&self) -> Instant {
+        let since = Instant::now();
+        self.set_state(State::Listing { since });
+        self.list.take();
+        let list = loop {
+            let read = List::read(
+                &self.connection,
+                &self.prefix,
+                self.cluster.args.range_stream,
+            );
+            match self.cluster.counted(read).await {
+                Some(list) => break list,
+                None => tokio::time::sleep(RETRY_DELAY).await,
+            }
+        };
+        let (mut record, listed_at) = (self.cluster.record(), Instant::now());
+        record.latency(Kind::List, self.resource, listed_at - since);
+        record.measured.listed += list.objects.len() as u64;
+        record.measured.apiservers[self.apiserver].lists += 1;
+        self.list.replace(list);
+        self.set_state(State::Watching);
+        listed_at
+    }
+
+    /// Watches from the cache's revision. Returns `Ok` if a relist is needed.
+    async fn follow(&self, listed_at: Instant, is_resumed: &mut bool) -> Result<(), Status> {
+        let request = api::watch(&self.prefix, self.revision());
+        let mut stream = self
+            .connection
+            .call(async |channel| channel.watch(request))
+            .await?;
+        loop {
+            let response = tokio::select! {
+                biased;
+                response = stream.next() => response?,
+                () = self.wants_progress.notified() => {
+                    stream.send(&api::progress())?;
+                    continue;
+                }
+            };
+            let response = response.ok_or_else(|| Status::unavailable("the watch ended"))?;
+            if response.compact_revision > 0 {
+                return Ok(());
+            } else if response.canceled {
+                self.connection.close();
+                return Err(Status::new(Status::CANCELLED, response.cancel_reason));
+            } else if response.created {
+                let resumes = u64::from(std::mem::replace(is_resumed, true));
+                self.cluster.record().measured.apiservers[self.apiserver].resumes += resumes;
+            } else if let Err(status) = self.apply(&response, listed_at) {
+                self.cluster.record().call::<()>(Err(status));
+                return Ok(());
+            }
+            self.changed.notify_waiters();
         }
-        self.counts.borrow_mut().lists += 1;
-        self.fill(objects, revision);
+    }
+
+    /// Takes in events or a progress notification.
+    fn apply(&self, response: &pb::WatchResponse, listed_at: Instant) -> Result<(), Status> {
+        let list = &mut *self.list.borrow_mut();
+        let (before, through) = (list.revision, api::revision(response.header.as_ref()));
+        if response.events.is_empty() {
+            list.revision = before.max(through);
+            let mut record = self.cluster.record();
+            let skips = |resource| record.has_write_between(resource, before, through + 1);
+            let gaps = u64::from(self.resource.is_some_and(skips));
+            record.measured.apiservers[self.apiserver].gaps += gaps;
+        }
+        for event in &response.events {
+            let last = list.revision;
+            let (at, fits) = apply_event(list, event)?;
+            let mut is_gap = !fits || at <= before || at < last || at > through;
+            let mut record = self.cluster.record();
+            if let Some(resource) = self.resource {
+                is_gap |= record.has_write_between(resource, last, at);
+                record.watched(resource, at, listed_at);
+            }
+            let counts = &mut record.measured.apiservers[self.apiserver];
+            counts.events += 1;
+            counts.gaps += u64::from(is_gap);
+        }
         Ok(())
     }
 
-    /// Replaces the contents with a list at `revision`.
-    pub fn fill(&self, objects: Objects, revision: i64) {
-        self.objects.replace(objects);
-        self.revision.set(revision);
-        self.listed_at.set(Some(Instant::now()));
-    }
-
-    /// Watches from the cache's revision. Returns `Ok` if that was compacted and a relist is
-    /// needed.
-    async fn follow(
-        &self,
-        line: &LazyChannel,
-        record: &Record,
-        is_first: &mut bool,
-    ) -> Result<(), Status> {
-        let channel = line.channel().await?;
-        let prefix = self.resource.prefix();
-        let mut stream = channel.watch(api::watch(prefix, self.revision.get()))?;
-        loop {
-            let response = self.next(&mut stream).await?;
-            if response.created {
-                if !std::mem::take(is_first) {
-                    self.counts.borrow_mut().resumes += 1;
-                }
-                continue;
-            }
-            if response.canceled {
-                if response.compact_revision > 0 {
-                    return Ok(());
-                }
-                return Err(Status::new(Status::CANCELLED, response.cancel_reason));
-            }
-            self.take(response, record);
-            self.moved.notify_waiters();
-        }
-    }
-
-    /// Waits for the next response, sending any progress requests in the meantime.
-    async fn next(
-        &self,
-        stream: &mut Stream<pb::WatchResponse>,
-    ) -> Result<pb::WatchResponse, Status> {
-        loop {
-            tokio::select! {
-                biased;
-                response = stream.next() => {
-                    let ended = || Status::unavailable("the watch ended");
-                    return response?.ok_or_else(ended);
-                }
-                () = self.asked.notified() => stream.send(&api::progress())?,
-            }
-        }
-    }
-
-    fn take(&self, response: pb::WatchResponse, record: &Record) {
-        if response.events.is_empty() {
-            let revision = api::revision(response.header.as_ref());
-            self.revision.set(revision.max(self.revision.get()));
-            return;
-        }
-        let mut objects = self.objects.borrow_mut();
-        for event in response.events {
-            let is_delete = event.r#type == mvccpb::event::EventType::Delete as i32;
-            let Some(kv) = event.kv else { continue };
-            let at = kv.mod_revision;
-            let key = hash(&kv.key);
-            let had = objects.get(&key).map(|(revision, _)| *revision);
-            let previous = event.prev_kv.map(|previous| previous.mod_revision);
-            if had != previous || at < self.revision.get() {
-                self.counts.borrow_mut().gaps += 1;
-            }
-            if is_delete {
-                objects.remove(&key);
-            } else {
-                objects.insert(key, seen(&kv));
-            }
-            self.revision.set(at.max(self.revision.get()));
-            self.counts.borrow_mut().events += 1;
-            record.seen(self.resource, at, self.listed_at.get());
-        }
-    }
-
-    pub fn is_listed(&self) -> bool {
-        self.listed_at.get().is_some()
-    }
-
-    /// Whether no list is in progress and the cache has seen every acknowledged write.
-    pub fn is_settled(&self, record: &Record) -> bool {
-        self.wanted.get().is_none() && self.revision.get() >= record.newest(self.resource)
-    }
-
-    /// Records the elapsed time of an unfinished list that has exceeded `limit`. Otherwise the
-    /// report would omit the slowest lists.
-    pub fn note_unfinished(&self, record: &Record, limit: Duration) {
-        let overdue = |due: &Instant| due.elapsed() > limit;
-        if let Some(due) = self.wanted.get().filter(overdue) {
-            record.took(Kind::List, self.resource, due);
-            record.bump(|measured| &mut measured.unfinished);
-        }
-    }
-
-    pub fn ask(&self) {
-        self.asked.notify_one();
-    }
-
-    /// Waits until the cache reaches revision `wanted`, requesting progress after each idle 100 ms.
-    pub async fn reaches(&self, wanted: i64) {
-        loop {
-            let moved = self.moved.notified();
-            if self.is_listed() && self.revision.get() >= wanted {
-                return;
-            }
-            if tokio::time::timeout(RETRY_DELAY, moved).await.is_err() {
-                self.ask();
-            }
+    async fn until(&self, is_so: impl Fn() -> bool) {
+        while !is_so() {
+            self.changed.notified().await;
         }
     }
 
     pub async fn listed(&self) {
-        loop {
-            let moved = self.moved.notified();
-            if self.is_listed() {
-                return;
-            }
-            moved.await;
+        self.until(|| self.is_watching()).await;
+    }
+
+    /// Waits for the event of the last write that has been acknowledged.
+    pub async fn settled(&self) {
+        let newest = self
+            .resource
+            .map_or(0, |of| self.cluster.record().newest(of));
+        self.until(|| self.is_watching() && self.revision() >= newest)
+            .await;
+    }
+
+    /// Records the elapsed time of an overdue list. Otherwise the report would omit the slowest.
+    pub fn note_overdue_list(&self) {
+        if let State::Listing { since } = self.state.get()
+            && since.elapsed() > self.cluster.args.list_objective
+        {
+            let mut record = self.cluster.record();
+            record.latency(Kind::List, self.resource, since.elapsed());
+            record.measured.unfinished += 1;
         }
+    }
+
+    /// Requests progress until the cache is at `revision`. False if it is too slow or stops.
+    pub async fn reaches(&self, revision: i64) -> bool {
+        let began = Instant::now();
+        let is_over = || !self.is_watching() || self.revision() >= revision;
+        while !is_over() && began.elapsed() < CATCH_UP_LIMIT {
+            self.wants_progress.notify_one();
+            let _ = timeout(PROGRESS_EVERY, self.until(is_over)).await;
+        }
+        self.is_watching() && is_over()
+    }
+
+    /// Waits until the cache has caught up with the server. If the server's progress notifications
+    /// are not trusted, reads a page from it instead.
+    pub async fn consistent_read(&self, due: Instant) -> Option<()> {
+        let cluster = &self.cluster;
+        let request = match cluster.has_progress {
+            true => api::current_revision(&self.prefix),
+            false => api::list(&self.prefix, api::CLIENT_PAGE),
+        };
+        let header = cluster
+            .counted(self.connection.range(&request))
+            .await?
+            .header;
+        let is_done = !cluster.has_progress || self.reaches(api::revision(header.as_ref())).await;
+        if is_done || due.elapsed() > CONSISTENT_READ_LIMIT {
+            cluster
+                .record()
+                .latency(Kind::ConsistentRead, self.resource, due.elapsed());
+        }
+        Some(())
     }
 }
 
-type Listed = (Objects, i64);
-
-/// Lists a resource at a single revision. Streams if enabled and supported, otherwise paginates.
-pub async fn list(
-    line: &LazyChannel,
-    resource: Resource,
-    is_streaming: &Cell<bool>,
-) -> Result<Listed, Status> {
-    if is_streaming.get() {
-        match stream(line, resource).await {
-            Err(status) if status.code == Status::UNIMPLEMENTED => is_streaming.set(false),
-            listed => return listed,
-        }
+/// Returns the event's revision, and whether it continues from what `list` held.
+fn apply_event(list: &mut List, event: &Event) -> Result<(i64, bool), Status> {
+    let lacks = |what| Status::new(Status::DATA_LOSS, format!("a watch event lacks its {what}"));
+    let kv = event.kv.as_ref().ok_or_else(|| lacks("key"))?;
+    let is_create = kv.create_revision == kv.mod_revision;
+    if !is_create && event.prev_kv.is_none() {
+        // It was compacted. For kube-apiserver too this is an error that ends in a relist.
+        return Err(lacks("previous value"));
     }
-    loop {
-        match pages(line, resource).await {
-            // The revision was compacted between two pages, so start over.
-            Err(status) if status.code == Status::OUT_OF_RANGE => {}
-            listed => return listed,
-        }
-    }
-}
-
-fn keep(objects: &mut Objects, kvs: &[mvccpb::KeyValue]) {
-    objects.extend(kvs.iter().map(|kv| (hash(&kv.key), seen(kv))));
-}
-
-async fn pages(line: &LazyChannel, resource: Resource) -> Result<Listed, Status> {
-    let prefix = resource.prefix();
-    let (mut objects, mut pinned) = (Objects::default(), 0);
-    let mut key = Bytes::from_static(prefix.as_bytes());
-    loop {
-        let page = api::page(line, prefix, key, pinned).await?;
-        if pinned == 0 {
-            pinned = api::revision(page.header.as_ref());
-            objects.reserve(page.count.clamp(0, RESERVE_MAX) as usize);
-        }
-        keep(&mut objects, &page.kvs);
-        let left = page.count > i64::try_from(page.kvs.len()).unwrap_or(i64::MAX);
-        match page.kvs.last() {
-            Some(last) if left => key = [last.key.as_ref(), b"\0"].concat().into(),
-            _ => return Ok((objects, pinned)),
-        }
-    }
-}
-
-async fn stream(line: &LazyChannel, resource: Resource) -> Result<Listed, Status> {
-    let prefix = resource.prefix();
-    let request = pb::RangeRequest {
-        key: Bytes::from_static(prefix.as_bytes()),
-        range_end: prefix_end(prefix),
-        ..Default::default()
+    let held = match event.r#type() {
+        EventType::Delete => list.objects.remove(&hash(&kv.key)),
+        EventType::Put => list.objects.insert(hash(&kv.key), version(kv)),
     };
-    line.call(async |channel| {
-        let mut parts = channel.range_stream(&request)?;
-        let (mut objects, mut revision) = (Objects::default(), 0);
-        while let Some(part) = parts.next().await? {
-            let Some(part) = part.range_response else {
-                continue;
-            };
-            keep(&mut objects, &part.kvs);
-            revision = api::revision(part.header.as_ref()).max(revision);
-        }
-        Ok((objects, revision))
-    })
-    .await
+    list.revision = list.revision.max(kv.mod_revision);
+    let fits = held == event.prev_kv.as_ref().map(version) && is_create == held.is_none();
+    Ok((kv.mod_revision, fits))
 }
 
 #[cfg(test)]
 mod tests {
+    use proto::mvccpb::KeyValue;
+
     use super::*;
+    use crate::kubernetes::Args;
+
+    fn pods() -> Cache {
+        let cluster = Arc::new(Cluster::new(&Args::of("--list-objective 0s"), 1, true));
+        let connection = Rc::new(Connection::new(&cluster.args.client, 0));
+        Cache::new(
+            &cluster,
+            0,
+            (Some(Resource::Pods), String::new()),
+            connection,
+        )
+    }
+
+    /// The gaps that responses show, each with the revisions of an event and of its `prev_kv`, or
+    /// with none for progress. A pod was created at revision 2 and updated at 4.
+    fn gaps(responses: &[&[i64]]) -> Option<u64> {
+        let cache = pods();
+        cache.cluster.record().acknowledged(Resource::Pods, 4);
+        for revisions in responses {
+            let mut kvs = revisions.iter().map(|at| KeyValue {
+                create_revision: 2,
+                mod_revision: *at,
+                ..Default::default()
+            });
+            let (kv, prev_kv) = (kvs.next(), kvs.next());
+            let mut response = pb::WatchResponse::default();
+            response.header.get_or_insert_default().revision = 9;
+            response.events.extend(kv.is_some().then_some(Event {
+                r#type: 0,
+                kv,
+                prev_kv,
+            }));
+            cache.apply(&response, Instant::now()).ok()?;
+        }
+        Some(cache.cluster.record().measured.apiservers[0].gaps)
+    }
 
     #[test]
-    fn unfinished_list_counts_after_timeout() {
-        let record = Record::new();
-        record.measure(true);
-        let cache = Cache::new(Resource::Pods, false, &Rc::default());
-        let limit = Duration::from_secs(30);
-        cache.note_unfinished(&record, limit);
-        cache.wanted.set(Some(Instant::now()));
-        cache.note_unfinished(&record, limit);
-        assert!(!cache.is_settled(&record) && record.measured.borrow().latencies.is_empty());
-        let long_ago = Instant::now().checked_sub(limit + Duration::from_secs(1));
-        cache.wanted.set(long_ago);
-        cache.note_unfinished(&record, limit);
-        let measured = record.take();
-        let lists = &measured.latencies[&(Kind::List, Resource::Pods)];
-        assert!(lists.len() == 1 && lists.max() > 30_000_000_000);
-        assert_eq!(measured.unfinished, 1);
+    fn wrong_watch_responses_are_gaps() {
+        assert_eq!(gaps(&[&[2], &[4, 2], &[]]), Some(0));
+        assert_eq!(gaps(&[&[2], &[2]]), Some(1), "repeated");
+        assert_eq!(gaps(&[&[2], &[4, 3]]), Some(1), "another previous value");
+        assert_eq!(gaps(&[&[2], &[5, 2]]), Some(1), "skipped by an event");
+        assert_eq!(gaps(&[&[2], &[]]), Some(1), "skipped by progress");
+        assert_eq!(gaps(&[&[2], &[4, 2], &[], &[9, 4]]), Some(1), "overtaken");
+        assert_eq!(gaps(&[&[2], &[4]]), None, "compacted: a relist");
+    }
+
+    #[test]
+    fn an_overdue_list_counts_although_it_never_ends() {
+        let (cache, since) = (pods(), Instant::now() - Duration::from_millis(1));
+        cache.set_state(State::Listing { since });
+        cache.stop();
+        let measured = &cache.cluster.record().measured;
+        assert_eq!((measured.unfinished, measured.latencies.len()), (1, 1));
     }
 }

@@ -1,251 +1,154 @@
-//! The simulated cluster: its apiservers and the last known state of each object.
+//! What all threads share of the simulated cluster: its objects, which apiservers serve, the
+//! measurements and the end of the load.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicUsize};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Instant;
 
-use bytes::Bytes;
-use tokio::sync::Mutex;
+use tokio::sync::watch;
 
 use super::Args;
-use super::api::{self, Write};
-use super::apiserver::Apiserver;
-use super::model::{Model, PODS_PER_APP, Resource, Sizes, Verb};
-use super::record::{Kind, Record};
-use crate::client::calls::Values;
-use crate::guard::Guard;
-use crate::progress::Stop;
+use super::connection::Connection;
+use super::model::{EVENT_LEASE_OBJECTS, EVENT_LEASE_SECONDS, EVENT_TTL, Model, Storm};
+use super::objects::Objects;
+use super::record::Record;
+use crate::client::Status;
 
-#[derive(Clone, Debug, Default)]
-pub struct App {
-    pub slice: Rc<Object>,
-    pub set: Rc<Object>,
-    pub deployment: Rc<Object>,
+struct EventLease {
+    id: i64,
+    events: usize,
+    since: Instant,
 }
 
-impl App {
-    pub fn object(&self, resource: Resource) -> &Rc<Object> {
-        match resource {
-            Resource::Slices => &self.slice,
-            Resource::ReplicaSets => &self.set,
-            _ => &self.deployment,
-        }
-    }
+struct Routing {
+    /// Whether each apiserver has filled its caches.
+    is_up: Vec<bool>,
+    /// Since when some apiserver has been up. `None` while all are down.
+    served_since: Option<Instant>,
 }
 
 pub struct Cluster {
-    pub guard: Rc<Guard>,
-    pub record: Rc<Record>,
-    pub apiservers: Vec<Rc<Apiserver>>,
-    pub pods_per_node: usize,
-    /// Pod creations and deletions per second per node.
-    pub changes_per_node: f64,
-    pub sizes: Sizes,
-    pub values: RefCell<Values>,
-    pub leases: RefCell<Vec<Rc<Object>>>,
-    pub nodes: RefCell<Vec<Rc<Object>>>,
-    pub apps: RefCell<Vec<App>>,
-    pub places: RefCell<Vec<Rc<PodSlot>>>,
-    events: Cell<u64>,
+    pub args: Args,
+    pub model: Model,
+    /// Whether apiservers trust the server's progress notifications.
+    pub has_progress: bool,
+    pub objects: Objects,
+    /// The nodes below this number are down.
+    pub failed_nodes: AtomicUsize,
+    record: Mutex<Record>,
+    routing: watch::Sender<Routing>,
+    end: watch::Sender<Option<Instant>>,
+    event_leases: Vec<tokio::sync::Mutex<Option<EventLease>>>,
+    events: AtomicU32,
 }
 
 impl Cluster {
-    pub fn new(args: &Args, guard: &Rc<Guard>) -> Rc<Cluster> {
-        let record = Rc::new(Record::new());
-        let apiserver = |n| Apiserver::new(&guard.options, n, args.range_stream, &record);
-        let apiservers = (0..args.apiservers as usize).map(apiserver).collect();
-        Rc::new(Cluster {
-            guard: guard.clone(),
-            apiservers,
-            record,
-            pods_per_node: args.pods_per_node as usize,
-            changes_per_node: args.changes_per_node(),
-            sizes: Sizes {
-                node: args.node_bytes as usize,
-                pod: args.pod_bytes as usize,
-            },
-            values: RefCell::new(Values::new(args.seed, 1 << 20)),
-            leases: RefCell::default(),
-            nodes: RefCell::default(),
-            apps: RefCell::default(),
-            places: RefCell::default(),
-            events: Cell::default(),
-        })
-    }
-
-    pub fn model(&self, nodes: usize) -> Model {
-        Model {
-            nodes,
-            pods: nodes * self.pods_per_node,
-            changes: nodes as f64 * self.changes_per_node,
-            sizes: self.sizes,
+    pub fn new(args: &Args, nodes: usize, has_progress: bool) -> Cluster {
+        let (model, apiservers) = (args.model(nodes), args.apiservers as usize);
+        let creations = args.storm.iter().filter(|storm| **storm == Storm::Create);
+        let pods = model.pods + creations.count() * nodes;
+        Cluster {
+            args: args.clone(),
+            model,
+            has_progress,
+            objects: Objects::new(&Model { pods, ..model }),
+            failed_nodes: AtomicUsize::new(0),
+            record: Mutex::new(Record::new(apiservers)),
+            routing: watch::Sender::new(Routing {
+                is_up: vec![false; apiservers],
+                served_since: None,
+            }),
+            end: watch::Sender::new(None),
+            event_leases: (0..apiservers).map(|_| Default::default()).collect(),
+            events: AtomicU32::new(0),
         }
     }
 
-    /// Waits until all lists have finished and all caches have caught up, so that the last events
-    /// are measured too. Gives up after `patience` or when `stop` is set.
-    pub async fn settled(&self, patience: Duration, stop: Stop) {
-        let began = Instant::now();
-        let settled = || self.apiservers.iter().all(|a| a.is_settled());
-        while !settled() && began.elapsed() < patience && !stop.is_set() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
+    pub fn record(&self) -> MutexGuard<'_, Record> {
+        crate::threads::lock(&self.record)
+    }
+
+    /// Makes a call, and counts it as an operation or as an error.
+    pub async fn counted<T>(&self, call: impl Future<Output = Result<T, Status>>) -> Option<T> {
+        let result = call.await;
+        self.record().call(result)
+    }
+
+    pub fn is_up(&self, apiserver: usize) -> bool {
+        self.routing.borrow().is_up[apiserver]
+    }
+
+    pub fn set_up(&self, apiserver: usize, is_up: bool) {
+        self.routing.send_modify(|routing| {
+            routing.is_up[apiserver] = is_up;
+            let since = routing.served_since.unwrap_or_else(Instant::now);
+            routing.served_since = routing.is_up.contains(&true).then_some(since);
+        });
+    }
+
+    pub fn served_since(&self) -> Option<Instant> {
+        self.routing.borrow().served_since
+    }
+
+    /// The apiserver that serves `client`: a fixed one, or the next while that is down. While all
+    /// are down the request waits, and the server is not charged for that: `due` moves.
+    pub async fn route(&self, client: usize, due: &mut Instant) -> usize {
+        let mut routing = self.routing.subscribe();
+        let routing = routing.wait_for(|now| now.served_since.is_some()).await;
+        let routing = routing.expect("the cluster holds the sender");
+        *due = routing.served_since.map_or(*due, |since| since.max(*due));
+        let count = routing.is_up.len();
+        let mut order = (client..client + count).map(|number| number % count);
+        order
+            .find(|number| routing.is_up[*number])
+            .expect("one is up")
+    }
+
+    pub fn end_load_at(&self, end: Instant) {
+        assert!(
+            self.end.send_replace(Some(end)).is_none(),
+            "the load ends once"
+        );
+    }
+
+    pub fn is_over_at(&self, at: Instant) -> bool {
+        self.end.borrow().is_some_and(|end| end <= at)
+    }
+
+    /// Sleeps until `at`. Returns false as soon as the load is known to end by then.
+    pub async fn lasts_until(&self, at: Instant) -> bool {
+        // A timer would round up to the next millisecond.
+        if at > Instant::now() {
+            let mut end = self.end.subscribe();
+            let ends = end.wait_for(|end| end.is_some_and(|end| end <= at));
+            let _ = tokio::time::timeout_at(at.into(), ends).await;
         }
+        !self.is_over_at(at)
     }
 
-    pub fn value(&self, resource: Resource) -> Bytes {
-        self.values.borrow_mut().cut(self.sizes.of(resource))
+    /// A number that no other event has.
+    pub fn next_event(&self) -> u32 {
+        self.events.fetch_add(1, Relaxed)
     }
 
-    /// The apiserver that serves `client`: a fixed one, or the next available while that is down.
-    pub fn front(&self, client: usize) -> &Rc<Apiserver> {
-        let count = self.apiservers.len();
-        let turn = |n: usize| &self.apiservers[(client + n) % count];
-        let up = (0..count).map(turn).find(|apiserver| apiserver.is_up.get());
-        up.unwrap_or_else(|| turn(0))
-    }
-
-    /// Writes through `client`'s apiserver. Returns the resulting revision, or `None` on failure.
-    pub async fn write(&self, client: usize, write: Write) -> Option<i64> {
-        let apiserver = self.front(client).clone();
-        let line = apiserver.line(write.resource).clone();
-        write.run(&line, &self.record).await
-    }
-
-    /// Updates a node or its lease, then runs any update that became due in the meantime.
-    pub async fn renew(&self, resource: Resource, node: usize, object: Rc<Object>, due: Instant) {
-        let mut due = due;
-        loop {
-            let write = Write {
-                verb: Verb::Update,
-                resource,
-                key: node_key(resource, node),
-                value: self.value(resource),
-                revision: object.revision.get(),
-                lease: 0,
-                due,
-            };
-            match self.write(node, write).await {
-                Some(revision) => object.revision.set(revision),
-                None if !self.record.is_on() => return object.is_busy.set(false),
-                None => {}
-            }
-            match object.waiting.take() {
-                Some(next) => due = next,
-                None => return object.is_busy.set(false),
-            }
+    /// The lease for a new event. An apiserver reuses one for a while, and never renews it.
+    pub async fn event_lease(&self, apiserver: usize, connection: &Connection) -> Option<i64> {
+        let mut current = self.event_leases[apiserver].lock().await;
+        if let Some(lease) = &mut *current
+            && lease.since.elapsed().as_secs() < EVENT_LEASE_SECONDS
+            && lease.events < EVENT_LEASE_OBJECTS
+        {
+            lease.events += 1;
+            return Some(lease.id);
         }
+        let ttl = EVENT_TTL + EVENT_LEASE_SECONDS as i64;
+        let id = self.counted(connection.grant(ttl)).await?;
+        *current = Some(EventLease {
+            id,
+            events: 1,
+            since: Instant::now(),
+        });
+        Some(id)
     }
-
-    /// Updates an app's endpoint slice, replica set or deployment. Writers are serialized per
-    /// object.
-    pub async fn touch(&self, resource: Resource, app: usize) {
-        let object = {
-            let apps = self.apps.borrow();
-            let Some(found) = apps.get(app) else { return };
-            found.object(resource).clone()
-        };
-        let _turn = object.turn.lock().await;
-        let write = Write {
-            verb: Verb::Update,
-            resource,
-            key: app_key(resource, app),
-            value: self.value(resource),
-            revision: object.revision.get(),
-            lease: 0,
-            due: Instant::now(),
-        };
-        if let Some(revision) = self.write(app, write).await {
-            object.revision.set(revision);
-        }
-    }
-
-    pub async fn emit_event(&self, place: usize) {
-        let due = Instant::now();
-        let app = place / PODS_PER_APP;
-        let number = self.events.get();
-        self.events.set(number + 1);
-        let lease = match self.front(app).event_lease().await {
-            Ok(lease) => lease,
-            // Components do not retry events.
-            Err(status) => {
-                self.record.failed(&status);
-                return self.record.bump(|measured| &mut measured.missed);
-            }
-        };
-        let write = Write {
-            verb: Verb::Create,
-            resource: Resource::Events,
-            key: event_key(place, number),
-            value: self.value(Resource::Events),
-            revision: 0,
-            lease,
-            due,
-        };
-        let _ = self.write(app, write).await;
-    }
-
-    /// Reads one object, as a kubelet does before it writes a pod's status.
-    pub async fn look(&self, client: usize, resource: Resource, key: &Bytes) {
-        let due = Instant::now();
-        let line = self.front(client).line(resource).clone();
-        let got = api::get(&line, key).await;
-        self.record.called();
-        match got {
-            Ok(_) => self.record.took(Kind::Get, resource, due),
-            Err(status) => self.record.failed(&status),
-        }
-    }
-}
-
-/// Half the Kubernetes limit of 2,000 deployments per namespace.
-const APPS_PER_NAMESPACE: usize = 1000;
-
-#[derive(Debug, Default)]
-pub struct Object {
-    /// The revision of our last write.
-    pub revision: Rc<Cell<i64>>,
-    pub is_busy: Cell<bool>,
-    /// Due time of the write queued behind the current one, if any.
-    pub waiting: Cell<Option<Instant>>,
-    /// Serializes writers.
-    pub turn: Mutex<()>,
-}
-
-/// One replica slot of an app. Rollouts replace the pod in it.
-#[derive(Debug, Default)]
-pub struct PodSlot {
-    /// Number of times the pod has been replaced.
-    pub generation: Cell<u32>,
-    pub revision: Rc<Cell<i64>>,
-    pub is_busy: Cell<bool>,
-}
-
-pub fn node_key(resource: Resource, node: usize) -> Bytes {
-    let namespace = match resource {
-        Resource::Leases => "kube-node-lease/",
-        _ => "",
-    };
-    format!("{}{namespace}node-{node:06}", resource.prefix()).into()
-}
-
-fn namespace(app: usize) -> String {
-    format!("ns-{:04}", app / APPS_PER_NAMESPACE)
-}
-
-pub fn app_key(resource: Resource, app: usize) -> Bytes {
-    format!("{}{}/app-{app:06}", resource.prefix(), namespace(app)).into()
-}
-
-pub fn pod_key(place: usize, generation: u32) -> Bytes {
-    let app = place / PODS_PER_APP;
-    let prefix = Resource::Pods.prefix();
-    let number = place % PODS_PER_APP;
-    let ns = namespace(app);
-    format!("{prefix}{ns}/app-{app:06}-{generation:08x}-{number:02}").into()
-}
-
-pub fn event_key(place: usize, number: u64) -> Bytes {
-    let app = place / PODS_PER_APP;
-    let prefix = Resource::Events.prefix();
-    format!("{prefix}{}/app-{app:06}.{number:016x}", namespace(app)).into()
 }

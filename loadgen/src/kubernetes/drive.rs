@@ -1,224 +1,269 @@
-//! Drives the measured phase in an open loop: work is scheduled regardless of earlier completions.
+//! Directs the measurement from the first thread: the steady load of all threads, compactions,
+//! apiserver restarts and storms.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use tokio::task::{AbortHandle, spawn_local};
+use futures::StreamExt;
+use futures::future::join_all;
+use tokio::time::{sleep, sleep_until, timeout};
 
-use super::Args;
-use super::api::CALL_LIMIT;
 use super::cluster::Cluster;
-use super::model::{LEASE_JITTER, LEASE_SECONDS, Resource, STATUS_SECONDS};
-use super::rollout::{Rollouts, replace};
-use crate::progress::{Progress, Stop};
+use super::compactor::Compactor;
+use super::load::Load;
+use super::model::Storm;
+use super::record::Window;
+use super::saturation::Saturation;
+use super::storm;
+use super::worker::Worker;
+use crate::client::lazy::CALL_LIMIT;
+use crate::guard::Guard;
+use crate::progress::Progress;
 use crate::server_process::Watcher;
+use crate::threads::Threads;
 
-/// Maximum sleep, to stay responsive to Ctrl-C.
-const SLEEP_MAX: Duration = Duration::from_millis(100);
+/// How long a restart of all apiservers is measured after they are back, for the backlog.
+const BACKLOG_TIME: Duration = Duration::from_secs(5);
 
-/// Pod replacements per second in one app's rollout: four at a time (the Kubernetes default of
-/// 25%), each taking about four seconds.
-const APP_RATE: f64 = 1.0;
-pub const TIMEOUT: Duration = CALL_LIMIT.saturating_mul(2);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Due {
-    Lease(usize),
-    Status(usize),
-    Replacement,
-    Restart(usize),
-    Second,
+pub struct Driver<'a> {
+    threads: &'a Threads<Worker>,
+    cluster: &'a Cluster,
+    began: Instant,
 }
 
-struct Phase<'a> {
-    cluster: &'a Rc<Cluster>,
-    args: &'a Args,
-    queue: BinaryHeap<Reverse<(Instant, Due)>>,
-    rollouts: Rollouts,
-    /// Cloned into each write task, so that the phase can wait for the count to drop.
-    going: Rc<()>,
-    /// Pod replacements per second, spread over `apps` apps.
-    replacements: f64,
-    apps: usize,
-}
-
-/// Runs a phase and returns its duration in seconds, excluding the final drain.
-pub async fn drive(
-    cluster: &Rc<Cluster>,
-    args: &Args,
-    nodes: usize,
-    watcher: &Watcher,
-    stop: Stop,
-    progress: &Progress,
-) -> f64 {
-    let model = cluster.model(nodes);
-    let began = Instant::now();
-    let mut phase = Phase {
-        cluster,
-        args,
-        queue: BinaryHeap::new(),
-        rollouts: Rollouts::default(),
-        going: Rc::default(),
-        replacements: model.replacements(),
-        apps: model.apps(),
-    };
-    phase.begin(began, nodes);
-    cluster.record.measure(true);
-    let clocks: Vec<AbortHandle> = cluster
-        .apiservers
-        .iter()
-        .flat_map(|apiserver| apiserver.tick(args, &cluster.guard))
-        .collect();
-    // Issue everything due before the end, even if the generator is running late.
-    while !stop.is_set() && phase.turn(began, watcher, progress).await {}
-    let seconds = began.elapsed().min(args.duration).as_secs_f64();
-    clocks.iter().for_each(AbortHandle::abort);
-    let ended = Instant::now();
-    while Rc::strong_count(&phase.going) > 1 && ended.elapsed() < TIMEOUT && !stop.is_set() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    cluster
-        .settled(TIMEOUT.max(args.list_objective), stop)
-        .await;
-    for apiserver in &cluster.apiservers {
-        apiserver.note_unfinished(args.list_objective);
-    }
-    cluster.record.measure(false);
-    seconds
-}
-
-impl Phase<'_> {
-    fn random_fraction(&self) -> f64 {
-        self.cluster.values.borrow_mut().random_fraction()
+impl Driver<'_> {
+    pub fn new(threads: &Threads<Worker>) -> Driver<'_> {
+        Driver {
+            threads,
+            cluster: &threads.first().cluster,
+            began: Instant::now(),
+        }
     }
 
-    /// Schedules the first run of each recurring action. Node updates start at random offsets.
-    fn begin(&mut self, now: Instant, nodes: usize) {
-        for node in 0..nodes {
-            for (due, seconds) in [
-                (Due::Lease(node), LEASE_SECONDS * (1.0 + LEASE_JITTER / 2.0)),
-                (Due::Status(node), STATUS_SECONDS),
-            ] {
-                let wait = Duration::from_secs_f64(self.random_fraction() * seconds);
-                self.queue.push(Reverse((now + wait, due)));
-            }
-        }
-        if self.replacements > 0.0 && self.apps > 0 {
-            self.queue.push(Reverse((now, Due::Replacement)));
-        }
-        let restart = self.args.restart();
-        if !restart.is_zero() {
-            self.queue.push(Reverse((now + restart, Due::Restart(0))));
-        }
-        let second = Duration::from_secs(1);
-        self.queue.push(Reverse((now + second, Due::Second)));
+    pub fn seconds(&self) -> f64 {
+        self.began.elapsed().as_secs_f64()
     }
 
-    /// Starts all due actions and sleeps until the next. Returns false once the phase is over.
-    async fn turn(&mut self, began: Instant, watcher: &Watcher, progress: &Progress) -> bool {
-        let (now, end) = (Instant::now(), began + self.args.duration);
-        while let Some(&Reverse((at, due))) = self.queue.peek() {
-            if at > now.min(end) {
-                break;
-            }
-            self.queue.pop();
-            if let Due::Second = due {
-                self.cluster.record.tick();
-                watcher.look();
-                progress.set(began.elapsed().as_secs());
-            }
-            let (wait, next) = self.act(at, due);
-            self.queue.push(Reverse((at + wait, next)));
-        }
-        if now >= end {
-            return false;
-        }
-        let next = self
-            .queue
-            .peek()
-            .map_or(end, |Reverse((at, _))| *at)
-            .min(end);
-        let wait = next.saturating_duration_since(Instant::now());
-        tokio::time::sleep(wait.min(SLEEP_MAX)).await;
-        true
+    /// Work that is still not done after this time has missed every objective, and is given up.
+    fn time_limit(&self) -> Duration {
+        let args = &self.cluster.args;
+        CALL_LIMIT
+            + args
+                .list_objective
+                .max(args.write_objective)
+                .max(args.lag_objective)
     }
 
-    /// Starts an action. Returns the delay until its successor, and the successor.
-    fn act(&mut self, at: Instant, due: Due) -> (Duration, Due) {
-        let seconds = match due {
-            Due::Lease(node) => {
-                self.renew(Resource::Leases, node, at);
-                LEASE_SECONDS * (1.0 + LEASE_JITTER * self.random_fraction())
-            }
-            Due::Status(node) => {
-                self.renew(Resource::Nodes, node, at);
-                STATUS_SECONDS
-            }
-            Due::Replacement => {
-                self.replace(at);
-                // Poisson arrivals: the gaps are exponentially distributed.
-                let gap = -(1.0 - self.random_fraction()).ln() / self.replacements;
-                // Any time after the end will do, and a tiny rate must not overflow a `Duration`.
-                gap.min(self.args.duration.as_secs_f64() + 1.0)
-            }
-            Due::Restart(number) => {
-                self.restart(number);
-                let next = (number + 1) % self.cluster.apiservers.len();
-                return (self.args.restart(), Due::Restart(next));
-            }
-            Due::Second => 1.0,
+    /// Runs `work`, and measures each thread's saturation meanwhile.
+    async fn observed<T>(&self, work: impl Future<Output = T>) -> T {
+        let measure = async |worker: Rc<Worker>| {
+            Saturation::measure(&worker.cluster, &worker.saturation).await;
         };
-        (Duration::from_secs_f64(seconds), due)
+        tokio::select! {
+            biased;
+            _ = self.threads.each(measure) => unreachable!("it measures until it is dropped"),
+            result = work => result,
+        }
     }
 
-    fn renew(&self, resource: Resource, node: usize, due: Instant) {
-        let objects = match resource {
-            Resource::Leases => &self.cluster.leases,
-            _ => &self.cluster.nodes,
-        };
-        let Some(object) = objects.borrow().get(node).cloned() else {
-            return;
-        };
-        if object.is_busy.replace(true) {
-            // Queue at most one update, since a kubelet does not accumulate them.
-            match object.waiting.get() {
-                Some(_) => self.cluster.record.bump(|measured| &mut measured.missed),
-                None => object.waiting.set(Some(due)),
+    /// Of the busiest threads, in the last start or run.
+    pub async fn saturation(&self) -> Saturation {
+        let all = self
+            .threads
+            .each(async |worker: Rc<Worker>| worker.saturation.get())
+            .await;
+        all.into_iter().fold(Saturation::default(), Saturation::max)
+    }
+
+    /// Starts all apiservers at once. Returns whether they filled their caches in time.
+    pub async fn start(&self) -> bool {
+        let _progress = Progress::new("starting the apiservers", 0);
+        let started = self
+            .observed(timeout(self.time_limit(), self.restart_all()))
+            .await;
+        if started.is_err() {
+            self.give_up().await;
+        }
+        started.is_ok()
+    }
+
+    /// Runs the load, and waits for its last writes and events. The first compaction is at
+    /// `revision`.
+    pub async fn run(&self, guard: &Guard, watcher: &Watcher, revision: i64) {
+        let (cluster, began) = (self.cluster, self.began);
+        let end = began + cluster.args.duration;
+        let what = format!("simulating {} nodes", cluster.model.nodes);
+        let progress = Progress::new(&what, cluster.args.duration.as_secs());
+        let (ended, has_ended) = tokio::sync::oneshot::channel();
+        let deadline = async {
+            if cluster.args.storm.is_empty() {
+                cluster.end_load_at(end);
             }
-            return;
+            sleep_until(end.into()).await;
+            if !cluster.args.storm.is_empty() {
+                self.storms(&progress).await;
+                cluster.end_load_at(Instant::now());
+            }
+            cluster.record().end_load(self.seconds());
+            let _ = ended.send(());
+            sleep(self.time_limit()).await;
+        };
+        let work = async {
+            let load = self
+                .threads
+                .each(async move |worker| Load::run(worker, began).await);
+            let (restarts, timeline) = (self.restarts(end), self.timeline(watcher, &progress));
+            let _ = tokio::join!(
+                load,
+                restarts,
+                timeline,
+                self.compactions(guard, revision),
+                has_ended
+            );
+            self.settle().await;
+        };
+        tokio::select! {
+            () = self.observed(work) => {}
+            () = deadline => self.give_up().await,
         }
-        let (cluster, going) = (self.cluster.clone(), self.going.clone());
-        spawn_local(async move {
-            let _going = going;
-            cluster.renew(resource, node, object, due).await;
-        });
     }
 
-    fn replace(&self, due: Instant) {
-        let at_once = (self.replacements / APP_RATE).ceil() as usize;
-        let next = self.rollouts.next(self.cluster, self.apps, at_once);
-        let Some((number, place)) = next else {
-            return self.cluster.record.bump(|measured| &mut measured.missed);
+    /// Waits until every cache has the writes that have been acknowledged.
+    async fn settle(&self) {
+        let settle = async |worker: Rc<Worker>| {
+            join_all(worker.caches().map(|cache| cache.settled())).await;
         };
-        let (cluster, going) = (self.cluster.clone(), self.going.clone());
-        spawn_local(async move {
-            let _going = going;
-            replace(cluster, number, place, due).await;
-        });
+        self.threads.each(settle).await;
     }
 
-    fn restart(&self, number: usize) {
-        let Some(apiserver) = self.cluster.apiservers.get(number) else {
-            return;
-        };
-        // Skip an apiserver that is still filling its caches.
-        if !apiserver.is_up.get() {
-            return;
+    async fn give_up(&self) {
+        self.cluster.record().measured.missed += 1;
+        let note =
+            async |worker: Rc<Worker>| worker.caches().for_each(|cache| cache.note_overdue_list());
+        self.threads.each(note).await;
+    }
+
+    fn mark(&self, since: f64, label: &str) {
+        let mark = (since, self.seconds(), label.to_owned());
+        self.cluster.record().measured.marks.push(mark);
+    }
+
+    async fn timeline(&self, watcher: &Watcher, progress: &Progress) {
+        while self
+            .cluster
+            .lasts_until(Instant::now() + Duration::from_secs(1))
+            .await
+        {
+            self.cluster.record().tick(self.seconds());
+            watcher.look();
+            progress.set(self.seconds() as u64);
         }
-        apiserver.stop();
-        let apiserver = apiserver.clone();
-        spawn_local(async move { apiserver.start().await });
+    }
+
+    async fn compactions(&self, guard: &Guard, revision: i64) {
+        let (args, apiservers) = (&self.cluster.args, &self.threads.first().apiservers);
+        let new = |apiserver| Compactor {
+            apiserver,
+            version: 0,
+            revision,
+        };
+        let mut compactors: Vec<_> = (0..apiservers.len()).map(new).collect();
+        let mut due = self.began + args.compact_every.min(args.duration / 4);
+        while args.compacts() && self.cluster.lasts_until(due).await {
+            if guard.may_compact().await {
+                let (since, all) = (self.seconds(), compactors.iter_mut().zip(apiservers));
+                let rounds = all.map(|(one, of)| one.round(self.cluster, &of.maintenance));
+                if join_all(rounds).await.contains(&Some(())) {
+                    self.mark(since, "compaction");
+                }
+            }
+            due = Instant::now().max(due + args.compact_every);
+        }
+    }
+
+    /// Restarts the apiservers in turn until `end`, but none that is still filling its caches.
+    async fn restarts(&self, end: Instant) {
+        let args = &self.cluster.args;
+        let times = (1..).map(|turn| self.began + args.restart() * turn);
+        let times = times.take_while(|due| *due < end && !args.restart().is_zero());
+        let turns = futures::stream::iter(times.zip((0..args.apiservers as usize).cycle()));
+        let restart = async |(due, number): (Instant, usize)| {
+            sleep_until(due.into()).await;
+            if self.cluster.is_up(number) {
+                let since = self.seconds();
+                self.restart(number).await;
+                self.cluster.record().measured.restarts += 1;
+                self.mark(since, "relist");
+            }
+        };
+        turns
+            .for_each_concurrent(2 * args.apiservers as usize, restart)
+            .await;
+    }
+
+    async fn restart(&self, number: usize) {
+        self.cluster.set_up(number, false);
+        let restart = async move |worker: Rc<Worker>| worker.apiservers[number].restart().await;
+        self.threads.each(restart).await;
+        self.cluster.set_up(number, true);
+        if !self.cluster.args.count_every.is_zero() {
+            let count = async move |worker: Rc<Worker>| worker.apiservers[number].count_all().await;
+            self.threads.each(count).await;
+        }
+    }
+
+    async fn restart_all(&self) {
+        join_all((0..self.cluster.args.apiservers as usize).map(|number| self.restart(number)))
+            .await;
+    }
+
+    async fn storms(&self, progress: &Progress) {
+        let mut pods = self.cluster.model.pods;
+        for storm in &self.cluster.args.storm {
+            progress.say(storm.name());
+            let since = self.seconds();
+            self.cluster.record().storm = Some(Window::new());
+            let played = timeout(self.time_limit(), self.storm(*storm, &mut pods)).await;
+            self.mark(since, storm.name());
+            let mut record = self.cluster.record();
+            let window = record.storm.take().expect("storms do not overlap");
+            record
+                .measured
+                .storms
+                .push((*storm, self.seconds() - since, window));
+            if played.is_err() {
+                record.measured.missed += 1;
+                return;
+            }
+        }
+    }
+
+    /// Plays a storm on a cluster of `pods` pods, and adds those that it creates.
+    async fn storm(&self, storm: Storm, pods: &mut usize) {
+        let (threads, cluster) = (self.threads, self.cluster);
+        match storm {
+            Storm::Create => {
+                let new = *pods..*pods + cluster.model.nodes;
+                *pods = new.end;
+                threads
+                    .each(async move |worker| storm::create_pods(worker, new).await)
+                    .await;
+            }
+            Storm::Zone => {
+                let zone = cluster.model.nodes.div_ceil(storm::ZONES);
+                for (failed, is_ready) in [(zone, false), (0, true)] {
+                    cluster.failed_nodes.store(failed, Relaxed);
+                    let mark = async move |worker| storm::mark_nodes(worker, zone, is_ready).await;
+                    threads.each(mark).await;
+                }
+            }
+            Storm::Restart => {
+                self.restart_all().await;
+                cluster.record().measured.restarts += u64::from(cluster.args.apiservers);
+                sleep(BACKLOG_TIME).await;
+            }
+        }
+        self.settle().await;
     }
 }

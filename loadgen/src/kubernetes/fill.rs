@@ -1,168 +1,166 @@
-//! Prefills the cluster's objects with large transactions, as fast as the server allows.
+//! Fills the store with an aged cluster, in large transactions and as fast as the server allows.
 
-use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::try_join_all;
 use proto::etcdserverpb as pb;
 
-use super::api::{self, LazyChannel};
-use super::cluster::{App, Cluster, Object, PodSlot, app_key, node_key, pod_key};
-use super::model::{Model, PODS_PER_APP, Resource};
+use super::api;
+use super::cluster::Cluster;
+use super::connection::{Connection, retry};
+use super::model::{EVENT_LEASE_OBJECTS, EVENT_LEASE_SECONDS, EVENT_TTL, Model, Resource};
+use super::objects::Id;
+use super::worker::Worker;
 use crate::client::Status;
-use crate::progress::{Progress, Stop};
+use crate::progress::Progress;
+use crate::threads::Threads;
 
-const WORKERS: usize = 16;
+/// Transactions in flight, over all threads.
+const WRITERS: usize = 16;
 /// Puts per transaction. etcd's limit is 128.
 const BATCH_OPS: usize = 100;
 /// Bytes per transaction. etcd's limit is 1.5 MiB.
 const BATCH_BYTES: usize = 512 << 10;
-const TIMEOUT: Duration = Duration::from_secs(60);
-const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// What a compaction discards at kube-apiserver's default interval.
+const HISTORY_MAX: Duration = Duration::from_secs(300);
 
-/// An object to create, and the cell that receives its revision.
-struct New {
-    key: Bytes,
-    resource: Resource,
-    revision: Rc<Cell<i64>>,
+pub enum Batch {
+    Objects(Resource, Range<usize>),
+    /// The events of one lease.
+    Events {
+        count: usize,
+        ttl: i64,
+    },
 }
 
-/// Grows the cluster to at least `nodes` nodes. Returns false if interrupted.
-pub async fn fill(cluster: &Cluster, nodes: usize, stop: Stop) -> Result<bool, Status> {
-    let model = cluster.model(nodes);
-    let total: usize = Resource::ALL.iter().map(|r| model.objects(*r)).sum();
-    let progress = Progress::new("creating the cluster's objects", total as u64);
-    let new_objects = RefCell::new(new_objects(cluster, &model));
-    let done = Cell::new(total - new_objects.borrow().len());
-    let worker = async |number: usize| {
-        let line = cluster.apiservers[number % cluster.apiservers.len()]
-            .line(Resource::ALL[number % Resource::ALL.len()]);
-        loop {
-            let batch = next(cluster, &mut new_objects.borrow_mut());
-            if batch.is_empty() || stop.is_set() {
-                return Ok(());
-            }
-            put(cluster, line, &batch).await?;
-            done.set(done.get() + batch.len());
-            progress.set(done.get() as u64);
+/// Writes per second of a resource before the run. A churn above the usual one begins with the run.
+fn past_rate(model: &Model, resource: Resource) -> f64 {
+    let changes = model.changes.min(Model::of_nodes(model.nodes).changes);
+    let writes = Model { changes, ..*model }.writes().into_iter();
+    writes.filter(|of| of.0 == resource).map(|of| of.2).sum()
+}
+
+/// All objects, and the history that the first compaction discards.
+pub fn objects(Cluster { args, model, .. }: &Cluster) -> Vec<Batch> {
+    let history = args
+        .age
+        .min(args.compact_every)
+        .min(HISTORY_MAX)
+        .as_secs_f64();
+    let mut batches = Vec::new();
+    for resource in Resource::ALL
+        .into_iter()
+        .filter(|of| model.objects(*of) > 0)
+    {
+        let count = model.objects(resource);
+        let most = (BATCH_BYTES / model.sizes.of(resource)).clamp(1, BATCH_OPS);
+        let (mut done, puts) = (0, count + (past_rate(model, resource) * history) as usize);
+        while done < puts {
+            let first = done % count;
+            let len = most.min(count - first).min(puts - done);
+            batches.push(Batch::Objects(resource, first..first + len));
+            done += len;
         }
+    }
+    batches
+}
+
+/// The events of the past, on leases that end one after the other. Those that end first are
+/// written last, so that they end in the run however long the fill takes.
+pub fn events(Cluster { args, model, .. }: &Cluster) -> Vec<Batch> {
+    let rate = past_rate(model, Resource::Events);
+    let age = args.age.as_secs_f64().min(EVENT_TTL as f64);
+    let per_lease = (rate * EVENT_LEASE_SECONDS as f64).round() as usize;
+    let (total, per_lease) = (
+        (rate * age).round() as usize,
+        per_lease.clamp(1, EVENT_LEASE_OBJECTS),
+    );
+    let first_end = (per_lease as f64 / rate).min(args.duration.as_secs_f64() / 3.0);
+    let batch = |older: usize| Batch::Events {
+        count: per_lease.min(total - older),
+        ttl: EVENT_TTL + (first_end + older as f64 / rate - age).ceil() as i64,
     };
-    try_join_all((0..WORKERS).map(worker)).await?;
-    Ok(!stop.is_set())
+    (0..total).step_by(per_lease).rev().map(batch).collect()
 }
 
-/// Registers the missing objects and returns them, to be consumed from the back.
-fn new_objects(cluster: &Cluster, model: &Model) -> Vec<New> {
-    let mut new_objects = Vec::new();
-    for (resource, objects) in [
-        (Resource::Leases, &cluster.leases),
-        (Resource::Nodes, &cluster.nodes),
-    ] {
-        let mut objects = objects.borrow_mut();
-        for node in objects.len()..model.nodes {
-            let object = Rc::new(Object::default());
-            new_objects.push(New {
-                key: node_key(resource, node),
-                resource,
-                revision: object.revision.clone(),
-            });
-            objects.push(object);
-        }
-    }
-    let mut apps = cluster.apps.borrow_mut();
-    for number in apps.len()..model.apps() {
-        let app = App::default();
-        for resource in [
-            Resource::Slices,
-            Resource::ReplicaSets,
-            Resource::Deployments,
-        ] {
-            new_objects.push(New {
-                key: app_key(resource, number),
-                resource,
-                revision: app.object(resource).revision.clone(),
-            });
-        }
-        apps.push(app);
-    }
-    let mut places = cluster.places.borrow_mut();
-    // Round up to whole apps so that a rollout can index all of an app's slots.
-    for number in places.len()..model.apps() * PODS_PER_APP {
-        let place = Rc::new(PodSlot::default());
-        if number < model.pods {
-            new_objects.push(New {
-                key: pod_key(number, 0),
-                resource: Resource::Pods,
-                revision: place.revision.clone(),
-            });
-        } else {
-            // A padding slot without a pod. Keep it busy so that rollouts skip it.
-            place.is_busy.set(true);
-        }
-        places.push(place);
-    }
-    new_objects
+/// Writes the batches in order, on all threads.
+pub async fn write(
+    threads: &Threads<Worker>,
+    what: &str,
+    batches: Vec<Batch>,
+) -> Result<(), Status> {
+    let progress = Progress::new(what, batches.len() as u64);
+    let shared = Arc::new((batches, AtomicUsize::new(0), progress));
+    let fill = async move |worker: Rc<Worker>| {
+        let (batches, next, progress) = &*shared;
+        let writer = async |number: usize| {
+            let apiserver = &worker.apiservers[number % worker.apiservers.len()];
+            let connection = apiserver.connection(Resource::ALL[number % Resource::ALL.len()]);
+            while let Some(batch) = batches.get(next.fetch_add(1, Relaxed)) {
+                batch.write(&worker, connection).await?;
+                progress.set(next.load(Relaxed) as u64);
+            }
+            Ok(())
+        };
+        let written = try_join_all(worker.share.of(WRITERS).map(writer)).await;
+        // After an error this stops the other threads.
+        written
+            .map(drop)
+            .inspect_err(|_| next.store(batches.len(), Relaxed))
+    };
+    threads.each(fill).await.into_iter().collect()
 }
 
-fn next(cluster: &Cluster, new_objects: &mut Vec<New>) -> Vec<New> {
-    let (mut batch, mut bytes) = (Vec::new(), 0);
-    while let Some(new) = new_objects.pop() {
-        bytes += new.key.len() + cluster.sizes.of(new.resource);
-        batch.push(new);
-        if batch.len() >= BATCH_OPS || bytes >= BATCH_BYTES {
-            break;
+impl Batch {
+    async fn write(&self, worker: &Worker, connection: &Connection) -> Result<(), Status> {
+        let cluster = &worker.cluster;
+        match *self {
+            Batch::Objects(resource, ref numbers) => {
+                let new = |number| (Id(resource, number), worker.value(resource));
+                let objects: Vec<_> = numbers.clone().map(new).collect();
+                let puts = objects
+                    .iter()
+                    .map(|(id, value)| api::put(&id.key(0), value, 0));
+                let revision = commit(connection, puts.collect()).await?;
+                for (id, value) in objects {
+                    let mut object = cluster.objects.get(id).lock().await;
+                    // Another batch of its history may have overtaken this one.
+                    if revision > object.revision {
+                        (object.revision, object.checksum) = (revision, crc32c::crc32c(&value));
+                    }
+                }
+            }
+            Batch::Events { count, ttl } => {
+                let lease = retry(async || connection.grant(ttl).await).await?;
+                let put = |_| {
+                    let pod = (worker.random_fraction() * cluster.model.pods as f64) as usize;
+                    let key = Id(Resource::Events, pod).key(cluster.next_event());
+                    api::put(&key, &worker.value(Resource::Events), lease)
+                };
+                for first in (0..count).step_by(BATCH_OPS) {
+                    let puts = (first..count).take(BATCH_OPS).map(put);
+                    match commit(connection, puts.collect()).await {
+                        // The lease has ended already.
+                        Err(status) if status.code == Status::NOT_FOUND => break,
+                        committed => committed?,
+                    };
+                }
+            }
         }
+        Ok(())
     }
-    batch
 }
 
-async fn put(cluster: &Cluster, line: &LazyChannel, batch: &[New]) -> Result<(), Status> {
-    let puts = batch
-        .iter()
-        .map(|new| api::put(&new.key, &cluster.value(new.resource), 0));
+async fn commit(connection: &Connection, success: Vec<pb::RequestOp>) -> Result<i64, Status> {
     let request = pb::TxnRequest {
-        success: puts.collect(),
+        success,
         ..Default::default()
     };
-    let began = Instant::now();
-    loop {
-        let answer = line.call(async |channel| channel.txn(&request).await).await;
-        match answer {
-            Ok(answer) => {
-                let revision = api::revision(answer.header.as_ref());
-                batch.iter().for_each(|new| new.revision.set(revision));
-                return Ok(());
-            }
-            Err(status) if !is_transient(&status) || began.elapsed() > TIMEOUT => {
-                return Err(status);
-            }
-            Err(_) => tokio::time::sleep(RETRY_DELAY).await,
-        }
-    }
-}
-
-/// Whether the error is transient: the server is unavailable or overloaded.
-fn is_transient(status: &Status) -> bool {
-    let is_busy =
-        status.code == Status::RESOURCE_EXHAUSTED && status.message.contains("too many requests");
-    status.code == Status::UNAVAILABLE || is_busy
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn overload_is_retried_but_nospace_is_not() {
-        let busy = "etcdserver: too many requests";
-        let full = "etcdserver: mvcc: database space exceeded";
-        assert!(is_transient(&Status::new(Status::RESOURCE_EXHAUSTED, busy)));
-        assert!(is_transient(&Status::unavailable("gone")));
-        assert!(!is_transient(&Status::new(
-            Status::RESOURCE_EXHAUSTED,
-            full
-        )));
-    }
+    let answer = retry(async || connection.txn(&request).await).await?;
+    Ok(api::revision(answer.header.as_ref()))
 }

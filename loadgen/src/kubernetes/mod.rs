@@ -1,34 +1,46 @@
 //! `stoa-loadgen kubernetes`: simulates the etcd load of kube-apiservers serving many nodes.
 //!
-//! - `model`: a cluster's load, from published figures. Also used by `capacity`.
-//! - `api`: an apiserver's requests, connections and conditional writes.
-//! - `cache`, `apiserver`: lists, watches and periodic tasks.
-//! - `cluster`, `rollout`: the objects, their writers and pod replacement.
-//! - `fill`, `drive`, `run`, `check`: the phases of a run.
-//! - `record`, `outcome`, `summary`: measurements and the report.
+//! - `model`: a cluster's load. Also used by `capacity`.
+//! - `api`, `connection`, `write`, `list`, `cache`, `compactor`, `apiserver`: an apiserver's parts.
+//! - `objects`, `cluster`: what all threads share. `worker`: one thread and its writes.
+//! - `load`, `rollout`, `storm`: what kubelets and controllers do, and when.
+//! - `run`: one step for each node count, which is `fill`, `drive` and `check`.
+//! - `record`, `saturation`, `outcome`, `summary`, `json`: measurements, verdict and report.
 
 mod api;
 mod apiserver;
 mod cache;
 mod check;
 mod cluster;
+mod compactor;
+mod connection;
 mod drive;
 mod fill;
+mod json;
+mod list;
+mod load;
 pub mod model;
+mod objects;
 mod outcome;
 mod record;
 mod rollout;
 mod run;
+mod saturation;
+mod storm;
 mod summary;
+mod worker;
+mod write;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
-use model::{CHANGES_PER_NODE, Resource};
+use model::{CHANGES_PER_NODE, Model, Resource, Sizes, Storm};
+use outcome::Verdict;
 
 use crate::client::Options;
 use crate::guard::{REGISTRY, Safety, Scope};
 use crate::report::Outputs;
+use crate::threads::ThreadCount;
 use crate::{command, span};
 
 /// Options of `stoa-loadgen kubernetes`.
@@ -38,25 +50,33 @@ pub struct Args {
     client: Options,
     #[command(flatten)]
     safety: Safety,
+    #[command(flatten)]
+    threads: ThreadCount,
     /// Number of nodes; with --find-nodes, the starting point
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     nodes: u32,
     /// Pods per node; the published limit for a large cluster is 30 on average
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(0..=1000))]
     pods_per_node: u32,
-    /// Number of kube-apiservers, each caching and watching all objects
+    /// Number of kube-apiservers, each caching and watching all objects but events
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
     apiservers: u32,
     /// Measurement duration
     #[arg(long, value_name = "SPAN", default_value = "60s", value_parser = span::parse)]
     duration: Duration,
+    /// Storms to play after --duration, one after the other, while the steady load goes on
+    #[arg(long, value_delimiter = ',')]
+    storm: Vec<Storm>,
+    /// The cluster's age at the start: it has up to 1h of events and 5m of history
+    #[arg(long, value_name = "SPAN", default_value = "1h", value_parser = span::parse)]
+    age: Duration,
     /// Pod creations and deletions per second [default: 20 per 5,000 nodes]
     #[arg(long, value_name = "PER_SECOND")]
     changes: Option<f64>,
     /// Streams lists if the server supports it, like kube-apiserver 1.37
     #[arg(long)]
     range_stream: bool,
-    /// Compaction interval; 0s disables it
+    /// Compaction interval, the first within a quarter of --duration; 0s disables it
     #[arg(long, value_name = "SPAN", default_value = "5m", value_parser = span::parse)]
     compact_every: Duration,
     /// Interval between each apiserver's object counts; 0s disables them
@@ -65,8 +85,8 @@ pub struct Args {
     /// Interval between each apiserver's consistent reads; 0s disables them
     #[arg(long, value_name = "SPAN", default_value = "1s", value_parser = span::parse)]
     read_every: Duration,
-    /// Interval between round-robin apiserver restarts; 0s disables them [default: 0s, or half of
-    /// --duration with --find-nodes]
+    /// Interval between round-robin apiserver restarts; 0s disables them [default: half of
+    /// --duration]
     #[arg(long, value_name = "SPAN", value_parser = span::parse)]
     restart_apiserver_every: Option<Duration>,
     /// Size of a stored node
@@ -87,7 +107,7 @@ pub struct Args {
     /// Maximum p99 latency of writes and single-object reads
     #[arg(long, value_name = "SPAN", default_value = "1s", value_parser = span::parse)]
     write_objective: Duration,
-    /// Maximum p99 latency of lists
+    /// Maximum p99 latency of lists; consistent reads from a cache get at most 3s
     #[arg(long, value_name = "SPAN", default_value = "30s", value_parser = span::parse)]
     list_objective: Duration,
     /// Maximum p99 watch lag
@@ -108,6 +128,18 @@ impl Args {
         if !(0.0..=1000.0).contains(&self.changes_per_node()) {
             return Err("--changes must be from 0 to 1000 per node");
         }
+        let intervals = [
+            self.compact_every,
+            self.count_every,
+            self.read_every,
+            self.restart(),
+        ];
+        if intervals
+            .iter()
+            .any(|every| !every.is_zero() && every.as_millis() == 0)
+        {
+            return Err("the interval of an --...-every flag must be 0s, or at least 1ms");
+        }
         Ok(())
     }
 
@@ -116,9 +148,20 @@ impl Args {
         per_node.unwrap_or(CHANGES_PER_NODE)
     }
 
-    /// Whether a round of compaction falls within a measured phase.
+    fn model(&self, nodes: usize) -> Model {
+        Model {
+            nodes,
+            pods: nodes * self.pods_per_node as usize,
+            changes: nodes as f64 * self.changes_per_node(),
+            sizes: Sizes {
+                node: self.node_bytes as usize,
+                pod: self.pod_bytes as usize,
+            },
+        }
+    }
+
     fn compacts(&self) -> bool {
-        !self.compact_every.is_zero() && self.compact_every <= self.duration
+        !self.compact_every.is_zero()
     }
 
     fn scope(&self) -> Scope {
@@ -135,7 +178,8 @@ impl Args {
             compacts: self.compacts(),
             keys: u64::MAX,
             key_bytes: 64,
-            value_bytes: self.pod_bytes.min(self.node_bytes).into(),
+            // Half of the keys are events, which are small.
+            value_bytes: (self.pod_bytes.min(self.node_bytes) / 2).into(),
         };
         if scope.compacts {
             scope.add(api::COMPACT_KEY);
@@ -143,14 +187,9 @@ impl Args {
         scope
     }
 
-    /// The apiserver restart interval, or zero for none. A search restarts by default so that lists
-    /// are measured at every node count, not just the first.
+    /// The apiserver restart interval, or zero for none.
     fn restart(&self) -> Duration {
-        let usual = match self.find_nodes {
-            true => self.duration / 2,
-            false => Duration::ZERO,
-        };
-        self.restart_apiserver_every.unwrap_or(usual)
+        self.restart_apiserver_every.unwrap_or(self.duration / 2)
     }
 }
 
@@ -158,22 +197,35 @@ const EXIT_MISSED: u8 = 3;
 const EXIT_VIOLATION: u8 = 4;
 
 /// Runs the command. Exits with 0 if the objectives were met, 1 if it could not run, 3 if they were
-/// missed, 4 if a watch cache diverged or a write was lost, and 5 if interrupted before a verdict.
+/// missed, 4 if a watch cache diverged or a write was lost, and 5 if the run is inconclusive.
 pub fn main(args: &Args) -> ExitCode {
     if let Err(why) = args.check() {
         return command::refuse("kubernetes", why);
     }
+    // Each cache has a connection of its own.
+    runtime::descriptors::raise();
     command::run(
         "kubernetes",
         &args.outputs,
         (&args.client, &args.safety, args.scope()),
         async |guard, stop| run::run(args, guard, stop).await,
         |found| summary::report(args, found),
-        |found| match (found.has_violation(), found.is_held()) {
-            (true, _) => EXIT_VIOLATION,
-            (false, true) => 0,
-            (false, false) if found.is_cut => command::NO_VERDICT,
-            (false, false) => EXIT_MISSED,
+        |found| match found.verdict() {
+            Verdict::Met => 0,
+            Verdict::Missed => EXIT_MISSED,
+            Verdict::Violation => EXIT_VIOLATION,
+            Verdict::Inconclusive(_) => command::NO_VERDICT,
         },
     )
+}
+
+#[cfg(test)]
+impl Args {
+    fn of(flags: &str) -> Args {
+        let command = <Args as clap::Args>::augment_args(clap::Command::new(""));
+        let matches = command
+            .no_binary_name(true)
+            .get_matches_from(flags.split_whitespace());
+        clap::FromArgMatches::from_arg_matches(&matches).unwrap()
+    }
 }

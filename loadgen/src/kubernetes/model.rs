@@ -1,6 +1,6 @@
 //! Models the load a Kubernetes cluster puts on etcd: object counts, sizes and change rates.
-//! `kubernetes` simulates it and `capacity` uses it for sizing. The published sources of the
-//! figures are in `docs/reference/loadgen.md`.
+//! `kubernetes` simulates it and `capacity` uses it for sizing. The sources of the figures are in
+//! `docs/reference/loadgen.md`, and a test compares them with a real kube-apiserver's requests.
 
 use std::fmt;
 
@@ -78,6 +78,42 @@ impl Verb {
             Verb::Create => "create",
             Verb::Update => "update",
             Verb::Delete => "delete",
+        }
+    }
+}
+
+/// The other resources that kube-apiserver 1.34 lists and watches, below `/registry/`. The model
+/// leaves them empty. Service accounts have two caches.
+pub const IDLE_RESOURCES: &str = "\
+    apiextensions.k8s.io/customresourcedefinitions apiregistration.k8s.io/apiservices \
+    certificatesigningrequests clusterrolebindings clusterroles configmaps controllerrevisions \
+    controllers cronjobs csidrivers csinodes csistoragecapacities daemonsets deviceclasses \
+    flowschemas horizontalpodautoscalers ingress ingressclasses ipaddresses jobs limitranges \
+    mutatingwebhookconfigurations namespaces networkpolicies persistentvolumeclaims \
+    persistentvolumes poddisruptionbudgets podtemplates priorityclasses \
+    prioritylevelconfigurations resourceclaims resourceclaimtemplates resourcequotas \
+    resourceslices rolebindings roles runtimeclasses secrets serviceaccounts serviceaccounts \
+    servicecidrs services/endpoints services/specs statefulsets storageclasses \
+    validatingadmissionpolicies validatingadmissionpolicybindings validatingwebhookconfigurations \
+    volumeattachments volumeattributesclasses";
+
+/// A burst of load on top of the steady one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+pub enum Storm {
+    /// One new pod per node within 10 s
+    Create,
+    /// A third of the nodes fail within 10 s, and return within the next 10 s
+    Zone,
+    /// All apiservers restart at once, while their clients wait
+    Restart,
+}
+
+impl Storm {
+    pub fn name(self) -> &'static str {
+        match self {
+            Storm::Create => "mass creation",
+            Storm::Zone => "zone failure",
+            Storm::Restart => "full restart",
         }
     }
 }

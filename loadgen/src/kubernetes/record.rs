@@ -1,19 +1,20 @@
-//! Records latencies by resource and kind, watch lag, errors by code, and a timeline of writes.
+//! Records what all threads measure: latencies, watch lag, errors and a timeline of writes.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use super::model::{Resource, Verb};
+use super::model::{Resource, Storm, Verb};
 use crate::client::Status;
 use crate::measured::{self, Errors, histogram, note};
 
-/// Number of recent revisions whose acknowledgement time is kept for computing watch lag.
-const ACKS: usize = 1 << 22;
+/// Number of recent revisions whose acknowledgement is kept: over a minute of 100,000 nodes.
+const ACKS: i64 = 1 << 20;
+/// The lag of an event that precedes its acknowledgement.
+const LAG_MIN: Duration = Duration::from_micros(1);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// A write, from when it was due to its acknowledgement.
     Write(Verb),
@@ -21,8 +22,8 @@ pub enum Kind {
     /// A full list that fills a cache.
     List,
     Count,
-    /// A consistent read, until the cache has caught up with the server.
-    Fresh,
+    /// Until the cache has caught up with the server.
+    ConsistentRead,
     /// From a write's acknowledgement to its event in a cache.
     Lag,
 }
@@ -34,40 +35,84 @@ impl Kind {
             Kind::Get => "get",
             Kind::List => "list",
             Kind::Count => "count",
-            Kind::Fresh => "consistent read",
+            Kind::ConsistentRead => "consistent read",
             Kind::Lag => "watch lag",
+        }
+    }
+
+    pub fn is_write(self) -> bool {
+        matches!(self, Kind::Write(_))
+    }
+}
+
+/// What a latency is of. `None` stands for all idle resources.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Series(pub Kind, pub Option<Resource>);
+
+impl Series {
+    pub fn resource(self) -> &'static str {
+        self.1.map_or("idle resources", Resource::name)
+    }
+
+    pub fn name(self) -> String {
+        format!("{} of {}", self.0.name(), self.resource())
+    }
+}
+
+/// A point of the timeline. Latencies are in nanoseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Second {
+    pub end: f64,
+    pub writes_per_second: f64,
+    pub p99: u64,
+    pub max: u64,
+    pub lag_max: u64,
+}
+
+/// The latencies within a part of the run.
+#[derive(Clone, Debug)]
+pub struct Window {
+    pub writes: Histogram<u64>,
+    pub lag: Histogram<u64>,
+}
+
+impl Window {
+    pub fn new() -> Window {
+        Window {
+            writes: histogram(),
+            lag: histogram(),
         }
     }
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Second {
-    pub writes: u64,
-    /// The p99 and maximum write latency in nanoseconds.
-    pub p99: u64,
-    pub max: u64,
-    /// Maximum watch lag in nanoseconds.
-    pub lag: u64,
+/// An apiserver's counters, summed over all caches and restarts.
+#[derive(Clone, Copy, Debug, Default, serde::Serialize)]
+pub struct Counts {
+    /// Watch events that were missing, out of order or at odds with the cache.
+    pub gaps: u64,
+    /// Times a broken watch was resumed.
+    pub resumes: u64,
+    pub events: u64,
+    /// Completed lists, including the initial ones.
+    pub lists: u64,
+    pub compactions: u64,
 }
 
-/// When each revision was acknowledged.
-#[derive(Default)]
-struct Acks {
-    first: i64,
-    times: VecDeque<Option<Instant>>,
-    newest: BTreeMap<Resource, i64>,
-}
-
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Measured {
     /// In nanoseconds.
-    pub latencies: BTreeMap<(Kind, Resource), Histogram<u64>>,
-    /// The generator's send delay: nanoseconds from due time to send.
-    pub lateness: Histogram<u64>,
+    pub latencies: BTreeMap<Series, Histogram<u64>>,
+    /// What was done when the load ended. Rates leave out the backlog that was cleared later.
+    pub in_time: BTreeMap<Series, u64>,
+    pub operations_in_time: u64,
+    pub seconds: f64,
     pub errors: Errors,
+    /// Calls that succeeded.
     pub operations: u64,
-    /// Writes abandoned at their time limit or skipped because earlier ones were still in flight.
+    /// Work that was abandoned, or skipped because earlier work was still in flight.
     pub missed: u64,
+    /// Pod replacements that found no pod that was not being replaced.
+    pub skipped: u64,
     /// Failed compares, caused by another client or by an earlier attempt of the same write.
     pub conflicts: u64,
     /// Objects found missing or older than their last acknowledged write.
@@ -76,165 +121,134 @@ pub struct Measured {
     pub listed: u64,
     /// Overdue lists still running at the end, recorded with their elapsed time.
     pub unfinished: u64,
+    pub restarts: u64,
+    pub expired_events: u64,
+    pub apiservers: Vec<Counts>,
+    /// Each storm, with its length in seconds.
+    pub storms: Vec<(Storm, f64, Window)>,
     pub timeline: Vec<Second>,
+    /// Compactions, relists and storms: start and end in seconds, and a label.
+    pub marks: Vec<(f64, f64, String)>,
 }
 
-impl Default for Measured {
-    fn default() -> Measured {
-        Measured {
-            latencies: BTreeMap::new(),
-            lateness: histogram(),
-            errors: Errors::new(),
-            operations: 0,
-            missed: 0,
-            conflicts: 0,
-            lost: 0,
-            listed: 0,
-            unfinished: 0,
-            timeline: Vec::new(),
-        }
-    }
+#[derive(Clone, Copy)]
+struct Ack {
+    revision: i64,
+    resource: Resource,
+    at: Instant,
 }
 
 pub struct Record {
-    on: Cell<bool>,
-    pub measured: RefCell<Measured>,
-    /// Write latencies and maximum watch lag of the current second.
-    now: RefCell<(Histogram<u64>, u64)>,
-    acks: RefCell<Acks>,
+    pub measured: Measured,
+    /// The generator's own delay, from due time to start.
+    pub lateness: Histogram<u64>,
+    /// The latencies of the storm in progress.
+    pub storm: Option<Window>,
+    second: Window,
+    /// A ring, by revision.
+    acks: Vec<Option<Ack>>,
+    /// Each resource's highest acknowledged revision.
+    newest: [i64; Resource::ALL.len()],
 }
 
 impl Record {
-    /// Creates an empty record with measuring turned off.
-    pub fn new() -> Record {
+    pub fn new(apiservers: usize) -> Record {
         Record {
-            on: Cell::new(false),
-            measured: RefCell::default(),
-            now: RefCell::new((histogram(), 0)),
-            acks: RefCell::default(),
+            measured: Measured {
+                apiservers: vec![Counts::default(); apiservers],
+                ..Measured::default()
+            },
+            lateness: histogram(),
+            storm: None,
+            second: Window::new(),
+            acks: vec![None; ACKS as usize],
+            newest: Default::default(),
         }
     }
 
-    /// Returns the measurements and resets them for the next phase.
-    pub fn take(&self) -> Measured {
-        self.now.replace((histogram(), 0));
-        self.measured.take()
-    }
-
-    pub fn measure(&self, on: bool) {
-        self.on.set(on);
-    }
-
-    pub fn is_on(&self) -> bool {
-        self.on.get()
-    }
-
-    /// Records the time since `due` as a latency.
-    pub fn took(&self, kind: Kind, resource: Resource, due: Instant) {
-        self.latency(kind, resource, due.elapsed());
-    }
-
-    fn latency(&self, kind: Kind, resource: Resource, latency: Duration) {
-        if !self.on.get() {
-            return;
-        }
-        let all = &mut self.measured.borrow_mut().latencies;
-        let of_kind = all.entry((kind, resource)).or_insert_with(histogram);
-        note(of_kind, latency);
-        match kind {
-            Kind::Write(_) => note(&mut self.now.borrow_mut().0, latency),
-            Kind::Lag => {
-                let longest = &mut self.now.borrow_mut().1;
-                *longest = measured::nanos(latency).max(*longest);
+    pub fn latency(&mut self, kind: Kind, resource: Option<Resource>, latency: Duration) {
+        let series = self.measured.latencies.entry(Series(kind, resource));
+        note(series.or_insert_with(histogram), latency);
+        for window in self.storm.iter_mut().chain([&mut self.second]) {
+            match kind {
+                Kind::Write(_) => note(&mut window.writes, latency),
+                Kind::Lag => note(&mut window.lag, latency),
+                _ => {}
             }
-            _ => {}
         }
     }
 
-    pub fn sent(&self, due: Instant) {
-        if self.on.get() {
-            note(&mut self.measured.borrow_mut().lateness, due.elapsed());
+    /// Counts a call as an operation or as an error.
+    pub fn call<T>(&mut self, result: Result<T, Status>) -> Option<T> {
+        match &result {
+            Ok(_) => self.measured.operations += 1,
+            Err(status) => measured::failed(&mut self.measured.errors, status),
         }
+        result.ok()
     }
 
-    pub fn called(&self) {
-        self.bump(|measured| &mut measured.operations);
-    }
-
-    pub fn failed(&self, status: &Status) {
-        if self.on.get() {
-            measured::failed(&mut self.measured.borrow_mut().errors, status);
-        }
-    }
-
-    /// Increments a counter if measuring is on.
-    pub fn bump(&self, counter: fn(&mut Measured) -> &mut u64) {
-        if self.on.get() {
-            *counter(&mut self.measured.borrow_mut()) += 1;
-        }
-    }
-
-    /// Revision of the resource's latest acknowledged write, or 0.
     pub fn newest(&self, resource: Resource) -> i64 {
-        let acks = self.acks.borrow();
-        acks.newest.get(&resource).copied().unwrap_or(0)
+        self.newest[resource as usize]
     }
 
-    /// Records the time at which the write at `revision` was acknowledged.
-    pub fn acknowledged(&self, resource: Resource, revision: i64) {
-        let acks = &mut *self.acks.borrow_mut();
-        let newest = acks.newest.entry(resource).or_insert(revision);
-        *newest = revision.max(*newest);
-        if acks.times.is_empty() {
-            acks.first = revision;
-        }
-        let Ok(at) = usize::try_from(revision - acks.first) else {
-            return;
+    fn ack(&self, revision: i64) -> Option<Ack> {
+        self.acks[revision.rem_euclid(ACKS) as usize]
+    }
+
+    pub fn acknowledged(&mut self, resource: Resource, revision: i64) {
+        // A server that gives out a revision twice has lost the first write.
+        let is_repeat = self
+            .ack(revision)
+            .is_some_and(|ack| ack.revision == revision);
+        self.measured.lost += u64::from(is_repeat);
+        self.newest[resource as usize] = self.newest(resource).max(revision);
+        let at = Instant::now();
+        self.acks[revision.rem_euclid(ACKS) as usize] = Some(Ack {
+            revision,
+            resource,
+            at,
+        });
+    }
+
+    /// Whether a write of `resource` is known to lie between two revisions.
+    pub fn has_write_between(&self, resource: Resource, after: i64, before: i64) -> bool {
+        let before = before.min(self.newest(resource) + 1);
+        let is_write = |revision| {
+            let ack = self.ack(revision);
+            ack.is_some_and(|ack| (ack.revision, ack.resource) == (revision, resource))
         };
-        // A large jump means other clients are writing too. Reset instead of filling the gap.
-        if at > acks.times.len() + ACKS {
-            acks.times.clear();
-            acks.first = revision;
-            acks.times.push_back(Some(Instant::now()));
-            return;
-        }
-        if at >= acks.times.len() {
-            acks.times.resize(at + 1, None);
-        }
-        acks.times[at] = Some(Instant::now());
-        while acks.times.len() > ACKS {
-            acks.times.pop_front();
-            acks.first += 1;
-        }
+        (after.max(before - ACKS) + 1..before).any(is_write)
     }
 
-    /// Records the watch lag of an event. It is zero if the event precedes its acknowledgement or
-    /// the run. A cache serves no clients while listing, so lag starts no earlier than `listed`,
-    /// the end of its last list.
-    pub fn seen(&self, resource: Resource, revision: i64, listed: Option<Instant>) {
-        let lag = {
-            let acks = self.acks.borrow();
-            let at = usize::try_from(revision - acks.first).ok();
-            let acknowledged = at.and_then(|at| acks.times.get(at).copied().flatten());
-            acknowledged.map_or(Duration::ZERO, |at| at.max(listed.unwrap_or(at)).elapsed())
-        };
-        self.latency(Kind::Lag, resource, lag);
+    /// Records the watch lag of an event. A cache serves no clients while listing, so lag starts no
+    /// earlier than `listed_at`.
+    pub fn watched(&mut self, resource: Resource, revision: i64, listed_at: Instant) {
+        // A newer entry in the ring gives a lower bound.
+        let ack = self.ack(revision).filter(|ack| ack.revision >= revision);
+        let lag = ack.map_or(Duration::ZERO, |ack| ack.at.max(listed_at).elapsed());
+        self.latency(Kind::Lag, Some(resource), lag.max(LAG_MIN));
     }
 
-    /// Appends the current second to the timeline and starts the next.
-    pub fn tick(&self) {
-        if !self.on.get() {
-            return;
-        }
-        let (writes, lag) = &mut *self.now.borrow_mut();
-        self.measured.borrow_mut().timeline.push(Second {
-            writes: writes.len(),
+    /// Adds a point to the timeline, `end` seconds into the run.
+    pub fn tick(&mut self, end: f64) {
+        let Window { writes, lag } = std::mem::replace(&mut self.second, Window::new());
+        let start = self.measured.timeline.last().map_or(0.0, |last| last.end);
+        self.measured.timeline.push(Second {
+            end,
+            writes_per_second: writes.len() as f64 / (end - start),
             p99: writes.value_at_quantile(0.99),
             max: writes.max(),
-            lag: *lag,
+            lag_max: lag.max(),
         });
-        writes.reset();
-        *lag = 0;
+    }
+
+    /// Notes what was done in the `seconds` that the load lasted.
+    pub fn end_load(&mut self, seconds: f64) {
+        let measured = &mut self.measured;
+        let done = measured.latencies.iter();
+        measured.in_time = done.map(|(series, of)| (*series, of.len())).collect();
+        measured.operations_in_time = measured.operations;
+        measured.seconds = seconds;
     }
 }
 
@@ -244,27 +258,16 @@ mod tests {
 
     #[test]
     fn watch_lag_is_measured_from_acknowledgement() {
-        let record = Record::new();
-        record.measure(true);
-        record.acknowledged(Resource::Pods, 10);
+        let (mut record, listed_at) = (Record::new(1), Instant::now());
         record.acknowledged(Resource::Pods, 12);
+        record.acknowledged(Resource::Pods, 10);
         std::thread::sleep(Duration::from_millis(2));
-        for revision in [10, 11, 12, 13, 3] {
-            record.seen(Resource::Pods, revision, None);
+        for revision in [10, 11, 12, 13, 10 + ACKS] {
+            record.watched(Resource::Pods, revision, listed_at);
         }
-        record.seen(Resource::Pods, 10, Some(Instant::now()));
-        let latencies = record.take().latencies;
-        let lags = &latencies[&(Kind::Lag, Resource::Pods)];
+        record.watched(Resource::Pods, 10, listed_at + Duration::from_secs(3600));
+        let lags = &record.measured.latencies[&Series(Kind::Lag, Some(Resource::Pods))];
         assert_eq!(lags.len(), 6);
         assert_eq!(lags.count_between(2_000_000, measured::LONGEST_NS), 2);
-    }
-
-    #[test]
-    fn nothing_is_recorded_during_warmup() {
-        let record = Record::new();
-        record.took(Kind::Get, Resource::Pods, Instant::now());
-        record.failed(&Status::unavailable("gone"));
-        let measured = record.take();
-        assert!(measured.latencies.is_empty() && measured.errors.is_empty());
     }
 }

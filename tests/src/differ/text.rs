@@ -33,7 +33,11 @@ fn written(shape: MessageDescriptor, message: &[u8]) -> String {
 
 /// The text of a request to `path`.
 pub fn request(path: &str, message: &impl Message) -> String {
-    written(method(path).input(), &message.encode_to_vec())
+    encoded_request(path, &message.encode_to_vec())
+}
+
+pub fn encoded_request(path: &str, message: &[u8]) -> String {
+    written(method(path).input(), message)
 }
 
 /// The text of an encoded answer from `path`.

@@ -1,0 +1,158 @@
+//! Lists a resource at one revision. Only a key hash, revision and checksum are kept per object,
+//! which is enough to compare two lists and cheap enough for millions of objects.
+
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hasher};
+
+use bytes::Bytes;
+use proto::mvccpb::KeyValue;
+
+use super::api;
+use super::connection::Connection;
+use crate::client::lazy::CALL_LIMIT;
+use crate::client::{Status, within};
+
+/// Cap on the capacity reserved from the server's reported count. Reserving avoids rehashing during
+/// a list, which would stall other calls.
+const RESERVE_MAX: i64 = 8 << 20;
+/// Objects to take in before other tasks may run.
+const OBJECTS_AT_ONCE: usize = 256;
+
+/// An object's mod revision and value checksum.
+pub type Version = (i64, u32);
+
+/// The objects of a resource at a revision, by key hash.
+#[derive(Default)]
+pub struct List {
+    pub objects: HashMap<u64, Version>,
+    pub revision: i64,
+}
+
+pub fn hash(key: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(key);
+    hasher.finish()
+}
+
+pub fn version(kv: &KeyValue) -> Version {
+    (kv.mod_revision, crc32c::crc32c(&kv.value))
+}
+
+fn require(is_so: bool, fault: &str) -> Result<(), Status> {
+    let wrong = || Status::new(Status::INTERNAL, format!("a list {fault}"));
+    is_so.then_some(()).ok_or_else(wrong)
+}
+
+impl List {
+    /// Streams the list if that is wanted and supported, and otherwise reads it in pages.
+    pub async fn read(
+        connection: &Connection,
+        prefix: &str,
+        is_streamed: bool,
+    ) -> Result<List, Status> {
+        if is_streamed {
+            match List::streamed(connection, prefix).await {
+                Err(status) if status.code == Status::UNIMPLEMENTED => {}
+                listed => return listed,
+            }
+        }
+        loop {
+            match List::paged(connection, prefix).await {
+                // The revision was compacted between two pages, so start over.
+                Err(status) if status.code == Status::OUT_OF_RANGE => {}
+                listed => return listed,
+            }
+        }
+    }
+
+    async fn paged(connection: &Connection, prefix: &str) -> Result<List, Status> {
+        let (mut list, mut request) = (List::default(), api::list(prefix, api::CACHE_PAGE));
+        loop {
+            let page = connection.range(&request).await?;
+            if list.revision == 0 {
+                list.revision = api::revision(page.header.as_ref());
+                list.objects
+                    .reserve(page.count.clamp(0, RESERVE_MAX) as usize);
+            }
+            list.extend(&page.kvs, &mut request.key).await?;
+            require(
+                page.more == (page.count > page.kvs.len() as i64),
+                "has a wrong count",
+            )?;
+            if !page.more {
+                return Ok(list);
+            }
+            require(!page.kvs.is_empty(), "has an empty page")?;
+            request.revision = list.revision;
+        }
+    }
+
+    async fn streamed(connection: &Connection, prefix: &str) -> Result<List, Status> {
+        let (mut list, mut request) = (List::default(), api::list(prefix, 0));
+        let mut parts = connection
+            .call(async |channel| channel.range_stream(&request))
+            .await?;
+        while let Some(part) = within(CALL_LIMIT, parts.next()).await? {
+            let part = part.range_response.unwrap_or_default();
+            list.extend(&part.kvs, &mut request.key).await?;
+            list.revision = api::revision(part.header.as_ref()).max(list.revision);
+        }
+        Ok(list)
+    }
+
+    /// Adds objects, which must be in order from the key `next` on, and moves that past them.
+    async fn extend(&mut self, kvs: &[KeyValue], next: &mut Bytes) -> Result<(), Status> {
+        for some in kvs.chunks(OBJECTS_AT_ONCE) {
+            let is_sorted = some[0].key >= *next && some.is_sorted_by(|a, b| a.key < b.key);
+            require(is_sorted, "is out of order")?;
+            *next = [&some[some.len() - 1].key[..], b"\0"].concat().into();
+            self.objects
+                .extend(some.iter().map(|kv| (hash(&kv.key), version(kv))));
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+
+    /// How these objects differ from the `expected` ones, if they do.
+    pub fn difference(&self, expected: &List) -> Option<String> {
+        let (mut missing, mut other) = (0, 0);
+        for (key, version) in &expected.objects {
+            match self.objects.get(key) {
+                None => missing += 1,
+                Some(found) => other += usize::from(found != version),
+            }
+        }
+        let extra = self.objects.len() + missing - expected.objects.len();
+        let revision = expected.revision;
+        (missing + extra + other > 0).then(|| {
+            format!(
+                "{missing} objects are missing, {extra} are unexpected, {other} differ from the \
+                 list at revision {revision}"
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn differences_are_described() {
+        let list = |objects: [_; 2]| List {
+            objects: objects.into(),
+            revision: 3,
+        };
+        let listed = list([(1, (2, 7)), (2, (3, 8))]);
+        assert_eq!(listed.difference(&listed), None);
+        let said = list([(1, (1, 7)), (3, (3, 8))])
+            .difference(&listed)
+            .unwrap();
+        assert!(said.starts_with("1 objects are missing, 1 are unexpected, 1 differ"));
+        assert!(
+            list([(1, (2, 7)), (2, (3, 9))])
+                .difference(&listed)
+                .is_some()
+        );
+    }
+}

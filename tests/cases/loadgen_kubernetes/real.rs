@@ -1,0 +1,82 @@
+//! Compares the requests of the played apiserver with those of the real one.
+
+use std::process::Command;
+
+use testkit::limit::WAIT_TIMEOUT;
+use testkit::process::{Process, free_port};
+use testkit::target::{Kind, Target};
+
+use super::recorder::{self, Requests};
+use super::{Run, SMALL, wait_until};
+
+const APISERVER: &str = r#"openssl genrsa -out key; echo admin,admin,1,system:masters > tokens
+    exec "$BIN/kube-apiserver" --etcd-servers $ETCD --etcd-compaction-interval 5s --cert-dir . \
+    --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --secure-port $PORT \
+    --endpoint-reconciler-type none --token-auth-file tokens --service-account-issuer test \
+    --service-account-key-file key --service-account-signing-key-file key"#;
+const CONTROLLERS: &str = r#"url=https://127.0.0.1:$PORT
+    until curl -fks --noproxy '*' --oauth2-bearer admin $url/readyz; do sleep 0.2; done
+    printf '%s\n' 'clusters: [{name: a, cluster: {insecure-skip-tls-verify: true}}]' \
+        'users: [{name: a, user: {token: admin}}]' 'current-context: a' \
+        'contexts: [{name: a, context: {cluster: a, user: a}}]' > config
+    exec "$BIN/kube-controller-manager" --kubeconfig config --secure-port 0 --leader-elect=false \
+    --master $url --controllers deployment,replicaset,endpointslice,serviceaccount"#;
+
+fn real(runtime: &tokio::runtime::Runtime) -> Requests {
+    let bin = concat!(env!("CARGO_TARGET_TMPDIR"), "/../peer/kubernetes/bin");
+    assert!(std::fs::exists(bin).unwrap(), "tests/peer/fetch kubernetes");
+    let target = Target::start(Kind::Stoa(4), &[]).unwrap();
+    let (endpoint, requests) = recorder::start(runtime, target.addr());
+    let port = free_port().unwrap().to_string();
+    let start = |script, log| {
+        let mut bash = Command::new("bash");
+        bash.args(["-c", script]).current_dir(target.home());
+        bash.envs([("BIN", bin), ("ETCD", &endpoint), ("PORT", &port)]);
+        Process::spawn(&mut bash, &target.home().join(log)).unwrap()
+    };
+    let mut apiserver = start(APISERVER, "apiserver.log");
+    let _controllers = start(CONTROLLERS, "controllers.log");
+    let mut user = start(include_str!("deploy.sh"), "user.log");
+    let status = user.wait_exit(WAIT_TIMEOUT).unwrap();
+    assert!(status.success(), "{}", user.log_text());
+    let now = || requests.lock().unwrap().clone();
+    let has_compacted = || now().shapes.contains_key("Compact revision:");
+    wait_until(&mut apiserver, has_compacted);
+    now()
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn played_requests_match_those_of_kube_apiserver() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let mut real = real(&runtime);
+    // The model has no events that repeat.
+    real.shapes
+        .retain(|of, _| !of.contains("lease:}}],failure"));
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let (endpoint, requests) = recorder::start(&runtime, target.addr());
+    let flags = "--duration 3s --apiservers 1 --restart-apiserver-every 0s --keep-keys";
+    Run::start(&endpoint, &format!("{SMALL} {flags}")).end();
+    let mut played = requests.lock().unwrap().clone();
+    // The fill and the guard are no part of the load.
+    let own = ["Txn success", "keys_only", "Revoke", "MemberList"];
+    played.shapes.retain(|of, _| match of {
+        _ if of.contains("count_only") => of.contains("/,range_end"),
+        _ if of.contains("TTL") => of.ends_with("3660"),
+        _ => !own.iter().any(|own| of.contains(own)),
+    });
+    for shape in real.shapes.keys().chain(played.shapes.keys()) {
+        // The number of watches is fixed. That of other requests depends on the load.
+        let weight = usize::from(shape.contains("create_request"));
+        let count = |of: &Requests| of.shapes.get(shape).map(|count| count * weight);
+        assert_eq!(count(&played), count(&real), "{shape}");
+    }
+    for name in "leases/kube-node pods events endpointslices replicasets deployments".split(' ') {
+        let [real, played] = [&real, &played].map(|of| {
+            let prefix = format!("/registry/{name}").into_bytes();
+            let sizes = of.sizes.iter().filter(|(key, _)| key.starts_with(&prefix));
+            sizes.clone().map(|(_, size)| size).sum::<usize>() / sizes.count()
+        });
+        assert!(real.abs_diff(played) < real / 10, "{name}: {real}");
+    }
+}
