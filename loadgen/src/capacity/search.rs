@@ -110,6 +110,8 @@ pub async fn search(
                 break;
             }
             (met * 2.0).min(plan.most)
+        } else if met < plan.needed && plan.needed < unmet {
+            plan.needed
         } else if unmet <= met * (1.0 + plan.near) {
             break;
         } else {

@@ -40,7 +40,7 @@ impl Load for FakeServer {
 const PLAN: Plan = Plan {
     first: 100.0,
     most: 100_000.0,
-    needed: 50.0,
+    needed: 51.0,
     near: 0.05,
     trial: Duration::from_secs(5),
     hold: Duration::from_secs(60),
@@ -77,7 +77,9 @@ fn finds_max_rate_within_tolerance() {
 fn unsustained_rate_is_rejected() {
     let (rate, _) = searched(1000.0, 800.0);
     assert!((700.0..=800.0).contains(&rate), "{rate}");
-    assert_eq!(searched(1000.0, 50.0).0, PLAN.needed);
+    for short in [1000.0, PLAN.needed] {
+        assert_eq!(searched(short, PLAN.needed).0, PLAN.needed);
+    }
 }
 
 #[test]
