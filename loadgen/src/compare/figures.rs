@@ -261,7 +261,8 @@ impl Figures {
         let run = self.evidence.clone();
         for (n, disk) in (1..).zip(items(&json["disks"])) {
             self.evidence = run.clone();
-            let is_unsafe = |it: &Value| it["gravity"] == "unfit" || it["name"] == "too-fast";
+            let suspect = ["too-fast", "sync-costs-nothing"].map(Value::from);
+            let is_unsafe = |it: &Value| it["gravity"] == "unfit" || suspect.contains(&it["name"]);
             let is_unsafe = items(&disk["findings"]).iter().any(is_unsafe);
             self.evidence.flattered(is_unsafe, "may lose data");
             let is_busy = disk["attention"]["waited"].as_f64() > Some(0.05);
