@@ -261,6 +261,8 @@ impl Figures {
         let run = self.evidence.clone();
         for (n, disk) in (1..).zip(items(&json["disks"])) {
             self.evidence = run.clone();
+            // The builds that wrote no `judged_for` measured in short bursts.
+            self.evidence.load = disk["judged_for"].is_null().to_string();
             let suspect = ["too-fast", "sync-costs-nothing"].map(Value::from);
             let is_unsafe = |it: &Value| it["gravity"] == "unfit" || suspect.contains(&it["name"]);
             let is_unsafe = items(&disk["findings"]).iter().any(is_unsafe);
