@@ -25,7 +25,7 @@ struct Run(Process, tempfile::TempDir);
 impl Run {
     fn start(endpoints: &str, flags: &str) -> Run {
         let dir = tempfile::tempdir().unwrap();
-        let words = format!("kubernetes --json json --endpoints {endpoints} {flags}");
+        let words = format!("kubernetes --json json --html html --endpoints {endpoints} {flags}");
         let mut command = Command::new(testkit::node::loadgen().unwrap());
         command.args(words.split_whitespace()).current_dir(&dir);
         let log = dir.path().join("log");
@@ -160,12 +160,14 @@ fn apiservers_leave_a_dead_leader() {
     let leader = run(Target::leader(&members));
     members.swap(0, leader);
     let endpoints: Vec<_> = members.iter().map(Target::endpoint).collect();
-    let played = Run::start(&endpoints.join(","), &format!("{SMALL} --duration 10s"));
-    let played = played.under_load(&members[0]);
+    let flags = format!("{SMALL} --duration 10s --compact-every 0s");
+    let played = Run::start(&endpoints.join(","), &flags).under_load(&members[0]);
     members[0].kill();
     let json = played.end();
     assert_consistent(&json);
     expect(&json, json!({"exit": 3}), "UNAVAILABLE");
+    // Two starts and a restart. Broken watches go on without a list.
+    assert_eq!(sum(&json["apiservers"], "", "lists"), 3 * 56);
 }
 
 #[test]
@@ -187,9 +189,9 @@ fn a_lost_object_is_a_violation_although_nobody_writes_it_again() {
 #[test]
 #[ignore = "tests/run system"]
 fn a_search_that_is_stopped_or_capped_says_at_least() {
-    let target = Target::start(Kind::Stoa(1), &["--quota-backend-bytes", "33554432"]).unwrap();
-    for (flags, exit) in [("", 5), ("--threads 4", 5), ("--max-nodes 100", 0)] {
-        let flags = format!("--find-nodes --nodes 50 --duration 1s {LAX} {flags}");
+    let target = Target::start(Kind::Stoa(1), &["--quota-backend-bytes", "16777216"]).unwrap();
+    for (flags, exit) in [("", 5), ("--threads 4", 5), ("--max-nodes 30", 0)] {
+        let flags = format!("--find-nodes --nodes 30 --duration 1s {LAX} {flags}");
         let json = Run::start(&target.endpoint(), &flags).end();
         expect(&json, json!({"exit": exit}), "met for at least");
         assert!(run(target.status()).unwrap().errors.is_empty() && keys(&target).is_empty());

@@ -24,7 +24,7 @@ pub fn of(args: &Args, found: &Found) -> Value {
         "nodes_held": found.nodes_held(),
         "at_least": found.is_lower_bound(),
         "fill_seconds": found.steps.iter().map(|step| step.fill_seconds).sum::<f64>(),
-        "ended_early": found.last().is_cut,
+        "ended_early": found.deciding().is_cut,
         "steps": found.steps.iter().map(|one| step(args, one)).collect::<Vec<_>>(),
     });
     if let (Some(all), Value::Object(more)) = (all.as_object_mut(), more) {

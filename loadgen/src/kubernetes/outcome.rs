@@ -72,8 +72,11 @@ pub struct Found {
 }
 
 impl Found {
-    pub fn last(&self) -> &Outcome {
-        self.steps.last().expect("a run has a step")
+    /// The step that sets the upper bound, since a search goes only downwards from a step that did
+    /// not meet the objectives. If all met them, the last.
+    pub fn deciding(&self) -> &Outcome {
+        let unmet = self.steps.iter().rfind(|it| it.verdict() != Verdict::Met);
+        unmet.or(self.steps.last()).expect("a run has a step")
     }
 
     /// A search goes only upwards from a step that met the objectives.
@@ -86,7 +89,7 @@ impl Found {
     /// The step that the report describes.
     pub fn shown(&self) -> &Outcome {
         match self.verdict() {
-            Verdict::Violation => self.last(),
+            Verdict::Violation => self.deciding(),
             _ => self.best().unwrap_or(&self.steps[0]),
         }
     }
@@ -98,15 +101,11 @@ impl Found {
 
     /// Whether the run leaves open that many more nodes than that would meet them.
     pub fn is_lower_bound(&self) -> bool {
-        let has_missed = self
-            .steps
-            .iter()
-            .any(|step| step.verdict() == Verdict::Missed);
-        !has_missed || matches!(self.verdict(), Verdict::Inconclusive(_))
+        self.deciding().verdict() != Verdict::Missed
     }
 
     pub fn verdict(&self) -> Verdict {
-        match self.last().verdict() {
+        match self.deciding().verdict() {
             Verdict::Missed if self.best().is_some() => Verdict::Met,
             verdict => verdict,
         }
@@ -145,7 +144,8 @@ impl Outcome {
             saturated_at_start: Duration::ZERO,
             server: None,
             own_us: 0,
-            own_rss_bytes: 0, usage_seconds: 0.0,
+            own_rss_bytes: 0,
+            usage_seconds: 0.0,
             fill_seconds: 0.0,
             objectives: Vec::new(),
             caches: Vec::new(),
@@ -216,7 +216,8 @@ impl Outcome {
     }
 
     pub fn is_generator_limit(&self) -> bool {
-        self.saturation.effort.is_limit() || self.objectives.iter().any(|one| one.inconclusive)
+        let any = |is_so: fn(&Objective) -> bool| self.objectives.iter().any(is_so);
+        self.saturation.effort.is_limit() || any(|it| it.inconclusive) && !any(Objective::is_missed)
     }
 
     pub fn verdict(&self) -> Verdict {
@@ -377,6 +378,7 @@ mod tests {
                 step(|_, step| step.unchecked = Some("down".into())),
                 ("inconclusive", true),
             ),
+            (step(|_, _| {}), ("inconclusive", true)),
         ] {
             found.steps.push(step);
             assert_eq!((found.verdict().name(), found.is_lower_bound()), expected);

@@ -57,10 +57,14 @@ pub async fn run(args: &Args, guard: &Rc<Guard>, stop: Stop) -> Result<Found, St
             step.unchecked = Some(why);
         }
         let verdict = step.verdict();
+        let is_complete = !step.is_cut && step.unchecked.is_none();
+        let was_too_much = is_complete && step.is_generator_limit();
         steps.push(step);
         match verdict {
             Verdict::Met => met = nodes,
             Verdict::Missed if args.find_nodes => missed = Some(nodes),
+            // A smaller step may still raise the lower bound.
+            Verdict::Inconclusive(_) if args.find_nodes && was_too_much => missed = Some(nodes),
             _ => break,
         }
         nodes = match missed {

@@ -64,7 +64,7 @@ fn missed(step: &Outcome) -> String {
 }
 
 fn verdict(args: &Args, found: &Found) -> (Tone, String) {
-    let (last, left_out) = (nodes(found.last()), found.shown().left_out());
+    let (tried, left_out) = (nodes(found.deciding()), found.shown().left_out());
     let bound = match args.find_nodes {
         true if found.is_lower_bound() => "at least ",
         true => "up to ",
@@ -81,17 +81,17 @@ fn verdict(args: &Args, found: &Found) -> (Tone, String) {
         Verdict::Met if left_out.is_empty() => (Tone::Good, format!("{met}.")),
         Verdict::Met => (Tone::Fair, format!("{met}.")),
         Verdict::Missed => {
-            let missed = missed(found.last());
+            let missed = missed(found.deciding());
             (
                 Tone::Bad,
-                format!("The objectives were missed for {last}: {missed}."),
+                format!("The objectives were missed for {tried}: {missed}."),
             )
         }
         Verdict::Inconclusive(why) if found.nodes_held() > 0 => (
             Tone::Fair,
-            format!("{met}. Inconclusive for {last}: {why}."),
+            format!("{met}. Inconclusive for {tried}: {why}."),
         ),
-        Verdict::Inconclusive(why) => (Tone::Bad, format!("Inconclusive for {last}: {why}.")),
+        Verdict::Inconclusive(why) => (Tone::Bad, format!("Inconclusive for {tried}: {why}.")),
         Verdict::Violation => {
             let text = "Consistency violation, unless something else wrote under /registry/: an \
                         acknowledged write is missing, or a watch does not match the store.";
@@ -119,8 +119,8 @@ fn warnings(found: &Found) -> Vec<Part> {
             step.measured.unfinished
         ));
     }
-    let step = Some(found.last())
-        .filter(|last| last.is_generator_limit())
+    let step = Some(found.deciding())
+        .filter(|step| step.is_generator_limit())
         .unwrap_or(step);
     let late = step.lateness.value_at_quantile(0.99);
     let saturated = measured::nanos(step.saturation.longest.max(step.saturated_at_start));

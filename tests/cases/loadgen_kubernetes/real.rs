@@ -7,7 +7,7 @@ use testkit::process::{Process, free_port};
 use testkit::target::{Kind, Target};
 
 use super::recorder::{self, Requests};
-use super::{Run, SMALL, wait_until};
+use super::{Run, SMALL, expect, play, wait_until};
 
 const APISERVER: &str = r#"openssl genrsa -out key; echo admin,admin,1,system:masters > tokens
     exec "$BIN/kube-apiserver" --etcd-servers $ETCD --etcd-compaction-interval 5s --cert-dir . \
@@ -42,6 +42,8 @@ fn real(runtime: &tokio::runtime::Runtime) -> Requests {
     let now = || requests.lock().unwrap().clone();
     let has_compacted = || now().shapes.contains_key("Compact revision:");
     wait_until(&mut apiserver, has_compacted);
+    let refused = play(&target, "--wipe").end();
+    expect(&refused, serde_json::json!({"exit": 1}), "did not write");
     now()
 }
 
@@ -65,12 +67,14 @@ fn played_requests_match_those_of_kube_apiserver() {
         _ if of.contains("TTL") => of.ends_with("3660"),
         _ => !own.iter().any(|own| of.contains(own)),
     });
-    for shape in real.shapes.keys().chain(played.shapes.keys()) {
+    let differs = |shape: &&String| {
         // The number of watches is fixed. That of other requests depends on the load.
         let weight = usize::from(shape.contains("create_request"));
-        let count = |of: &Requests| of.shapes.get(shape).map(|count| count * weight);
-        assert_eq!(count(&played), count(&real), "{shape}");
-    }
+        let count = |of: &Requests| of.shapes.get(*shape).map(|count| count * weight);
+        count(&played) != count(&real)
+    };
+    let odd = [&real, &played].map(|of| Vec::from_iter(of.shapes.keys().filter(differs)));
+    assert!(odd.concat().is_empty(), "real, played: {odd:#?}");
     for name in "leases/kube-node pods events endpointslices replicasets deployments".split(' ') {
         let [real, played] = [&real, &played].map(|of| {
             let prefix = format!("/registry/{name}").into_bytes();
