@@ -217,6 +217,18 @@ fn the_server_is_not_blamed_for_too_few_pods() {
 
 #[test]
 #[ignore = "tests/run system"]
+fn the_server_is_not_blamed_for_a_stalled_generator() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let flags = format!("--duration 12s {}", LAX.replacen("1h", "7s", 1));
+    let played = play(&target, &flags).under_load(&target);
+    played.0.signal(libc::SIGSTOP).unwrap();
+    std::thread::sleep(std::time::Duration::from_secs(9));
+    played.0.signal(libc::SIGCONT).unwrap();
+    expect(&played.end(), json!({"exit": 5}), "generator was the limit");
+}
+
+#[test]
+#[ignore = "tests/run system"]
 fn bad_arguments_give_clear_errors() {
     let (_socket, gone) = closed_endpoint();
     for (flags, exit, words) in [

@@ -132,6 +132,8 @@ pub struct Outcome {
     pub unchecked: Option<String>,
     /// A signal or the quota ended the step early.
     pub is_cut: bool,
+    /// The guard made writes wait for room below the quota.
+    pub was_held_back: bool,
 }
 
 impl Outcome {
@@ -151,6 +153,7 @@ impl Outcome {
             caches: Vec::new(),
             unchecked: Some("the load never began".to_owned()),
             is_cut: false,
+            was_held_back: false,
         }
     }
 
@@ -222,11 +225,14 @@ impl Outcome {
 
     pub fn verdict(&self) -> Verdict {
         let differs = self.caches.iter().any(|cache| !cache.equal);
+        let is_missed = self.objectives.iter().any(Objective::is_missed);
         let why = if self.measured.lost > 0 || self.gaps() > 0 || differs {
             return Verdict::Violation;
         } else if self.is_cut {
             "the run was stopped early"
-        } else if self.objectives.iter().any(Objective::is_missed) {
+        } else if is_missed && self.was_held_back && self.errors_total() == 0 {
+            "writes had to wait for room below the quota"
+        } else if is_missed {
             return Verdict::Missed;
         } else if self.objectives.iter().any(|one| one.inconclusive) {
             "the load generator's own delay may have caused the missed objectives"
@@ -354,6 +360,12 @@ mod tests {
                 .push((Storm::Zone, 1.0, record.storm.take().unwrap()));
         });
         assert_eq!(step.verdict(), Verdict::Missed);
+    }
+
+    #[test]
+    fn a_wait_for_quota_is_not_held_against_the_server() {
+        let step = step(|record, step| (record.measured.missed, step.was_held_back) = (1, true));
+        assert_eq!(step.verdict().name(), "inconclusive");
     }
 
     #[test]

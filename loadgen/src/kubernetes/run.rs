@@ -173,6 +173,7 @@ impl Run<'_> {
         let cluster = &threads.first().cluster;
         // The first lists count for their latency, but not for rates or CPU time.
         cluster.record().measured.operations = 0;
+        self.guard.take_held_back();
         self.watcher.begin();
         let driver = Driver::new(threads);
         tokio::select! {
@@ -184,6 +185,7 @@ impl Run<'_> {
             () = driver.run(self.guard, &self.watcher, revision) => {}
         }
         self.watcher.look();
+        step.was_held_back = self.guard.take_held_back();
         step.usage_seconds = driver.seconds();
         (step.server, step.own_us) = (self.watcher.servers(), self.watcher.own_us());
         step.own_rss_bytes = crate::server_process::usage("self").map_or(0, |own| own.rss_bytes);
