@@ -43,6 +43,8 @@ pub fn play(options: &Options, nodes: u32, duration: Duration) -> Result<Sample,
     let output = Command::new(testkit::node::loadgen()?)
         .args(["kubernetes", "--endpoints", &endpoints, "--json", "-"])
         .args(["--nodes", &nodes.to_string(), "--duration", &duration])
+        // The store may hold the keys of other loads.
+        .args(["--compact-every", "0s"])
         .args(files.iter().flatten())
         .stdin(Stdio::null())
         .output()?;
