@@ -111,7 +111,7 @@ fn merged_counts_are_the_servers_own() {
         ),
         (
             "/mergeable/load/value_size",
-            json!(1),
+            json!(1.0),
             "differ in --value-size",
         ),
         (

@@ -105,7 +105,7 @@ impl Generator {
         Saved {
             name,
             command,
-            json,
+            mut json,
         }: Saved,
     ) -> Result<Generator, String> {
         if command != "bench" {
@@ -123,6 +123,7 @@ impl Generator {
                 "{name} is from a run without --share and --start-at"
             ));
         }
+        make_whole(&mut json);
         let read =
             Generator::deserialize(json).map_err(|why| format!("{name} is damaged: {why}"))?;
         Ok(Generator { file: name, ..read })
@@ -169,6 +170,20 @@ impl Generator {
             outcome.threads.to_string(),
             Unit::Fraction.show(outcome.effort.running),
         ]
+    }
+}
+
+/// Other programs may save 64 as 64.0.
+fn make_whole(value: &mut Value) {
+    match value {
+        Value::Array(all) => all.iter_mut().for_each(make_whole),
+        Value::Object(all) => all.values_mut().for_each(make_whole),
+        _ => {
+            let whole = value.as_f64().filter(|it| it.fract() == 0.0 && *it >= 0.0);
+            if let Some(whole) = whole {
+                *value = (whole as u64).into();
+            }
+        }
     }
 }
 

@@ -20,14 +20,15 @@ impl Verdict {
     pub fn of(run: &Run) -> Verdict {
         let (outcome, results) = (&run.outcome, &run.outcome.results);
         let p99 = number::latency(results.latencies().value_at_quantile(0.99));
+        let rate = number::rate(results.per_second());
         let mut verdict = Verdict {
             tone: Tone::Good,
-            text: format!("{}, p99 {p99}", number::rate(results.per_second())),
+            text: format!("{rate}, p99 {p99}"),
             exit_code: 0,
             is_met: None,
         };
         if results.operations() == 0 {
-            verdict.text = "no operation of the measured time succeeded".to_owned();
+            verdict.text = format!("{rate}; no operation that was due succeeded");
             (verdict.tone, verdict.exit_code) = (Tone::Bad, EXIT_MISSED);
         }
         let errors = format!("{} errors", number::count(results.errors_total()));
