@@ -191,6 +191,23 @@ fn a_run_that_fails_removes_its_keys() {
 
 #[test]
 #[ignore = "tests/run system"]
+fn a_default_kubernetes_run_leaves_another_clusters_history_alone() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let theirs = ["/other/pods/a", "compact_rev_key"];
+    let [oldest, _] = theirs.map(|key| put(&target, key));
+    let (_, said) = end(start(&target, "kubernetes --nodes 2 --duration 1s --wipe"));
+    assert!(
+        report(&target)["left_out"]
+            .to_string()
+            .contains("compactions"),
+        "{said}"
+    );
+    assert_eq!(keys(&target), theirs);
+    assert_eq!(keys_at(&target, oldest), theirs[..1]);
+}
+
+#[test]
+#[ignore = "tests/run system"]
 fn kept_keys_require_wipe() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let bench = |more: &str| {

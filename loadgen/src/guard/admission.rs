@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::keys::{self, Content};
 use super::quota::{self, Limits, Usage};
 use super::servers::Servers;
-use super::{Notes, Safety, Scope};
+use super::{COMPACT_KEY, Notes, Safety, Scope};
 use crate::client::{Options, Status};
 use crate::report::number;
 
@@ -26,10 +26,11 @@ pub async fn admit(
     servers: &Servers,
     options: &Options,
     safety: &Safety,
-    scope: &Scope,
+    scope: &mut Scope,
     notes: &mut Notes,
 ) -> Result<Admitted, String> {
     let (usage, quota) = space(servers, options, safety, notes).await?;
+    let is_shared = is_shared(servers, scope).await?;
     let mut leftover = None;
     for prefix in &scope.reserved {
         let content = keys::survey(servers, prefix).await;
@@ -51,10 +52,6 @@ pub async fn admit(
         let own = keys::survey(servers, &part.prefix).await;
         leftover = (!matches!(own, Ok(Content::Empty))).then_some(&part.prefix);
     }
-    let is_shared = match keys::exists_outside(servers, &scope.reserved).await {
-        Err(status) if status.code == Status::PERMISSION_DENIED => true,
-        found => found.map_err(|status| status.to_string())?,
-    };
     if is_shared && scope.compacts {
         return Err(
             "the server holds other keys, whose history this run's compactions would \
@@ -91,6 +88,19 @@ pub async fn admit(
         is_shared,
         must_wipe: leftover.is_some() && safety.wipe,
     })
+}
+
+/// Whether the store has keys outside `scope`. Then the key of compactions leaves the scope: the
+/// run makes none, and it may be a real cluster's.
+async fn is_shared(servers: &Servers, scope: &mut Scope) -> Result<bool, String> {
+    let is_shared = match keys::exists_outside(servers, &scope.reserved).await {
+        Err(status) if status.code == Status::PERMISSION_DENIED => true,
+        found => found.map_err(|status| status.to_string())?,
+    };
+    if is_shared {
+        scope.reserved.retain(|prefix| prefix != COMPACT_KEY);
+    }
+    Ok(is_shared)
 }
 
 /// The store's usage and the lowest quota of its members.

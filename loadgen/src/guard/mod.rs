@@ -32,6 +32,9 @@ use crate::shape::{Product, Shape};
 /// Where Kubernetes keeps its objects.
 pub const REGISTRY: &str = "/registry/";
 
+/// The key that the apiservers' compactors use to coordinate.
+pub const COMPACT_KEY: &str = "compact_rev_key";
+
 pub const SHARED: &str = "a store that may hold other keys is never compacted";
 
 /// Interval between looks at the store's size.
@@ -69,7 +72,7 @@ pub struct Scope {
     pub written: Vec<String>,
     /// Whether the keys of another run would disturb this one.
     pub needs_empty: bool,
-    /// Whether compaction is part of the workload.
+    /// Whether the run must compact, and so refuses a store with other keys.
     pub compacts: bool,
     /// Set if other generators take part in the run.
     pub part: Option<Part>,
@@ -127,12 +130,13 @@ impl Guard {
     pub async fn begin(
         options: &Options,
         safety: &Safety,
-        scope: Scope,
+        mut scope: Scope,
         stop: Stop,
     ) -> Result<Rc<Guard>, String> {
         let (servers, mut notes) = (Servers::new(options)?, Notes::default());
+        let admit = admission::admit(&servers, options, safety, &mut scope, &mut notes);
         let admitted = tokio::select! {
-            admitted = admission::admit(&servers, options, safety, &scope, &mut notes) => admitted?,
+            admitted = admit => admitted?,
             () = stop.wait() => return Err("stopped before anything was written".to_owned()),
         };
         let (limits, gate) = (admitted.limits, Arc::new(Gate::new(stop)));
@@ -285,7 +289,7 @@ impl Guard {
     pub async fn may_compact(&self) -> bool {
         let may = self.is_exclusive().await;
         if self.is_shared.get() {
-            let text = "Other keys appeared in the store, so the run stopped compacting it.";
+            let text = "The store holds other keys, so the run stopped compacting it.";
             self.notes.borrow_mut().warn(text);
         }
         may

@@ -6,9 +6,8 @@ use proto::{etcdserverpb as pb, mvccpb};
 
 use super::model::Verb;
 use crate::client::calls::{self, op, prefix_end, unchanged};
+use crate::guard::COMPACT_KEY;
 
-/// The key that the apiservers' compactors use to coordinate.
-pub const COMPACT_KEY: &str = "compact_rev_key";
 /// The key that an apiserver's health check reads.
 pub const HEALTH_KEY: &str = "/registry/health";
 /// Page size of the list that fills a cache.

@@ -16,6 +16,7 @@ use super::connection::{Connection, RETRY_DELAY};
 use super::model::{IDLE_RESOURCES, Resource};
 use super::record::Kind;
 use crate::client::{Options, Status, calls};
+use crate::guard::COMPACT_KEY;
 use crate::guard::REGISTRY;
 use crate::threads::Share;
 
@@ -132,9 +133,9 @@ impl Apiserver {
 
 /// An apiserver follows the compactions of the others, to trim its own history.
 async fn watch_compactions(connection: &Connection) -> Result<(), Status> {
-    let current = connection.range(&calls::read(api::COMPACT_KEY)).await?;
+    let current = connection.range(&calls::read(COMPACT_KEY)).await?;
     let request = pb::WatchCreateRequest {
-        key: api::COMPACT_KEY.into(),
+        key: COMPACT_KEY.into(),
         start_revision: api::revision(current.header.as_ref()),
         ..Default::default()
     };

@@ -38,7 +38,7 @@ use model::{CHANGES_PER_NODE, Model, Resource, Sizes, Storm};
 use outcome::Verdict;
 
 use crate::client::Options;
-use crate::guard::{REGISTRY, Safety, Scope};
+use crate::guard::{COMPACT_KEY, REGISTRY, Safety, Scope};
 use crate::report::Outputs;
 use crate::threads::ThreadCount;
 use crate::{command, span};
@@ -175,14 +175,15 @@ impl Args {
             written: Resource::ALL.map(prefix).into(),
             needs_empty: true,
             part: None,
-            compacts: self.compacts(),
+            // Unless compactions were asked for, a store with other keys is played without them.
+            compacts: self.compacts() && self.compact_every <= self.duration,
             keys: u64::MAX,
             key_bytes: 64,
             // Half of the keys are events, which are small.
             value_bytes: (self.pod_bytes.min(self.node_bytes) / 2).into(),
         };
-        if scope.compacts {
-            scope.add(api::COMPACT_KEY);
+        if self.compacts() {
+            scope.add(COMPACT_KEY);
         }
         scope
     }
