@@ -24,8 +24,14 @@ impl Report {
         );
         page.line(&page.styled(&dim, &took));
         page.facts(&self.facts);
-        for part in &self.parts {
+        let is_shown = |part: &&Part| {
+            matches!(part, Part::Plot(Plot::Rates { .. })) || !matches!(part, Part::Plot(_))
+        };
+        let mut parts = self.parts.iter().filter(is_shown).peekable();
+        while let Some(part) = parts.next() {
             match part {
+                // Only plots stand below it.
+                Part::Heading(_) if matches!(parts.peek(), None | Some(Part::Heading(_))) => {}
                 Part::Heading(text) => {
                     page.gap();
                     page.line(&page.styled(&bold, &clean(text)));
