@@ -190,7 +190,8 @@ fn a_lost_object_is_a_violation_although_nobody_writes_it_again() {
 #[ignore = "tests/run system"]
 fn a_search_that_is_stopped_or_capped_says_at_least() {
     let target = Target::start(Kind::Stoa(1), &["--quota-backend-bytes", "16777216"]).unwrap();
-    for (flags, exit) in [("", 5), ("--threads 4", 5), ("--max-nodes 30", 0)] {
+    let capped = "--max-nodes 30 --changes 40 --age 0s";
+    for (flags, exit) in [("", 5), ("--threads 4", 5), (capped, 0)] {
         let flags = format!("--find-nodes --nodes 30 --duration 1s {LAX} {flags}");
         let json = Run::start(&target.endpoint(), &flags).end();
         expect(&json, json!({"exit": exit}), "met for at least");
@@ -204,6 +205,18 @@ fn a_consistent_read_may_take_three_seconds() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let json = play(&target, "--duration 1s --read-every 50ms").end();
     assert_eq!(sum(&json["objectives"], "read of pods", "limit"), 3000);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_few_writes_earn_no_pass() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let json = Run::start(
+        &target.endpoint(),
+        &format!("--nodes 50 --duration 1s {LAX}"),
+    )
+    .end();
+    expect(&json, json!({"exit": 5, "held": false}), "takes 100 writes");
 }
 
 #[test]

@@ -165,7 +165,8 @@ impl Figures {
         if let Some(nodes) = self.add("nodes held", Unit::Count, &json["nodes_held"]) {
             let failed = items(&json["steps"])
                 .iter()
-                .filter(|it| it["held"] == false && it["verdict"] != "inconclusive");
+                .filter(|it| it["held"] == false)
+                .filter(|it| it["verdict"] != "inconclusive" && it["verdict"] != "met");
             let ceiling = failed
                 .filter_map(|it| it["nodes"].as_f64())
                 .reduce(f64::min);

@@ -95,7 +95,7 @@ fn step(args: &Args, step: &Outcome) -> Value {
         "expired_events": measured.expired_events,
         "left_out": step.left_out(),
         "objectives": step.objectives,
-        "held": step.verdict() == Verdict::Met,
+        "held": step.verdict() == Verdict::Met && step.has_enough_writes(),
         "verdict": step.verdict().name(),
         "generator": generator,
         "client_cpu_us_per_operation": step.per_operation(step.own_us),

@@ -13,6 +13,9 @@ use super::saturation::Saturation;
 use crate::measured;
 use crate::server_process::Usage;
 
+/// Fewer have no p99.
+const WRITES_MIN: u64 = 100;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Met,
@@ -105,7 +108,12 @@ impl Found {
     }
 
     pub fn verdict(&self) -> Verdict {
+        // Judged here and not in each step, so that a search may start small.
+        let is_thin = self.best().is_some_and(|step| !step.has_enough_writes());
         match self.deciding().verdict() {
+            Verdict::Met | Verdict::Missed if is_thin => {
+                Verdict::Inconclusive(format!("a p99 takes {WRITES_MIN} writes; raise --duration"))
+            }
             Verdict::Missed if self.best().is_some() => Verdict::Met,
             verdict => verdict,
         }
@@ -162,6 +170,10 @@ impl Outcome {
         let all = self.measured.latencies.iter();
         let all = all.filter(|(series, _)| wanted(series.0) && series.1.is_some());
         measured::sum(all.map(|(_, latencies)| latencies))
+    }
+
+    pub fn has_enough_writes(&self) -> bool {
+        self.all_of(Kind::is_write).len() >= WRITES_MIN
     }
 
     pub fn per_second(&self, count: u64) -> f64 {

@@ -74,6 +74,9 @@ fn verdict(args: &Args, found: &Found) -> (Tone, String) {
         "The objectives were met for {bound}{}",
         nodes(found.shown())
     );
+    if !args.storm.is_empty() {
+        met += ", storms included";
+    }
     if !left_out.is_empty() {
         met += &format!(", but without {}", left_out.join(" or "));
     }
@@ -87,7 +90,7 @@ fn verdict(args: &Args, found: &Found) -> (Tone, String) {
                 format!("The objectives were missed for {tried}: {missed}."),
             )
         }
-        Verdict::Inconclusive(why) if found.nodes_held() > 0 => (
+        Verdict::Inconclusive(why) if args.find_nodes && found.nodes_held() > 0 => (
             Tone::Fair,
             format!("{met}. Inconclusive for {tried}: {why}."),
         ),
