@@ -117,7 +117,7 @@ fn warnings(run: &Run) -> Vec<String> {
     if let Some(longest) = results.stalls.iter().map(|stall| stall.length()).max() {
         let (count, longest) = (results.stalls.len(), number::latency(nanos(longest)));
         all.push(format!(
-            "Stalls without any response: {count}, the longest {longest}."
+            "Stalls in which no call succeeded: {count}, the longest {longest}."
         ));
     }
     if load.has(Operation::Delete) {

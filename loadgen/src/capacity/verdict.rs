@@ -84,7 +84,10 @@ fn rate(args: &Args, one: &Found) -> (Option<bool>, String) {
     let (name, objective, limit) = (one.name, args.objective.text(), one.searched.limit);
     let why = limit.map_or(String::new(), |limit| format!("; {}", limit.text()));
     let Some(trial) = one.searched.answer() else {
-        let text = format!("No rate of {name} met {objective}{why}.");
+        let text = match one.searched.steps.is_empty() {
+            true => format!("No trial of {name} was completed{why}."),
+            false => format!("No rate of {name} met {objective}{why}."),
+        };
         return (limit.is_none().then_some(false), text);
     };
     let doubt = if limit == Some(Limit::EarlyEnd) {

@@ -120,8 +120,8 @@ fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
     if let Some(timeouts) = disk.timeouts {
         let mut text = format!(
             "Recommended timeouts: heartbeat interval {} ms (twice the p99.9 sync), election \
-             timeout {} ms (ten heartbeats, or twice the longest sync plus two heartbeats). Add \
-             the network latency between members.",
+             timeout {} ms (ten heartbeats, or twice the longest sync plus two heartbeats), but \
+             no less than etcd's defaults. Add the network latency between members.",
             timeouts.heartbeat_ms, timeouts.election_ms
         );
         if timeouts.is_beyond {
