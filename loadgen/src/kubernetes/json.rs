@@ -20,6 +20,7 @@ pub fn of(args: &Args, found: &Found) -> Value {
         "caches_equal": shown.unchecked.is_none() && shown.caches.iter().all(|c| c.equal),
         "unchecked": shown.unchecked,
         "gaps": shown.gaps(),
+        "object_bytes": shown.model.bytes(),
         "verdict": found.verdict().name(),
         "nodes_held": found.nodes_held(),
         "at_least": found.is_lower_bound(),

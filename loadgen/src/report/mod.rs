@@ -8,6 +8,7 @@ mod envelope;
 mod html;
 mod plot;
 mod publish;
+mod released_facts;
 mod run;
 mod terminal;
 
