@@ -80,6 +80,12 @@ pub const TABLE: &[Row] = &[
         met: Handling::Asked(is_long_cut),
     },
     Row {
+        what: "a watch that asked for fragments gets them from its first response on",
+        why: "etcd sends a response whole if it was ready before the watch's creation was told",
+        since: None,
+        met: Handling::Asked(is_first_whole),
+    },
+    Row {
         what: "no progress is told on a stream with a watch from the future",
         why: "older ones tell of it in any case (etcd 15220, 20221)",
         since: Some([3, 6, 2]),
@@ -247,11 +253,10 @@ fn is_long_cut(case: &Case<'_>) -> bool {
         return false;
     };
     let history = |told: &[pb::WatchResponse]| -> Vec<pb::WatchResponse> {
-        let is_past = |response: &&pb::WatchResponse| {
-            let first = response.events.first().and_then(|event| event.kv.as_ref());
-            first.is_some_and(|kv| kv.mod_revision <= watched.revision)
-        };
-        told.iter().take_while(is_past).cloned().collect()
+        told.iter()
+            .take_while(|it| is_past(watched, it))
+            .cloned()
+            .collect()
     };
     let past = history(theirs);
     let mut whole = past.split_inclusive(|response| !response.fragment);
@@ -260,6 +265,40 @@ fn is_long_cut(case: &Case<'_>) -> bool {
     flatten(&mut a);
     flatten(&mut b);
     is_long(ours) && a == b && (is_huge || history(ours) == past)
+}
+
+/// Whether the responses are alike once the fragments of Stoa's first are joined.
+fn is_first_whole(case: &Case<'_>) -> bool {
+    let Case::Watch {
+        watched,
+        ours,
+        theirs,
+    } = case
+    else {
+        return false;
+    };
+    let Some(last @ 1..) = ours.iter().position(|response| !response.fragment) else {
+        return false;
+    };
+    let mut joined = ours[last..].to_vec();
+    joined[0].events = ours[..=last]
+        .iter()
+        .flat_map(|part| part.events.clone())
+        .collect();
+    let case = Case::Watch {
+        watched,
+        ours: &joined,
+        theirs,
+    };
+    watched.create.fragment
+        && is_past(watched, &joined[0])
+        && (joined == *theirs || is_long_cut(&case))
+}
+
+/// Whether a response begins with history from before the watch was created.
+fn is_past(watched: &super::contest::Watched, response: &pb::WatchResponse) -> bool {
+    let first = response.events.first().and_then(|event| event.kv.as_ref());
+    first.is_some_and(|kv| kv.mod_revision <= watched.revision)
 }
 
 fn is_early_progress(case: &Case<'_>) -> bool {
