@@ -68,7 +68,7 @@ fn index(c: &mut Criterion) {
         b.iter(|| {
             let (mut picks, mut budget) = (Picks::default(), usize::MAX);
             let done = Picker::new(&search, ShardId(0)).step(&index, &mut budget, &mut picks);
-            (done, picks.into_order().count())
+            (done, picks.in_order().count())
         });
     });
     group.finish();

@@ -64,6 +64,15 @@ pub enum Error {
     /// The quota is exceeded or the NOSPACE alarm is active.
     #[error("etcdserver: mvcc: database space exceeded")]
     NoSpace,
+    #[error(
+        "etcdserver: mvcc: database space exceeded: a member's index is at its memory limit; \
+         delete keys and compact, or give it more memory"
+    )]
+    NoMemory,
+    #[error("not enough memory for this delete: compact first, or delete fewer keys at a time")]
+    NoMemoryToDelete,
+    #[error("not enough memory for this range: read it in parts, with a limit")]
+    NoMemoryToRead,
     /// A CORRUPT alarm is active.
     #[error("etcdserver: corrupt cluster")]
     Corrupt,
@@ -158,6 +167,7 @@ pub fn check_response_size(bytes: u64) -> Result<(), Error> {
 impl Error {
     /// The error for a release of level `has` ([`crate::level`]) that reads data of level `needed`.
     pub fn outdated(needed: u16, has: u16) -> Self {
+        let [needed, has] = [needed, has].map(crate::level::minor_version);
         Self::Outdated(format!(
             "cluster version 3.{needed} is newer than this release supports (3.{has}): \
              start the newer release; to downgrade, run `etcdctl downgrade enable \
@@ -195,6 +205,7 @@ impl Error {
                 AuthError::StalePermit | AuthError::OldRevision | AuthError::InvalidToken,
             ) => Class::Retry,
             Self::Auth(_) => Class::Caller,
+            Self::NoMemory | Self::NoMemoryToDelete | Self::NoMemoryToRead => Class::Retry,
             Self::LearnerNotReady | Self::NotEnoughStarted | Self::Unhealthy => Class::Retry,
             Self::NoSpace | Self::Corrupt | Self::TooManyRequests | Self::NoLeader => Class::Retry,
             Self::LeaderChanged | Self::Stopped | Self::Replaced | Self::Timeout => Class::Unknown,

@@ -39,17 +39,23 @@ pub const KEY_BYTES_MAX: usize = VALUE_PIECE_BYTES;
 /// Maximum number of operations in a batch.
 pub const BATCH_OPS_MAX: usize = 8192;
 
-/// Target size of a page. A larger value gets a page of its own.
+/// A page ends at this size, or as soon after it as little of its last block is padding.
+pub const PAGE_BYTES_MIN: usize = 8 << 10;
+
+/// Pages that begin within this many bytes may share one read.
+pub const PAGE_RUN_BYTES: usize = 128 << 10;
+
+/// The pages that a response of several reads keeps, so as not to load them again.
+pub const HELD_PAGES_BYTES: usize = 16 << 20;
+
+/// Maximum size of a page. A larger value gets a page of its own.
 pub const PAGE_BYTES: usize = 64 << 10;
 
 /// Size at which a page file is closed and a new one started.
 pub const PAGE_FILE_BYTES: u64 = 64 << 20;
 
-/// Maximum number of cached page file handles per shard. Other files are opened on demand.
+/// Default number of page files that are kept open. Other files are opened on demand.
 pub const PAGE_HANDLES_MAX: usize = 64;
-
-/// Maximum number of cached page file handles across all shards of a node.
-pub const PAGE_HANDLES_NODE: usize = 256;
 
 /// Lower bound on the page file size, for small disks.
 pub const PAGE_FILE_BYTES_MIN: u64 = 2 << 20;
@@ -57,8 +63,8 @@ pub const PAGE_FILE_BYTES_MIN: u64 = 2 << 20;
 /// Lower bound on the segment size, for small disks: twice the largest batch.
 pub const WAL_SEGMENT_BYTES_MIN: u64 = 8 << 20;
 
-/// Node-wide limit on cached pages that have been written but not yet read. Each shard may keep at
-/// least what it seals at a time.
+/// Node-wide limit on cached pages that no client has got or listed. Each shard may keep at least
+/// what it seals at a time.
 pub const PAGE_CACHE_UNREAD_BYTES: usize = 16 << 20;
 
 /// Minimum size of the page cache, unless it is configured explicitly.
@@ -76,6 +82,9 @@ pub const INDEX_CHUNK_BYTES: usize = 64 << 10;
 /// Maximum number of versions per index file entry. A key with more spans several entries.
 pub const INDEX_ENTRY_VERSIONS: usize = 512;
 
+/// Maximum number of sections in an index file. A start merges them all.
+pub const INDEX_SECTIONS_MAX: usize = 256;
+
 /// Maximum size of an index file chunk.
 pub const INDEX_CHUNK_BYTES_MAX: usize = 16 << 20;
 
@@ -83,7 +92,7 @@ pub const INDEX_CHUNK_BYTES_MAX: usize = 16 << 20;
 pub const DOCUMENT_BYTES_MAX: usize = 1 << 30;
 
 /// WAL growth that triggers a checkpoint.
-pub const CHECKPOINT_WAL_BYTES: u64 = 96 << 20;
+pub const CHECKPOINT_WAL_BYTES: u64 = 64 << 20;
 
 /// Amount of log retained before the checkpoint, so that a briefly absent member can catch up from
 /// the log.
@@ -92,8 +101,17 @@ pub const KEPT_LOG_BYTES: u64 = 64 << 20;
 /// Maximum disk space reserved for handling a full disk, in addition to the size of a checkpoint.
 pub const RESERVE_BYTES: u64 = 256 << 20;
 
-/// A shard seals its staged values into pages once they reach this size.
+/// A shard seals its staged values into pages once they reach this size, or sooner.
 pub const SEAL_BYTES: usize = 4 << 20;
+
+/// What each of `shards` seals at a time, and what it keeps of its applied log entries.
+pub fn buffer_bytes(shards: u16) -> usize {
+    (4 * SEAL_BYTES / usize::from(shards.max(1))).clamp(SEAL_BYTES / 8, SEAL_BYTES)
+}
+
+/// The indexes may take this much of the memory that the process leaves. Deleting their keys takes
+/// as much again, until a compaction.
+pub const INDEX_PERCENT: u64 = 40;
 
 /// Per-shard limit on staged values. At the limit, writes wait for sealing.
 pub const STAGED_BYTES_MAX: usize = 512 << 20;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use testkit::client::{Client, Status, create, pb, run};
+use testkit::limit::Deadline;
 use testkit::random::Random;
 use testkit::target::{Kind, Target};
 use tests::damage::{files, flip_bit, written_end};
@@ -126,8 +127,32 @@ fn corrupt_index_is_reported() {
     let mut target = written();
     let file = found(&target, |name| name.ends_with(".index")).remove(0);
     let end = written_end(&file).unwrap();
-    flip_bit(&file, 4096, end, &mut Random(3)).unwrap();
+    flip_bit(&file, end / 2, end, &mut Random(3)).unwrap();
     refuses(&mut target, &file);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn scrubber_replaces_a_damaged_index() {
+    let mut target = written();
+    target.set_extra(&["--scrub-interval=100ms"]);
+    target.restart().unwrap();
+    let file = found(&target, |name| name.ends_with(".index")).remove(0);
+    flip_bit(&file, 100, 1000, &mut Random(3)).unwrap();
+    let deadline = Deadline::start();
+    while file.exists() {
+        deadline.check();
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    target.restart().unwrap();
+    let all = run(async {
+        Client::connect(target.addr())
+            .await
+            .unwrap()
+            .get("key/", "key0")
+            .await
+    });
+    assert_eq!(all.unwrap().count, i64::from(KEYS));
 }
 
 #[test]

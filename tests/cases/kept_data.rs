@@ -18,7 +18,7 @@ mod interrupted;
 mod refused;
 
 /// The archives of one member that have an `expected.json`.
-const SINGLE: [&str; 11] = [
+const SINGLE: [&str; 12] = [
     "format1-restored",
     "format1-stopped",
     "format1-torn",
@@ -30,9 +30,10 @@ const SINGLE: [&str; 11] = [
     "format3-restored",
     "format3-stopped",
     "format3-torn",
+    "format4-deltas",
 ];
 
-const CLUSTERS: [&str; 2] = ["format2-cluster", "format3-cluster"];
+const CLUSTERS: [&str; 3] = ["format2-cluster", "format3-cluster", "format4-cluster"];
 
 const STANDBY: &str = "format3-standby";
 
@@ -78,6 +79,11 @@ fn format_2_stores_open() {
 fn format_3_stores_open() {
     let names = SINGLE.iter().filter(|name| name.starts_with("format3"));
     names.for_each(|name| opens_whole(name));
+}
+
+#[test]
+fn format_4_store_opens() {
+    opens_whole("format4-deltas");
 }
 
 #[test]

@@ -37,6 +37,7 @@ mod locking;
 mod malformed;
 mod manual;
 mod members;
+mod memory_limit;
 mod migrate;
 mod monitoring;
 mod packages;

@@ -6,6 +6,7 @@ mod cluster;
 mod costs;
 mod full_disk;
 mod group;
+mod growth;
 mod log_store;
 mod pace;
 

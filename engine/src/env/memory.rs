@@ -131,10 +131,18 @@ struct World {
     lost: Vec<Rc<Slot>>,
     trace: u64,
     capacity: Option<u64>,
+    transfers: Option<Vec<Transfer>>,
     ignored: Option<SyncFilter>,
     delay: Option<SyncDelay>,
     slow_path: Option<(String, SyncDelay)>,
     faults: Vec<(String, OpKind, ErrorKind)>,
+}
+
+/// A read or write of a file.
+pub struct Transfer {
+    pub kind: OpKind,
+    pub path: String,
+    pub bytes: std::ops::Range<u64>,
 }
 
 impl MemoryDisk {
@@ -234,6 +242,15 @@ impl MemoryDisk {
     pub fn flip_bit(&self, path: &str, offset: u64, bit: u8) -> bool {
         let file = self.world.borrow().tree.file(path);
         file.is_ok_and(|file| file.borrow_mut().flip(offset, bit))
+    }
+
+    /// The reads and writes since the last call. The first call begins to record them.
+    pub fn take_transfers(&self) -> Vec<Transfer> {
+        self.world
+            .borrow_mut()
+            .transfers
+            .replace(Vec::new())
+            .unwrap_or_default()
     }
 
     /// Lets matching syncs succeed without making anything durable.

@@ -1,16 +1,17 @@
-//! On-disk format of a checkpoint: the manifest and one index file per shard. `mvcc/checkpoint`
-//! does the I/O.
+//! On-disk format of a shard's index file. `mvcc/checkpoint` does the I/O.
 //!
-//! The manifest is a document (see [`super::document`]) with magic `STOAMNFT`, version 2. Version 1
-//! did not record the end of each lane.
+//! The file is a series of sections, which the [`super::manifest`] lists. The first has the whole
+//! index of one checkpoint. Each later checkpoint appends a delta: for each key that has changed,
+//! all its versions from some revision on, in place of those that earlier sections have from there.
+//! Compacted versions are dropped on loading, and only the last footer's page files count.
 //!
-//! An index file is a header, chunks of entries in key order, one footer chunk, and zero padding to
-//! a block boundary:
+//! A section is a header, chunks of entries in key order, one footer chunk, and zero padding to a
+//! block boundary:
 //!
 //! | offset | bytes | field of the header (little endian) |
 //! |---|---|---|
 //! | 0 | 8 | magic `STOAINDX` |
-//! | 8 | 2 | format version, 1 |
+//! | 8 | 2 | format version, 1 or 2 |
 //! | 10 | 2 | shard |
 //! | 12 | 4 | zero |
 //! | 16 | 8 | generation |
@@ -33,17 +34,15 @@
 //! | 28 | | payload |
 //!
 //! The checksums form a chain, which detects a missing, duplicated, reordered or foreign chunk. The
-//! footer's checksum, also stored in the manifest, therefore covers the whole file.
+//! footer's checksum, also stored in the manifest, therefore covers the whole section.
 //!
-//! An entry consists of (numbers are LEB128): key length, key, `versions * 2 + more`, then the
-//! versions. `more` is 1 if the next entry continues the same key. A version consists of: `place *
-//! 2 + has lease`, main, sub; unless it is a delete, `main - create revision`, version, file,
-//! block, slot, value length; then the lease, if any. `place` is 0 for a delete, 1 for a page.
+//! An entry consists of (numbers are LEB128): from version 2 on, the length of the prefix that its
+//! key shares with the one before; the length of the key's rest, that rest, `versions * 2 + more`,
+//! then the versions. `more` is 1 if the next entry continues the same key. A version consists of:
+//! `place * 2 + has lease`, main, sub; unless it is a delete, `main - create revision`, version,
+//! file, block, slot, value length; then the lease, if any. `place` is 0 for a delete, 1 for a
+//! page.
 
-use rkyv::rancor;
-use rkyv::{Archive, Deserialize, Serialize};
-
-use super::document::{self, Kind};
 use super::fault::Fault;
 use super::identity::Identity;
 use super::raw::{put, u16_at, u32_at, u64_at};
@@ -51,94 +50,16 @@ use super::varint;
 use crate::ids::ShardId;
 use crate::limits::INDEX_CHUNK_BYTES_MAX;
 
-pub const MANIFEST: Kind = Kind {
-    magic: *b"STOAMNFT",
-    version: 2,
-};
-pub const INDEX_VERSION: u16 = 1;
+pub const INDEX_VERSION: u16 = 2;
 pub const INDEX_HEAD_BYTES: usize = 64;
 pub const CHUNK_HEAD_BYTES: usize = 28;
 
 const INDEX_MAGIC: [u8; 8] = *b"STOAINDX";
 const CHUNK_MAGIC: u32 = u32::from_le_bytes(*b"CHNK");
 
-/// Describes one checkpoint of all shards and groups (protocol.md, rule 10).
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-pub struct Manifest {
-    pub cluster: u64,
-    pub member: u64,
-    /// The checkpoint's number. Starts at 1 and only increases.
-    pub generation: u64,
-    /// The checkpoint's settled revision. Replay skips effects at or below it.
-    pub settled: i64,
-    pub epoch: u64,
-    /// The compacted revision, or 0.
-    pub compacted: i64,
-    /// Indexed by shard number.
-    pub shards: Vec<ShardImage>,
-    /// Indexed by group number.
-    pub groups: Vec<GroupImage>,
-    /// The end of each lane in use, sorted by lane. On recovery a lane must reach at least this
-    /// far.
-    pub lanes: Vec<LogEnd>,
-    /// Leases, alarms and the remaining replicated state, serialized by their own modules.
-    pub meta: Vec<u8>,
-}
-
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ShardImage {
-    /// Length of the index file.
-    pub index_bytes: u64,
-    /// Checksum of the index file's footer chunk, which covers all earlier chunks.
-    pub index_checksum: u32,
-    /// Number of the next page file to create. The index references only lower numbers.
-    pub next_file: u32,
-}
-
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
-pub struct GroupImage {
-    /// The last entry of the longest log prefix that has nothing above the settled revision.
-    pub last: Option<LogPosition>,
-    /// The membership at that position, serialized by the group.
-    pub membership: Vec<u8>,
-}
-
-/// The end of a lane at the time of a checkpoint. Within a lane, later ends compare greater.
-#[derive(
-    Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord,
-)]
-pub struct LogEnd {
-    /// LSN of the last durable frame, or 0 if there was none.
-    pub lsn: u64,
-    /// Number of the segment that held this frame.
-    pub segment: u64,
-    pub lane: u16,
-}
-
-/// Identifies an entry in a group's log.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogPosition {
-    pub term: u64,
-    pub node: u64,
-    pub index: u64,
-}
-
-impl Manifest {
-    pub fn encode(&self) -> Vec<u8> {
-        let payload =
-            rkyv::to_bytes::<rancor::Error>(self).expect("writing to memory does not fail");
-        MANIFEST.encode(&payload)
-    }
-
-    pub fn decode(path: &str, image: &[u8]) -> Result<Self, Fault> {
-        let payload = MANIFEST.decode(path, image)?;
-        rkyv::from_bytes::<Self, rancor::Error>(&payload)
-            .map_err(|e| Fault::corrupt(path, document::HEAD_BYTES as u64, e.to_string()))
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IndexHead {
+    pub version: u16,
     pub identity: Identity,
     pub shard: ShardId,
     pub generation: u64,
@@ -149,7 +70,7 @@ impl IndexHead {
     pub fn encode(&self) -> [u8; INDEX_HEAD_BYTES] {
         let mut head = [0; INDEX_HEAD_BYTES];
         put(&mut head, 0, INDEX_MAGIC);
-        put(&mut head, 8, INDEX_VERSION.to_le_bytes());
+        put(&mut head, 8, self.version.to_le_bytes());
         put(&mut head, 10, self.shard.0.to_le_bytes());
         put(&mut head, 16, self.generation.to_le_bytes());
         put(&mut head, 24, self.settled.to_le_bytes());
@@ -281,16 +202,17 @@ pub struct FileImage {
     pub blocks: u32,
     /// Weight of all records written to the file (see `mvcc/pages`), in bytes.
     pub total: u64,
-    /// Weight of the records that this index references, in bytes.
+    /// Weight of the records that this section references, in bytes.
     pub live: u64,
 }
 
-/// The last chunk of an index file.
+/// The last chunk of a section.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Footer {
     pub keys: u64,
     pub versions: u64,
-    /// Every page file that the entries reference, sorted by number.
+    /// The page files, sorted by number: at least those that the uncompacted versions of this and
+    /// all earlier sections reference.
     pub files: Vec<FileImage>,
 }
 

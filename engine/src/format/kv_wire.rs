@@ -98,6 +98,25 @@ impl<'a> KvFields<'a> {
         out.len() - before
     }
 
+    /// Appends an entry up to its value, which will have `value_len` bytes. Its key is
+    /// [`Self::key`] followed by `suffix`.
+    #[inline]
+    pub fn begin_entry(&self, out: &mut Vec<u8>, suffix: &[u8], value_len: usize) {
+        let (mut head, mut numbers, key_len) =
+            (Fields::new(), Fields::new(), self.key.len() + suffix.len());
+        numbers.add(0x10, self.create_revision as u64);
+        numbers.add(0x18, self.mod_revision as u64);
+        numbers.add(0x20, self.version as u64);
+        numbers.add(0x2a, value_len as u64);
+        let len = bytes_field_len(key_len) + numbers.len + value_len + int_field_len(self.lease);
+        head.add(RANGE_KVS_TAG, len as u64);
+        head.add(0x0a, key_len as u64);
+        head.append_to(out);
+        out.extend_from_slice(self.key);
+        out.extend_from_slice(suffix);
+        numbers.append_to(out);
+    }
+
     /// Parses an entry written by [`Self::write_entry`]; `None` if it is malformed. Not a general
     /// protobuf parser: it may reject other valid encodings.
     pub fn read_entry(entry: &'a [u8]) -> Option<Self> {
@@ -126,6 +145,40 @@ impl<'a> KvFields<'a> {
             }
         }
         Some(fields)
+    }
+}
+
+/// Up to four tags with their numbers. Byte by byte, a vector would take several times as long.
+struct Fields {
+    bytes: [u8; 64],
+    len: usize,
+}
+
+impl Fields {
+    #[inline]
+    fn new() -> Self {
+        Self {
+            bytes: [0; 64],
+            len: 0,
+        }
+    }
+
+    /// Leaves out a zero.
+    #[inline]
+    fn add(&mut self, tag: u8, mut number: u64) {
+        let mut at = self.len;
+        self.bytes[at] = tag;
+        while number > 0 {
+            at += 1;
+            self.bytes[at] = number as u8 | u8::from(number >= 0x80) << 7;
+            number >>= 7;
+            self.len = at + 1;
+        }
+    }
+
+    #[inline]
+    fn append_to(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.bytes[..self.len]);
     }
 }
 

@@ -8,6 +8,7 @@ pub mod fault;
 pub mod frame;
 pub mod identity;
 pub mod kv_wire;
+pub mod manifest;
 pub mod page;
 pub mod raw;
 pub mod sector;

@@ -27,16 +27,15 @@
 //! version and is pinned by a golden fixture.
 
 use bytes::Bytes;
-use rkyv::rancor;
 use rkyv::util::AlignedVec;
 use rkyv::with::InlineAsBox;
-use rkyv::{Archive, Serialize};
+use rkyv::{Archive, Serialize, rancor};
 
 use super::fault::Fault;
 use super::identity::Identity;
 use super::raw::{put, u16_at, u32_at, u64_at};
 use crate::ids::{Revision, ShardId};
-use crate::limits::{BLOCK_BYTES, PAGE_BYTES};
+use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_BYTES_MIN};
 
 pub const MAGIC: [u8; 8] = *b"STOAPAGE";
 /// The format version that this build writes, and the newest that it reads.
@@ -87,6 +86,16 @@ struct Body<'a> {
 /// Bytes that a record takes in a page.
 pub fn record_bytes(key_len: usize, value_len: usize) -> usize {
     RECORD_BYTES + key_len + value_len
+}
+
+/// Whether a page with `bytes` of records should end before a record of `more` bytes.
+pub fn is_full(bytes: usize, more: usize) -> bool {
+    /// Up to 1/N of a page may be padding.
+    const PADDING_PARTS: usize = 16;
+    let used = HEAD_BYTES + bytes + TAIL_BYTES;
+    let size = used.next_multiple_of(BLOCK_BYTES).max(PAGE_BYTES_MIN);
+    let is_tight = used + more > size && size - used <= size / PADDING_PARTS;
+    bytes > 0 && (is_tight || bytes + more > PAGE_CAPACITY_BYTES)
 }
 
 /// A page's owner and location, which its header must match.
@@ -260,7 +269,7 @@ impl PageHead {
 #[derive(Clone, Debug)]
 pub struct Page {
     // Aligned to ALIGN, and its payload has passed rkyv's validation: `new` and `finish` are the
-    // only constructors.
+    // only constructors, and `detached` copies.
     image: Bytes,
     payload_len: usize,
     records: u32,
@@ -293,6 +302,15 @@ impl Page {
             records: head.records,
             image,
         })
+    }
+
+    /// A copy that keeps no larger buffer alive.
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        Self {
+            image: aligned(Bytes::copy_from_slice(&self.image)),
+            ..*self
+        }
     }
 
     /// The page's on-disk bytes.

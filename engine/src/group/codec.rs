@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use crate::format::checkpoint::LogPosition;
+use crate::format::manifest::LogPosition;
 use crate::group::types::{Entry, LogId, Members, Payload, Peer, Vote};
 use crate::ids::GroupId;
 use crate::wal::FrameHead;

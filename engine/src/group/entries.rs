@@ -9,9 +9,6 @@ use super::codec;
 use super::types::{Entry, LogId, Members, Membership, Payload};
 use crate::wal::{FrameHead, FrameLocation, Lsn};
 
-/// Size of a group's entry cache above which applied entries are evicted.
-const CACHE_BYTES: usize = 4 << 20;
-
 /// What an entry takes in the cache besides its payload.
 const SLOT_BYTES: usize = 64;
 
@@ -246,9 +243,9 @@ impl Entries {
         }
     }
 
-    /// Evicts entries up to `index`, oldest first, until the cache fits its limit.
-    pub fn evict_through(&mut self, index: u64) {
-        while self.cached_bytes > CACHE_BYTES {
+    /// Evicts entries up to `index`, oldest first, until the cache fits `bytes_max`.
+    pub fn evict_through(&mut self, index: u64, bytes_max: usize) {
+        while self.cached_bytes > bytes_max {
             let Some(slot) = self.slots.get_mut(self.evicted) else {
                 return;
             };

@@ -142,11 +142,14 @@ impl LogStore {
         LogId::len(self.applied())
     }
 
-    /// Allows the entries through `last` to leave the cache.
-    pub fn set_applied(&self, last: LogId) {
+    /// Allows the entries through `last` to leave a cache of more than `cache_bytes`.
+    pub fn set_applied(&self, last: LogId, cache_bytes: usize) {
         let before = self.0.applied.replace(Some(last));
         assert!(before < Some(last), "entries are applied in order");
-        self.0.entries.borrow_mut().evict_through(last.index);
+        self.0
+            .entries
+            .borrow_mut()
+            .evict_through(last.index, cache_bytes);
     }
 
     /// Has `then` called with each commit that openraft finds.

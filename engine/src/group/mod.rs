@@ -98,6 +98,7 @@ struct State {
     writers: Rc<()>,
     is_applying: Cell<bool>,
     apply_step_bytes: usize,
+    cache_bytes: usize,
     inbound: Inbound,
     rounds: Rounds,
     takeover: Takeover,
@@ -123,6 +124,8 @@ pub struct Start {
     pub unapplied_bytes_max: u64,
     /// Bytes that are applied before other tasks get a turn.
     pub apply_step_bytes: usize,
+    /// Size of the entry cache above which applied entries are evicted.
+    pub cache_bytes: usize,
     /// A random number.
     pub seed: u64,
     pub owner: Rc<dyn Owner>,
@@ -176,6 +179,7 @@ impl Group {
                 writers: Rc::default(),
                 is_applying: Cell::new(false),
                 apply_step_bytes: start.apply_step_bytes,
+                cache_bytes: start.cache_bytes,
                 inbound: Inbound::new(start.unapplied_bytes_max),
                 rounds: Rounds::default(),
                 takeover: Takeover::default(),
@@ -452,7 +456,7 @@ impl Group {
             }
             Payload::Members(_) | Payload::Blank => state.owner.passed(entry.id),
         }
-        state.log.set_applied(entry.id);
+        state.log.set_applied(entry.id, self.0.cache_bytes);
         Ok(Some(bytes))
     }
 

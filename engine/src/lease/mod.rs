@@ -1,10 +1,9 @@
-//! Lease grants, deadlines and attached keys. This code is synchronous and takes the time as an
+//! Lease grants and deadlines. This code is synchronous and takes the time as an
 //! argument. `node` calls it to apply committed changes and, on the leader, for renewal and expiry.
 //!
-//! There is one [`Table`] per node (grants are changes without a revision, in group 0) and one
-//! [`Attachments`] per shard.
+//! There is one [`Table`] per node (grants are changes without a revision, in group 0). The keys
+//! of a lease are known to the shards' indexes.
 
-mod attachments;
 mod checkpoint;
 mod deadlines;
 mod expiry;
@@ -15,7 +14,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use attachments::Attachments;
 pub use deadlines::Deadlines;
 pub use holders::Holders;
 pub use table::{Remaining, Renewal, Table};

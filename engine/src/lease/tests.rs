@@ -1,10 +1,9 @@
-//! Tests of grants, deadlines, expiry, checkpoints and attachments.
+//! Tests of grants, deadlines, expiry and checkpoints.
 #![allow(clippy::unwrap_used)]
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use testkit::mutate;
 use testkit::random::Random;
 
@@ -417,34 +416,4 @@ fn mutated_tables_fail_or_round_trip() {
             assert_eq!(read.encode()[8..], bytes[8..]);
         }
     });
-}
-
-#[test]
-fn key_has_one_lease_and_keys_are_sorted() {
-    let mut attachments = Attachments::default();
-    let key = |text: &'static str| Bytes::from_static(text.as_bytes());
-    for text in ["b", "a", "ab", "c"] {
-        attachments.attach(key(text), LeaseId(7));
-    }
-    attachments.attach(key("x"), LeaseId(8));
-    let keys = |attachments: &Attachments, lease| {
-        attachments
-            .keys(LeaseId(lease))
-            .cloned()
-            .collect::<Vec<_>>()
-    };
-    assert_eq!(
-        keys(&attachments, 7),
-        [key("a"), key("ab"), key("b"), key("c")]
-    );
-    attachments.attach(key("b"), LeaseId(8));
-    attachments.attach(key("b"), LeaseId(8));
-    assert_eq!(keys(&attachments, 7), [key("a"), key("ab"), key("c")]);
-    assert_eq!(keys(&attachments, 8), [key("b"), key("x")]);
-    assert_eq!(attachments.lease(b"b"), Some(LeaseId(8)));
-    assert_eq!(attachments.detach(b"b"), Some(LeaseId(8)));
-    assert_eq!(attachments.detach(b"b"), None);
-    assert_eq!(keys(&attachments, 8), [key("x")]);
-    assert_eq!(keys(&attachments, 9), Vec::<Bytes>::new());
-    assert_eq!(attachments.len(), 4);
 }

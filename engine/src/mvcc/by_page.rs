@@ -3,7 +3,8 @@
 
 use super::history::Change;
 use super::merged::Merged;
-use super::{Index, Key, PageId, Value, Version};
+use super::packed::Packed;
+use super::{Index, Key, PageId, Version};
 
 /// Versions are first gathered and then taken, while the index may change in between.
 #[derive(Debug)]
@@ -24,22 +25,20 @@ impl Default for ByPage {
 
 impl ByPage {
     /// Visits the next `count` keys and adds the versions that `wants` accepts. It is also given
-    /// the key's following version. Returns whether more keys remain.
+    /// the revision of the key's next one. Returns whether more keys remain.
     pub fn gather(
         &mut self,
         index: &Index,
         count: usize,
-        wants: impl Fn(&Version, Option<&Version>) -> bool,
+        wants: impl Fn(&Version, Option<i64>) -> bool,
     ) -> bool {
         let mut part = Vec::new();
-        self.after = index.seek_entries(self.after.as_deref(), count, |id, entry| {
+        self.after = index.seek_entries(self.after.as_deref(), count, |id, _, entry| {
             let versions = entry.versions();
             for (at, version) in versions.iter().enumerate() {
-                if wants(version, versions.get(at + 1)) {
-                    let page = match version.value {
-                        Value::Sealed(slot) => Some(slot.page),
-                        Value::Deleted | Value::Staged(_) => None,
-                    };
+                let version = version.unpack();
+                if wants(&version, versions.get(at + 1).map(Packed::main)) {
+                    let page = version.slot().map(|slot| slot.page);
                     part.push((page, Change::of(version.revision, id)));
                 }
             }
@@ -54,6 +53,6 @@ impl ByPage {
         let mut changes = self.gathered.by_ref().take(count).peekable();
         changes.peek()?;
         let found = changes.filter_map(|(_, change)| index.change(change));
-        Some(found.map(|(key, it)| (key.clone(), it.clone())).collect())
+        Some(found.map(|(key, it)| (key, it.into_owned())).collect())
     }
 }

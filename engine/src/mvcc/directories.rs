@@ -62,17 +62,18 @@ impl Listing {
         }
     }
 
-    pub fn add(&mut self, key: &[u8]) {
+    /// Adds `count` keys in the directory of `key`.
+    pub fn add(&mut self, key: &[u8], count: u64) {
         for (_, slot) in slots(key) {
             let keys = self.keys.entry(slot).or_default();
             if *keys == 0 {
                 self.directories.0[slot as usize].fetch_or(self.bit, SeqCst);
             }
-            *keys += 1;
+            *keys += count;
         }
     }
 
-    /// Undoes one [`Listing::add`].
+    /// Removes one key.
     pub fn remove(&mut self, key: &[u8]) {
         for (_, slot) in slots(key) {
             let keys = self.keys.get_mut(&slot).expect("the key was added");
@@ -87,10 +88,19 @@ impl Listing {
     }
 }
 
+/// The innermost directory of `key` that counts.
+pub(super) fn directory(key: &[u8]) -> &[u8] {
+    let key = &key[..key.len().min(DIRECTORY_BYTES_MAX)];
+    &key[..key
+        .iter()
+        .rposition(|byte| *byte == b'/')
+        .map_or(0, |slash| slash + 1)]
+}
+
 /// For each directory of `key`, outermost first: the position of its last slash, and its slot.
 fn slots(key: &[u8]) -> impl Iterator<Item = (usize, u32)> {
     let mut hash = 0_u64;
-    let bytes = key.iter().take(DIRECTORY_BYTES_MAX).enumerate();
+    let bytes = directory(key).iter().enumerate();
     let slots = bytes.filter_map(move |(at, byte)| {
         hash = (hash.rotate_left(5) ^ u64::from(*byte)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (*byte == b'/').then_some((at, (hash >> (u64::BITS - SLOT_BITS)) as u32))
@@ -111,7 +121,7 @@ mod tests {
     fn range_needs_the_shards_of_the_deepest_directory_that_holds_it() {
         let all = Arc::new(Directories::default());
         for (shard, key) in (0..).zip(["/a/b/x", "/a/c/x", "/a/b0"]) {
-            Listing::new(all.clone(), ShardId(shard), 4).add(key.as_bytes());
+            Listing::new(all.clone(), ShardId(shard), 4).add(key.as_bytes(), 1);
         }
         assert_eq!(holders(&all, "/a/b/", "/a/b0", 4), [0]);
         assert_eq!(holders(&all, "/a/b/k/l", "/a/b/y", 4), [0]);
@@ -126,8 +136,8 @@ mod tests {
         for (shards, left) in [(64, vec![]), (66, vec![1, 65])] {
             let all = Arc::new(Directories::default());
             let mut listing = Listing::new(all.clone(), ShardId(1), shards);
-            listing.add(b"a/x");
-            listing.add(b"a/y");
+            listing.add(b"a/x", 1);
+            listing.add(b"a/y", 1);
             listing.remove(b"a/x");
             assert!(holders(&all, "a/", "a0", shards).contains(&1));
             listing.remove(b"a/y");

@@ -10,12 +10,9 @@ use std::collections::VecDeque;
 use super::hash::stored_fields;
 use super::history::Change;
 use super::merged::Merged;
-use super::{Index, Key, PageId, PageSlot, Value, Version};
+use super::{Index, Key, PageSlot, Value, Version};
 use crate::error::Error;
 use crate::ids::Revision;
-
-/// Maximum number of pages that one step requests.
-const PAGES_AHEAD: usize = 16;
 
 /// Maximum number of records per step.
 pub const DUMP_RECORDS: usize = 1024;
@@ -74,12 +71,12 @@ impl DumpWalk {
             return None;
         }
         let mut part = Vec::new();
-        let last = index.seek_entries(after, count, |id, entry| {
+        let last = index.seek_entries(after, count, |id, _, entry| {
             let newest = entry.versions_upto(compacted).last();
             if let Some(version) = newest
-                && (!version.is_delete() || version.revision.main == compacted)
+                && (!version.is_delete() || version.main() == compacted)
             {
-                part.push(Change::of(version.revision, id));
+                part.push(Change::of(version.revision(), id));
             }
         });
         self.old.add(part);
@@ -94,8 +91,8 @@ impl DumpWalk {
     }
 
     /// Returns the next records, with their encoded bytes if `values` is set. `fetch` looks up a
-    /// value in the cached pages. Returns `None` if pages must be loaded first, and appends them to
-    /// `missing`.
+    /// value that is at hand. Returns `None` if values must be loaded first, and appends their
+    /// slots to `missing`.
     ///
     /// # Errors
     /// `Compacted` if a version has been swept.
@@ -104,18 +101,18 @@ impl DumpWalk {
         index: &Index,
         values: bool,
         fetch: &mut impl FnMut(&PageSlot) -> Option<B>,
-        missing: &mut Vec<PageId>,
+        missing: &mut Vec<PageSlot>,
     ) -> Result<Option<DumpBatch>, Error> {
         self.fill_queue(index);
         let mut batch = DumpBatch::default();
         while let Some(&change) = self.queue.front() {
-            let (key, version) = index.change(change).ok_or(Error::Compacted)?;
+            let (key, version) = &index.change(change).ok_or(Error::Compacted)?;
             let before = batch.bytes.len();
             let len = match &version.value {
                 Value::Sealed(slot) if values && slot.len > 0 => match fetch(slot) {
                     Some(value) => write(&mut batch.bytes, key, version, value.as_ref()),
                     None if batch.heads.is_empty() => {
-                        self.look_ahead(index, missing);
+                        missing.extend(index.slots_ahead(self.queue.iter(), DUMP_BYTES));
                         return Ok(None);
                     }
                     None => return Ok(Some(batch)),
@@ -155,23 +152,6 @@ impl DumpWalk {
             }
             self.queue.push_back(*change);
             self.next = Revision::new(change.main, i64::from(change.sub) + 1);
-        }
-    }
-
-    fn look_ahead(&self, index: &Index, missing: &mut Vec<PageId>) {
-        let mut bytes = 0;
-        for change in &self.queue {
-            if let Some((_, version)) = index.change(*change)
-                && let Value::Sealed(slot) = &version.value
-            {
-                bytes += slot.len as usize;
-                if slot.len > 0 && !missing.contains(&slot.page) {
-                    missing.push(slot.page);
-                }
-            }
-            if missing.len() >= PAGES_AHEAD || bytes >= DUMP_BYTES {
-                break;
-            }
         }
     }
 }

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::history::Change;
 use super::merged::Merged;
 use super::read::Step;
-use super::{Index, Key, PageId, PageSlot, Value, Version};
+use super::{Index, Key, PageSlot, Value, Version};
 use crate::error::Error;
 use crate::format::kv_wire::KvFields;
 use crate::ids::Revision;
@@ -34,10 +34,7 @@ use crate::limits::READ_TURN_BYTES;
 /// The name of etcd's bucket, which its hash begins with.
 const BUCKET: &[u8] = b"key";
 
-/// Maximum number of pages that one step requests.
-const PAGES_AHEAD: usize = 64;
-
-/// Those pages are found among the records of this many steps. One step of small values spans too
+/// Pages are loaded for the records of this many steps. One step of small values spans too
 /// few for their reads to overlap.
 const STEPS_AHEAD: usize = 16;
 
@@ -66,13 +63,10 @@ pub struct HashParams {
 /// for the hash taken during a compaction at `rev`, whose set also has the deletes at `rev`.
 pub fn keeps_any(index: &Index, rev: i64, compacting: bool) -> bool {
     let everything = KeyRange::From(bytes::Bytes::new());
-    let mut kept = index.count(&everything, rev) > 0;
-    if compacting && !kept {
-        index.changes(Revision::new(rev, 0), rev, usize::MAX, |_, version| {
-            kept |= version.is_delete();
-        });
-    }
-    kept
+    let mut at_rev = index
+        .changes(rev)
+        .take_while(|(_, it)| it.revision.main == rev);
+    index.count(&everything, rev) > 0 || compacting && at_rev.any(|(_, it)| it.is_delete())
 }
 
 /// Digests the records of one shard.
@@ -108,9 +102,8 @@ impl HashWalk {
         }
     }
 
-    /// Processes up to `count` keys or records. `fetch` looks up a value in the cached pages. If
-    /// missing pages prevent any progress, they are appended to `missing`. The caller needs to pin
-    /// them only until a step makes progress.
+    /// Processes up to `count` keys or records. `fetch` looks up a value that is at hand. If the
+    /// first is not, the slots of the next ones are appended to `missing`.
     ///
     /// # Errors
     /// `Compacted` if a compaction has overtaken the walk.
@@ -119,7 +112,7 @@ impl HashWalk {
         index: &Index,
         count: usize,
         fetch: &mut impl FnMut(&PageSlot) -> Option<B>,
-        missing: &mut Vec<PageId>,
+        missing: &mut Vec<PageSlot>,
     ) -> Result<Step, Error> {
         if let Phase::Gather(after) = &mut self.phase {
             // A negative revision includes no records, so compaction cannot affect it.
@@ -143,7 +136,7 @@ impl HashWalk {
             let Some(&change) = self.queue.front() else {
                 return Ok(Step::Done);
             };
-            let (key, version) = index.change(change).ok_or(Error::Compacted)?;
+            let (key, version) = &index.change(change).ok_or(Error::Compacted)?;
             let (crc, len) = match &version.value {
                 Value::Deleted => record(&mut self.scratch, key, version, &[]),
                 Value::Staged(value) => record(&mut self.scratch, key, version, value),
@@ -151,7 +144,7 @@ impl HashWalk {
                     Some(value) => record(&mut self.scratch, key, version, value.as_ref()),
                     None if done > 0 => return Ok(Step::More),
                     None => {
-                        self.look_ahead(index, missing);
+                        missing.extend(index.slots_ahead(self.queue.iter(), READ_TURN_BYTES / 2));
                         return Ok(Step::Missing);
                     }
                 },
@@ -173,20 +166,6 @@ impl HashWalk {
     /// Returns the records in revision order. Call it after the last step.
     pub fn finish(self) -> Vec<HashRecord> {
         self.records
-    }
-
-    fn look_ahead(&self, index: &Index, missing: &mut Vec<PageId>) {
-        for change in &self.queue {
-            if let Some((_, version)) = index.change(*change)
-                && let Value::Sealed(slot) = &version.value
-                && missing.iter().rev().all(|page| *page != slot.page)
-            {
-                missing.push(slot.page);
-            }
-            if missing.len() >= PAGES_AHEAD {
-                break;
-            }
-        }
     }
 }
 
@@ -245,7 +224,7 @@ fn gather(
     count: usize,
     part: &mut Vec<Change>,
 ) -> Option<Key> {
-    index.seek_entries(after, count, |id, entry| {
+    index.seek_entries(after, count, |id, _, entry| {
         let upto = entry.versions_upto(ask.rev);
         let old = entry.versions_upto(ask.compacted.min(ask.rev)).len();
         // At or below the compaction revision, only the newest record can be included. It must not
@@ -253,7 +232,7 @@ fn gather(
         let kept = upto[..old].last().filter(|v| !v.is_delete());
         let kept = kept.filter(|_| !ask.keep_any || old == upto.len());
         for version in kept.into_iter().chain(&upto[old..]) {
-            part.push(Change::of(version.revision, id));
+            part.push(Change::of(version.revision(), id));
         }
     })
 }

@@ -1,7 +1,6 @@
 //! A shard's key creations and deletions, in revision order. Historical counts use this list
 //! instead of the full history, where most changes are updates that do not affect any count.
 
-use super::Version;
 use super::history::{Change, History};
 use crate::ids::Revision;
 
@@ -13,16 +12,6 @@ pub(super) struct KeyLifetimes {
 }
 
 impl KeyLifetimes {
-    /// Builds the lists from unsorted changes.
-    pub fn of(mut born: Vec<Change>, mut died: Vec<Change>) -> Self {
-        let mut lives = Self::default();
-        for (list, changes) in [(&mut lives.born, &mut born), (&mut lives.died, &mut died)] {
-            changes.sort_unstable();
-            changes.iter().for_each(|change| list.push(*change));
-        }
-        lives
-    }
-
     /// Records a creation (`is_birth`) or deletion. It must be newer than all others.
     pub fn note(&mut self, change: Change, is_birth: bool) {
         match is_birth {
@@ -63,15 +52,6 @@ impl KeyLifetimes {
             }
         }
     }
-}
-
-/// The revisions in `versions` (oldest first) that created (`true`) or deleted (`false`) the key.
-pub(super) fn turns(versions: &[Version]) -> impl Iterator<Item = (Revision, bool)> {
-    let mut alive = false;
-    versions.iter().filter_map(move |version| {
-        let was_alive = std::mem::replace(&mut alive, !version.is_delete());
-        (alive != was_alive).then_some((version.revision, alive))
-    })
 }
 
 fn first_above(rev: i64) -> Revision {

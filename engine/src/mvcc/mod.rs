@@ -9,10 +9,11 @@ mod history;
 pub mod index;
 mod key_lifetimes;
 mod merged;
+pub mod packed;
 pub(crate) mod page_cache;
 pub mod pages;
 pub mod read;
 pub mod version;
 
-pub use index::{Builder, Index, IndexStats, Unsealed};
+pub use index::{Builder, Index, IndexStats, Saver, Unsealed};
 pub use version::{Key, PageId, PageSlot, Value, Version};

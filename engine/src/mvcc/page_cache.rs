@@ -1,9 +1,10 @@
-//! A bounded page cache with clock (second-chance) eviction, used by `mvcc/pages`.
+//! A shard's bounded page cache.
 //!
-//! Besides the total limit there is a smaller one for pages that were written but never read, so
-//! that writes cannot fill the cache with old versions.
+//! A page waits in one of three queues, by the most that it was used for, and gets a second chance
+//! if it was used again. Lower queues give way first, so that neither writes nor lists evict the
+//! pages of keys that clients get.
 //!
-//! A hit sets two flags and does not allocate. Eviction is safe for readers, because a value is a
+//! A hit sets a flag and does not allocate. Eviction is safe for readers, because a value is a
 //! slice that keeps its page's buffer alive.
 
 use std::cell::Cell;
@@ -12,51 +13,64 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use super::version::PageId;
 use crate::format::page::Page;
+use crate::limits::PAGE_BYTES_MIN;
+
+/// A lower queue may keep 1/N of the cache from the higher ones.
+const KEPT_PARTS: usize = 8;
+/// A page that large lists read in bulk is cached at this load within so many polls.
+const BULK_LOADS: u8 = 3;
+const BULK_POLLS: u8 = 20;
+
+type ByPage<T> = HashMap<PageId, T, BuildHasherDefault<PageHasher>>;
+
+/// What a page is used for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Access {
+    /// Nothing that will be repeated: it was written, or has an event or a value that is replaced.
+    Once,
+    List,
+    Get,
+}
 
 pub(crate) struct PageCache {
     bytes_max: usize,
+    /// The limit of the lowest queue.
+    once_max: usize,
     bytes: usize,
-    /// Limit on, and current size of, the pages that have never been read, in bytes.
-    unread_max: usize,
-    unread: Cell<usize>,
-    /// Page ids in write order. Includes every unread page.
-    written: VecDeque<PageId>,
-    entries: Vec<Option<Entry>>,
-    free: Vec<usize>,
-    places: HashMap<PageId, usize, BuildHasherDefault<PageHasher>>,
-    hand: usize,
+    entries: ByPage<Entry>,
+    /// By [`Access`].
+    queues: [Queue; 3],
+    bulk_loads: ByPage<u8>,
+    polls: u8,
     hits: Cell<u64>,
 }
 
+#[derive(Default)]
+struct Queue {
+    /// May still name pages of removed files.
+    pages: VecDeque<PageId>,
+    bytes: usize,
+}
+
 struct Entry {
-    id: PageId,
     page: Page,
-    used: Cell<bool>,
-    /// Whether the page has ever been read.
-    read: Cell<bool>,
+    /// A pinned page may be in none, and then does not count toward the limits.
+    queue: Option<Access>,
+    /// The most that it was used for since it was queued.
+    used: Cell<Access>,
     pins: u32,
 }
 
-impl Entry {
-    fn bytes(&self) -> usize {
-        self.page.image().len()
-    }
-}
-
 impl PageCache {
-    /// Creates a cache of `bytes_max` bytes, which pinned pages may exceed. Pages that were written
-    /// but never read may use up to `unread_max` bytes of it.
-    pub(crate) fn new(bytes_max: usize, unread_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize, once_max: usize) -> Self {
         Self {
             bytes_max,
+            once_max,
             bytes: 0,
-            unread_max,
-            unread: Cell::new(0),
-            written: VecDeque::new(),
-            entries: Vec::new(),
-            free: Vec::new(),
-            places: HashMap::default(),
-            hand: 0,
+            entries: ByPage::default(),
+            queues: Default::default(),
+            bulk_loads: ByPage::default(),
+            polls: 0,
             hits: Cell::new(0),
         }
     }
@@ -69,155 +83,137 @@ impl PageCache {
         self.hits.get()
     }
 
-    /// Looks up a page and marks it as used.
-    pub(crate) fn get(&self, id: PageId) -> Option<&Page> {
-        let entry = self.entries[*self.places.get(&id)?].as_ref();
-        let entry = entry.expect("an indexed slot holds an entry");
-        entry.used.set(true);
-        self.note_read(entry);
-        self.hits.set(self.hits.get().wrapping_add(1));
+    /// To be called periodically, with the present limit.
+    pub(crate) fn poll(&mut self, bytes_max: usize) {
+        self.polls = (self.polls + 1) % BULK_POLLS;
+        if self.polls == 0 {
+            self.bulk_loads = ByPage::default();
+        }
+        self.bytes_max = bytes_max;
+        self.shrink();
+    }
+
+    /// Looks up a page and notes its use.
+    #[inline]
+    pub(crate) fn get(&self, id: PageId, access: Access) -> Option<&Page> {
+        let entry = self.entries.get(&id)?;
+        entry.used.update(|used| used.max(access));
+        self.hits.update(|hits| hits.wrapping_add(1));
         Some(&entry.page)
     }
 
-    /// Looks up a page without marking it.
+    /// Looks up a page without counting that.
     pub(crate) fn peek(&self, id: PageId) -> Option<&Page> {
-        Some(&self.entries[*self.places.get(&id)?].as_ref()?.page)
+        Some(&self.entries.get(&id)?.page)
     }
 
-    /// Caches a newly written page, evicting others if needed.
-    pub(crate) fn insert(&mut self, id: PageId, page: Page) {
-        if !self.places.contains_key(&id) {
-            self.unread.set(self.unread.get() + page.image().len());
-            self.written.push_back(id);
-            self.enter(id, page, false);
+    pub(crate) fn insert(&mut self, id: PageId, page: Page, access: Access) {
+        self.pin(id, page);
+        self.entries[&id].used.update(|used| used.max(access));
+        self.unpin(id);
+    }
+
+    /// Counts a load in bulk, which is cheap to repeat. Returns whether lists keep coming back.
+    pub(crate) fn is_listed_often(&mut self, id: PageId) -> bool {
+        if self.bulk_loads.len() > self.bytes_max / PAGE_BYTES_MIN {
+            // So many pages would not fit anyway.
+            self.bulk_loads = ByPage::default();
         }
-        self.shrink_unread();
-        self.shrink();
+        let loads = self.bulk_loads.entry(id).or_default();
+        *loads += 1;
+        *loads == BULK_LOADS && self.bulk_loads.remove(&id).is_some()
     }
 
     /// Caches a page and prevents its eviction until a matching [`PageCache::unpin`].
     pub(crate) fn pin(&mut self, id: PageId, page: Page) {
-        let place = self.enter(id, page, true);
-        let entry = self.entries[place]
-            .as_mut()
-            .expect("the entry was just inserted");
+        let entry = self.entries.entry(id).or_insert_with(|| {
+            self.bytes += page.image().len();
+            Entry {
+                page,
+                queue: None,
+                used: Cell::new(Access::Once),
+                pins: 0,
+            }
+        });
         entry.pins += 1;
-        let entry = self.entries[place]
-            .as_ref()
-            .expect("the entry was just inserted");
-        self.note_read(entry);
-        self.shrink();
     }
 
-    /// Releases one pin. Does nothing if the page's file has since been removed.
+    /// Releases one pin. Does nothing if the page has since been removed.
     pub(crate) fn unpin(&mut self, id: PageId) {
-        let Some(&place) = self.places.get(&id) else {
+        let Some(entry) = self.entries.get_mut(&id) else {
             return;
         };
-        let entry = self.entries[place]
-            .as_mut()
-            .expect("an indexed slot holds an entry");
         entry.pins = entry.pins.saturating_sub(1);
-        self.shrink();
-    }
-
-    /// Evicts all pages of a file that is no longer referenced, even pinned ones.
-    pub(crate) fn remove_file(&mut self, file: u32) {
-        for place in 0..self.entries.len() {
-            if self.entries[place]
-                .as_ref()
-                .is_some_and(|e| e.id.file == file)
-            {
-                self.evict(place);
-            }
+        if entry.pins == 0 && entry.queue.is_none() {
+            enqueue(&mut self.queues, id, entry, Access::Once);
+            self.shrink();
         }
     }
 
-    fn note_read(&self, entry: &Entry) {
-        if !entry.read.replace(true) {
-            self.unread.set(self.unread.get() - entry.bytes());
-        }
-    }
-
-    fn enter(&mut self, id: PageId, page: Page, read: bool) -> usize {
-        if let Some(&place) = self.places.get(&id) {
-            return place;
-        }
-        self.bytes += page.image().len();
-        // Start with `used` clear, so that pages read only once do not evict hot ones.
-        let entry = Some(Entry {
-            id,
-            page,
-            used: Cell::new(false),
-            read: Cell::new(read),
-            pins: 0,
-        });
-        let place = match self.free.pop() {
-            Some(place) => {
-                self.entries[place] = entry;
-                place
-            }
-            None => {
-                self.entries.push(entry);
-                self.entries.len() - 1
-            }
-        };
-        self.places.insert(id, place);
-        place
-    }
-
-    /// The page's index in `entries`, if it is cached and has never been read.
-    fn unread_place(&self, id: PageId) -> Option<usize> {
-        let place = *self.places.get(&id)?;
-        let entry = self.entries[place].as_ref();
-        entry.is_some_and(|e| !e.read.get()).then_some(place)
-    }
-
-    /// Evicts the oldest unread pages until they fit their limit.
-    fn shrink_unread(&mut self) {
-        while self.unread.get() > self.unread_max {
-            let Some(id) = self.written.pop_front() else {
-                return;
+    /// Evicts pages that are no longer referenced, even pinned ones.
+    pub(crate) fn remove(&mut self, pages: impl Iterator<Item = PageId>) {
+        for id in pages {
+            self.bulk_loads.remove(&id);
+            let Some(Entry { page, queue, .. }) = self.entries.remove(&id) else {
+                continue;
             };
-            if let Some(place) = self.unread_place(id) {
-                self.evict(place);
+            self.bytes -= page.image().len();
+            queue.inspect(|it| self.queues[*it as usize].bytes -= page.image().len());
+        }
+        for queue in &mut self.queues {
+            if queue.pages.len() > 2 * self.entries.len() {
+                queue.pages.retain(|id| self.entries.contains_key(id));
             }
         }
-        // Ids of read or evicted pages linger in the queue. Purge them to keep it bounded.
-        if self.written.len() > 2 * self.entries.len() + 64 {
-            let mut written = std::mem::take(&mut self.written);
-            written.retain(|id| self.unread_place(*id).is_some());
-            self.written = written;
+    }
+
+    /// The queue that has to give up a page, if any has.
+    fn victim(&self) -> Option<Access> {
+        let [once, list, get] = self.queues.each_ref().map(|queue| queue.bytes);
+        let (is_full, kept) = (
+            once + list + get > self.bytes_max,
+            self.bytes_max / KEPT_PARTS,
+        );
+        if once > self.once_max || is_full && once > kept {
+            return Some(Access::Once);
         }
+        is_full.then_some(if list > kept {
+            Access::List
+        } else {
+            Access::Get
+        })
     }
 
     fn shrink(&mut self) {
-        // Two passes, since the first may only clear flags. Any excess after that is pinned.
-        let mut turns = self.entries.len() * 2;
-        while self.bytes > self.bytes_max && turns > 0 {
-            turns -= 1;
-            let place = self.hand % self.entries.len();
-            self.hand = place + 1;
-            match &mut self.entries[place] {
-                Some(entry) if entry.pins > 0 => {}
-                Some(entry) if entry.used.get() => entry.used.set(false),
-                Some(_) => self.evict(place),
-                None => {}
+        while let Some(victim) = self.victim() {
+            let queue = &mut self.queues[victim as usize];
+            let id = queue
+                .pages
+                .pop_front()
+                .expect("a queue with bytes has pages");
+            let entry = self
+                .entries
+                .get_mut(&id)
+                .filter(|it| it.queue == Some(victim));
+            let Some(entry) = entry else { continue };
+            queue.bytes -= entry.page.image().len();
+            entry.queue = None;
+            if entry.used.get() > Access::Once {
+                enqueue(&mut self.queues, id, entry, victim);
+            } else if entry.pins == 0 {
+                self.bytes -= entry.page.image().len();
+                self.entries.remove(&id);
             }
         }
     }
+}
 
-    fn evict(&mut self, place: usize) {
-        let Some(entry) = self.entries[place].take() else {
-            return;
-        };
-        self.bytes -= entry.bytes();
-        if !entry.read.get() {
-            self.unread.set(self.unread.get() - entry.bytes());
-        }
-        self.places.remove(&entry.id);
-        self.free.push(place);
-    }
+/// Puts a page at the end of the queue that it has earned, and no lower than `least`.
+fn enqueue(queues: &mut [Queue; 3], id: PageId, entry: &mut Entry, least: Access) {
+    let access = entry.used.replace(Access::Once).max(least);
+    entry.queue = Some(access);
+    queues[access as usize].pages.push_back(id);
+    queues[access as usize].bytes += entry.page.image().len();
 }
 
 /// An unseeded hasher for page ids. Clients do not control them, and a seed would break

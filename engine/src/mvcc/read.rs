@@ -13,7 +13,7 @@ pub use pick::{Picker, Picks, Place, Search, share};
 pub use sort::{Joining, Order, Ordered, Sort, SortTarget};
 
 /// Room for all of an entry but its key and value, unless its numbers are huge.
-const ENTRY_BYTES: usize = 40;
+pub const ENTRY_BYTES: usize = 40;
 
 /// Pairs, each encoded as field 2 of etcd's `RangeResponse`.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -34,11 +34,25 @@ impl Run {
     }
 
     /// Appends a pair. As in etcd, one without its value has no lease either.
-    pub fn push(&mut self, key: &[u8], version: &Version, value: Option<&[u8]>) {
-        let mut fields = fields(key, version, value.unwrap_or_default());
+    #[inline]
+    pub fn push(&mut self, [prefix, suffix]: [&[u8]; 2], version: &Version, value: Option<&[u8]>) {
+        let mut fields = fields(prefix, version, value.unwrap_or_default());
         fields.lease = value.map_or(0, |_| version.lease);
-        fields.write_entry(&mut self.bytes);
+        fields.begin_entry(&mut self.bytes, suffix, fields.value.len());
+        self.bytes.extend_from_slice(fields.value);
+        fields.write_after_value(&mut self.bytes);
         self.ends.push(self.bytes.len());
+    }
+
+    /// Appends a pair with zeros for its value, and returns where they begin.
+    pub fn push_blank(&mut self, [prefix, suffix]: [&[u8]; 2], version: &Version) -> usize {
+        let fields = fields(prefix, version, &[]);
+        fields.begin_entry(&mut self.bytes, suffix, version.value_len());
+        let at = self.bytes.len();
+        self.bytes.resize(at + version.value_len(), 0);
+        fields.write_after_value(&mut self.bytes);
+        self.ends.push(self.bytes.len());
+        at
     }
 
     pub fn push_entry(&mut self, entry: &[u8]) {
@@ -96,7 +110,7 @@ impl Filter {
 pub enum Step {
     Done,
     More,
-    /// Load and pin the missing pages, then step again.
+    /// Load the missing values, then step again.
     Missing,
 }
 

@@ -1,14 +1,25 @@
 //! One version of a key as the index holds it, and where its value is. Shared by the index, the
 //! pages and the checkpoint.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::ids::Revision;
+use crate::limits::PAGE_BYTES_MIN;
 
-/// A key, shared between the index and the list of revisions.
-pub type Key = Arc<[u8]>;
+/// A copy of a key. The index has none in one piece, and most copies need no allocation.
+pub type Key = SmallVec<[u8; 96]>;
+
+/// The length of the prefix that two keys share.
+pub(super) fn shared_len(a: &[u8], b: &[u8]) -> usize {
+    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
+    let same = 8 * words.take_while(|(a, b)| a == b).count();
+    same + a[same..]
+        .iter()
+        .zip(&b[same..])
+        .take_while(|(a, b)| a == b)
+        .count()
+}
 
 /// Identifies a shard's page by file and first block (of [`crate::limits::BLOCK_BYTES`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -27,6 +38,20 @@ pub struct PageSlot {
     pub slot: u32,
     /// Value length in bytes.
     pub len: u32,
+}
+
+/// The first of `slots`, until reading their pages would take about `bytes`.
+pub fn first_slots(
+    slots: impl Iterator<Item = PageSlot>,
+    bytes: usize,
+) -> impl Iterator<Item = PageSlot> {
+    let (mut taken, mut last) = (0, None);
+    slots.take_while(move |slot| {
+        let is_new = last.replace(slot.page) != Some(slot.page);
+        let has_room = !is_new || taken < bytes;
+        taken += usize::from(is_new) * PAGE_BYTES_MIN.max(slot.len as usize);
+        has_room
+    })
 }
 
 /// Where a version's value is.
@@ -53,12 +78,29 @@ pub struct Version {
 }
 
 impl Version {
+    pub fn tombstone(revision: Revision) -> Self {
+        Self {
+            revision,
+            create_revision: 0,
+            version: 0,
+            lease: 0,
+            value: Value::Deleted,
+        }
+    }
+
     /// Value length in bytes, whether staged or sealed.
     pub fn value_len(&self) -> usize {
         match &self.value {
             Value::Deleted => 0,
             Value::Staged(value) => value.len(),
             Value::Sealed(slot) => slot.len as usize,
+        }
+    }
+
+    pub fn slot(&self) -> Option<PageSlot> {
+        match self.value {
+            Value::Sealed(slot) => Some(slot),
+            Value::Deleted | Value::Staged(_) => None,
         }
     }
 

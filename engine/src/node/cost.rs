@@ -16,7 +16,7 @@ use crate::node::store::Store;
 /// Approximate memory per pair, excluding its key and value.
 const PAIR_BYTES: u64 = 96;
 
-/// Memory for each candidate of a range.
+/// Memory for each candidate of a range, beside its key.
 const PICK_BYTES: u64 = 40;
 
 /// The memory that a read needs, or is allowed. Sums saturate.
@@ -66,7 +66,7 @@ impl ReadCost {
             _ => wanted,
         };
         let pair = Self::of_pair(store.index.mean_key_bytes(), value);
-        Self(picks * PICK_BYTES + kept * 2 * pair.0)
+        Self(picks * (PICK_BYTES + store.index.mean_key_bytes()) + kept * 2 * pair.0)
     }
 
     /// Estimates HashKV over `live_bytes` of data, which needs a record of a few bytes per version.

@@ -15,6 +15,7 @@ use crate::env::Env;
 use crate::env::raft_runtime::within;
 use crate::error::Error;
 use crate::group::types::Members;
+use crate::node::checkpoints::Checkpoints;
 use crate::node::counts;
 use crate::node::local_member::LocalMember;
 use crate::node::message::{Digest, DigestMessage, DigestShard, PeerMessage, ScrubShard, SetAlarm};
@@ -65,10 +66,13 @@ impl<E: Env> HashChecks<E> {
     }
 
     /// Spawns the tasks of the checks that are enabled.
-    pub fn run(self: &Rc<Self>) {
+    pub fn run(self: &Rc<Self>, checkpoints: &Rc<Checkpoints<E>>) {
         let checks = self.local.limits.checks;
         if let Some(rate) = checks.scrub_rate {
-            E::spawn(self.clone().scrub_every(checks.scrub_interval, rate));
+            E::spawn(
+                self.clone()
+                    .scrub_every(checkpoints.clone(), checks.scrub_interval, rate),
+            );
         }
         for (interval, needs_compaction) in [(checks.periodic, false), (checks.compaction, true)] {
             if let Some(interval) = interval {
@@ -77,11 +81,17 @@ impl<E: Env> HashChecks<E> {
         }
     }
 
-    async fn scrub_every(self: Rc<Self>, interval: Duration, rate: NonZeroU64) {
+    async fn scrub_every(
+        self: Rc<Self>,
+        checkpoints: Rc<Checkpoints<E>>,
+        interval: Duration,
+        rate: NonZeroU64,
+    ) {
         E::sleep(interval.min(FIRST_SCRUB)).await;
         loop {
             // One after the other, since the rate is the node's.
             for shard in self.local.shards.all() {
+                checkpoints.scrub_index(shard, rate).await;
                 if self
                     .local
                     .shards

@@ -16,6 +16,7 @@
 //!
 //! The server starts a node with [`startup`] and then calls [`core::Core`].
 
+mod budget;
 pub mod check;
 pub(crate) mod checkpoints;
 pub(crate) mod claims;
@@ -36,6 +37,7 @@ pub(crate) mod membership;
 pub mod message;
 pub mod options;
 pub mod order;
+mod pacer;
 pub(crate) mod peer_requests;
 pub(crate) mod permits;
 pub(crate) mod read;

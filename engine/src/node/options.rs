@@ -118,6 +118,10 @@ pub struct Limits {
     pub txn_ops_max: usize,
     /// `--quota-backend-bytes`, 0 for none.
     pub quota_bytes: u64,
+    /// The memory of all indexes at which puts are refused, 0 for none.
+    pub index_bytes_max: u64,
+    /// Page files that all shards together keep open.
+    pub page_handles_max: usize,
     pub auto_compaction: AutoCompaction,
     pub checks: Checks,
     /// The feature gate `LeaseCheckpoint`.
@@ -164,6 +168,8 @@ impl Default for Limits {
         Self {
             txn_ops_max: limits::TXN_OPS_DEFAULT,
             quota_bytes: limits::QUOTA_BYTES_DEFAULT,
+            index_bytes_max: 0,
+            page_handles_max: limits::PAGE_HANDLES_MAX,
             auto_compaction: AutoCompaction::Off,
             checks: Checks::default(),
             checkpoints_leases: false,

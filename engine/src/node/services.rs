@@ -10,6 +10,7 @@ use futures::future::{select, try_join_all};
 use crate::env::Env;
 use crate::error::Error;
 use crate::group::types::Peer;
+use crate::level;
 use crate::limits::UNKNOWN_LEASE_TTL_S;
 use crate::node::checkpoints::fetch::Fetcher;
 use crate::node::checkpoints::send::Sender;
@@ -82,7 +83,17 @@ impl<E: Env> Services<E> {
         self.roster.run();
         E::spawn(auto::run(self.local.clone()));
         E::spawn(self.checkpoints.clone().run());
-        self.hash_checks.run();
+        self.hash_checks.run(&self.checkpoints);
+    }
+
+    /// Has whoever leads refuse puts while this member has no memory for them. Call it
+    /// periodically.
+    pub fn report_memory(&self) {
+        let context = &self.local.context;
+        context.index_memory.poll();
+        if context.index_memory.is_full() && context.members().level() >= level::DELTAS {
+            self.local.send_to_others(&PeerMessage::LacksMemory);
+        }
     }
 
     /// Fails the requests that wait for the leader, once the node has stopped.
@@ -194,6 +205,7 @@ impl<E: Env> Services<E> {
                 reign().for_each(|reign| reign.admissions.admit(from, run));
             }
             PeerMessage::Admission { run, barriers } => self.joining.on_admission(run, barriers),
+            PeerMessage::LacksMemory => self.local.context.index_memory.note_full_peer(from),
             PeerMessage::AskMembers => self.roster.send_members(from),
             PeerMessage::Member(peer) => {
                 reign().for_each(|reign| reign.reconfiguration.on_published(from, &peer));

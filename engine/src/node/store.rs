@@ -1,4 +1,4 @@
-//! One shard's data: key index, value pages and lease attachments. Owned by the shard and read by
+//! One shard's data: key index and value pages. Owned by the shard and read by
 //! evaluation and background work.
 
 use std::sync::Arc;
@@ -9,8 +9,7 @@ use crate::env::Disk;
 use crate::event::{Event, KeyValue, Previous};
 use crate::format::effects::Change;
 use crate::ids::{LeaseId, Revision, ShardId};
-use crate::lease::Attachments;
-use crate::mvcc::pages::Pages;
+use crate::mvcc::pages::{Access, Pages};
 use crate::mvcc::{Index, PageId, Value, Version};
 use crate::node::shared::writes::SharedWrites;
 
@@ -24,7 +23,6 @@ pub struct Store<D: Disk> {
     pub index: Index,
     /// Values that were sealed.
     pub pages: Pages<D>,
-    attachments: Attachments,
     writes: Arc<SharedWrites>,
 }
 
@@ -34,28 +32,16 @@ impl<D: Disk> Store<D> {
         Self {
             index,
             pages,
-            attachments: Attachments::default(),
             writes,
         }
     }
 
-    /// Attaches a key that recovery found with a lease.
-    pub fn attach(&mut self, key: &[u8], lease: i64) {
-        self.attachments
-            .attach(Bytes::copy_from_slice(key), LeaseId(lease));
-    }
-
-    /// Returns a version's value. If its page is not in memory, adds the page to `missing` and
-    /// returns empty bytes.
-    pub fn value(&self, version: &Version, missing: &mut Vec<PageId>) -> Bytes {
+    /// Returns a version's value, or else the page that has to be loaded for it.
+    pub fn value(&self, version: &Version, access: Access) -> Result<Bytes, PageId> {
         match &version.value {
-            Value::Deleted => Bytes::new(),
-            Value::Staged(value) => value.clone(),
-            Value::Sealed(slot) if slot.len == 0 => Bytes::new(),
-            Value::Sealed(slot) => self.pages.peek(slot).unwrap_or_else(|| {
-                missing.push(slot.page);
-                Bytes::new()
-            }),
+            Value::Staged(value) => Ok(value.clone()),
+            Value::Sealed(slot) if slot.len > 0 => self.pages.peek(slot, access).ok_or(slot.page),
+            Value::Sealed(_) | Value::Deleted => Ok(Bytes::new()),
         }
     }
 
@@ -71,29 +57,11 @@ impl<D: Disk> Store<D> {
         lease == 0 || self.writes.leases.admit(LeaseId(lease), shard)
     }
 
-    /// Keys of a lease, in order.
-    pub fn attached_keys(&self, lease: i64) -> Vec<Bytes> {
-        self.attachments.keys(LeaseId(lease)).cloned().collect()
-    }
-
-    pub fn attached_leases(&self) -> Vec<i64> {
-        self.attachments.leases().map(|lease| lease.0).collect()
-    }
-
     /// Stages one change in the index and, if `event` is set, returns its watch event. The previous
     /// pair is [`Previous::Unknown`] if its page is not in memory.
     pub fn stage(&mut self, main: i64, change: &Change, event: Option<Wanted>) -> Option<Event> {
         let revision = Revision::new(main, i64::from(change.sub));
         let event = event.map(|wanted| self.event(revision, change, wanted));
-        let lease = change.put.as_ref().map_or(0, |put| put.lease);
-        if lease == 0 {
-            if !self.attachments.is_empty() {
-                self.attachments.detach(&change.key);
-            }
-        } else {
-            self.attachments
-                .attach(compact(&change.key), LeaseId(lease));
-        }
         let version = match &change.put {
             Some(put) => Version {
                 revision,
@@ -102,32 +70,18 @@ impl<D: Disk> Store<D> {
                 lease: put.lease,
                 value: Value::Staged(compact(&put.value)),
             },
-            None => Version {
-                revision,
-                create_revision: 0,
-                version: 0,
-                lease: 0,
-                value: Value::Deleted,
-            },
+            None => Version::tombstone(revision),
         };
         self.index.stage(&change.key, version);
         event
     }
 
-    /// Drops all changes above a revision, which are void.
-    pub fn drop_above(&mut self, revision: i64) {
-        for key in self.index.drop_above(revision) {
-            match self.index.newest(&key).map_or(0, |version| version.lease) {
-                0 => drop(self.attachments.detach(&key)),
-                lease => self.attach(&key, lease),
-            }
-        }
-    }
-
     fn event(&self, revision: Revision, change: &Change, wanted: Wanted) -> Event {
         // As in etcd, use the state before the whole revision, ignoring earlier writes to the key
         // in the same transaction.
-        let newest = self.index.newest(&change.key);
+        let newest = (wanted == Wanted::Previous)
+            .then(|| self.index.newest(&change.key))
+            .flatten();
         let before = match newest {
             Some(own) if own.revision.main == revision.main => {
                 self.index.previous(&change.key, revision.main)
@@ -136,17 +90,13 @@ impl<D: Disk> Store<D> {
         };
         let put = change.put.as_ref();
         let creates = put.is_some_and(|put| put.create_revision == revision.main);
-        let prev = match (wanted, before) {
+        let prev = match (wanted, &before) {
             _ if creates => Previous::Absent,
             (Wanted::Event, _) => Previous::Unknown,
             (Wanted::Previous, Some(version)) if !version.is_delete() => {
-                let mut missing = Vec::new();
-                let value = self.value(version, &mut missing);
-                let kv = pair(change.key.clone(), version, value);
-                if missing.is_empty() {
-                    Previous::Known(kv.into())
-                } else {
-                    Previous::Unknown
+                match self.value(version, Access::Once) {
+                    Ok(value) => Previous::Known(pair(change.key.clone(), version, value).into()),
+                    Err(_) => Previous::Unknown,
                 }
             }
             (Wanted::Previous, _) => Previous::Absent,

@@ -8,7 +8,7 @@
 
 use super::{Lane, LaneImage, WalError, names};
 use crate::env::Disk;
-use crate::format::checkpoint::LogEnd;
+use crate::format::manifest::LogEnd;
 use crate::format::segment::HEADER_BYTES;
 use crate::ids::LaneId;
 

@@ -12,6 +12,9 @@ use crate::watch::hub::{Hub, Watcher};
 use crate::watch::queue::{Members, State, WatcherKey};
 use crate::watch::response::{Filters, Kind};
 
+/// A watcher with fewer than one in so many recent revisions is cheaper to serve from history.
+const SPARSE: usize = 16;
+
 /// The caller's next catch-up action.
 #[derive(Debug)]
 pub enum CatchUp {
@@ -71,7 +74,7 @@ impl Hub {
         }
         if next >= self.recent.from()
             && next > unseen
-            && let Replay::Done = self.replay(watcher)
+            && let Replay::Done = self.replay(watcher, true)
         {
             return CatchUp::Again;
         }
@@ -241,22 +244,26 @@ impl Hub {
         // On a busy store a read always ends slightly behind. Without replaying immediately, the
         // watcher might never become live.
         if next >= self.recent.from() && next > self.watcher(watcher).unseen {
-            self.replay(watcher);
+            self.replay(watcher, false);
         }
     }
 
     /// Queues a watcher's recent events from its next revision on, with the same response size
-    /// limits as for history.
-    fn replay(&mut self, watcher: u32) -> Replay {
+    /// limits as for history. If `may_give_up`, it leaves a watcher with few of them to the
+    /// history, which finds those without looking at the others.
+    fn replay(&mut self, watcher: u32, may_give_up: bool) -> Replay {
         let recent = std::mem::take(&mut self.recent);
         let mut gathered = Gathered::default();
         let mut history_needed = false;
         let mut open = true;
         let bytes_max = self.catch_up_bytes();
+        let mut passed = 0;
         for (revision, batch) in recent.since(self.watcher(watcher).next) {
+            passed += 1;
+            let is_sparse = may_give_up && passed > SPARSE * (gathered.revisions + SPARSE);
             let it = self.watcher(watcher);
             let range = self.ranges.range(it.place.slot);
-            if !gathered.add(range, it, batch) {
+            if is_sparse || !gathered.add(range, it, batch) {
                 // Discard the gathered events and read them from history too. Mixing the two
                 // sources would make response boundaries depend on other watchers.
                 history_needed = true;
@@ -264,6 +271,7 @@ impl Hub {
             }
             if gathered.revisions >= self.settings.catch_up_revisions || gathered.bytes >= bytes_max
             {
+                passed = 0;
                 open = self.flush_gathered(watcher, &mut gathered, revision + 1);
                 if !open {
                     break;

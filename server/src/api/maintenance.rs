@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engine::error::Error;
+use engine::group::types::Members;
 use engine::node::message::ChangeMembers;
 use futures::future::{Either, select};
 use proto::etcdserverpb as pb;
@@ -158,12 +159,13 @@ impl Api {
             Ok(DowngradeAction::Validate) => {
                 let to = target_of(&request.version)?;
                 let members = self.core.cluster.linearizable_members().await?;
-                members.check_downgrade(to)?;
+                members.check_downgrade(level_before(&members, to)?)?;
                 members
             }
             Ok(DowngradeAction::Enable) => {
                 let to = target_of(&request.version)?;
-                let change = ChangeMembers::Downgrade(to);
+                let members = self.core.cluster.linearizable_members().await?;
+                let change = ChangeMembers::Downgrade(level_before(&members, to)?);
                 self.core.cluster.change_members(change).await?
             }
             // As in etcd, succeeds even if no downgrade is in progress.
@@ -230,8 +232,15 @@ impl Api {
     }
 }
 
-/// Parses an etcd version (`X.Y`, or `X.Y.Z` with an optional suffix) into a level
-/// ([`engine::level`]). Returns 1 for a well-formed version that has no level.
+/// The level to which a downgrade to version 3.`minor` leads.
+fn level_before(members: &Members, minor: u16) -> Result<u16, Error> {
+    let before = members.level() - 1;
+    let is_meant = members.downgrade == 0 && engine::level::minor_version(before) == minor;
+    is_meant.then_some(before).ok_or(Error::InvalidDowngrade)
+}
+
+/// The minor number of an etcd version (`X.Y`, or `X.Y.Z` with an optional suffix). Returns 1 for a
+/// well-formed version that has no level.
 fn target_of(text: &str) -> Result<u16, Status> {
     let (numbers, added) = match text.find(['-', '+']) {
         Some(at) => (&text[..at], true),

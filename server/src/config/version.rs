@@ -23,10 +23,11 @@ pub static RELEASE: LazyLock<Release> = LazyLock::new(|| {
         true => std::env::var("STOA_PLAYED_LEVEL").ok(),
         false => None,
     };
-    match played.and_then(|level| level.parse().ok()) {
-        Some(level) => Release {
-            level,
-            etcd: of_level(level),
+    match played.and_then(|minor| minor.parse::<u16>().ok()) {
+        // The last level of that minor version.
+        Some(minor) => Release {
+            level: minor + 1,
+            etcd: of_level(minor + 1),
         },
         None => Release {
             level: level::LEVEL,
@@ -37,7 +38,7 @@ pub static RELEASE: LazyLock<Release> = LazyLock::new(|| {
 
 /// Formats a level as an etcd cluster version.
 pub fn of_level(level: u16) -> String {
-    format!("3.{level}.0")
+    format!("3.{}.0", level::minor_version(level))
 }
 
 /// The output of `--version`. The first line matches etcd's because scripts parse it.

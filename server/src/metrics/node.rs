@@ -87,6 +87,10 @@ node_metrics! {
     unsettled_revisions: Gauge => gauge "stoa_unsettled_revisions";
     /// Whether the disk is full, so that puts are refused: 1 or 0.
     disk_full: Gauge => gauge "stoa_disk_full";
+    /// Memory that counts toward the index's limit.
+    index_bytes: Gauge => gauge "stoa_index_bytes";
+    /// The size of the index at which puts are refused.
+    index_limit_bytes: Gauge => gauge "stoa_index_limit_bytes";
     /// 1 while this cluster is the standby of a migration, and refuses writes.
     standby: Gauge => gauge "stoa_standby";
     /// The current epoch, which increases whenever a new leader starts assigning revisions.

@@ -5,7 +5,9 @@ use std::time::Duration;
 use engine::format::identity::Identity;
 use engine::group::Timing;
 use engine::group::types::Peer;
-use engine::limits::{CHECKPOINT_WAL_BYTES, PAGE_CACHE_BYTES_MIN, SEAL_BYTES, STAGED_BYTES_MAX};
+use engine::limits::{
+    CHECKPOINT_WAL_BYTES, INDEX_PERCENT, PAGE_CACHE_BYTES_MIN, STAGED_BYTES_MAX, buffer_bytes,
+};
 use engine::node::options::{self, Limits, LoadMax};
 use engine::node::startup::NodeOptions;
 use engine::wal::LaneOptions;
@@ -26,7 +28,13 @@ const MEMORY_PARTS: u64 = 4;
 /// memory.
 const CHANGES_PARTS: u64 = 8;
 
-/// Minimum budget for a shard's staged changes.
+/// What the process takes without data.
+const OWN_BYTES: u64 = 64 << 20;
+
+/// A start reads the log into memory. So no more than 1/N is logged between checkpoints, or kept.
+const LOG_PARTS: u64 = 16;
+
+/// Minimum budget for the staged changes of all shards.
 const STAGED_BYTES_LEAST: u64 = 16 << 20;
 
 /// Minimum per-core budget for watch events, and for requests on top of one of maximum size.
@@ -70,10 +78,18 @@ pub(super) fn node_options(
         limits: Limits {
             txn_ops_max: flags.max_txn_ops as usize,
             quota_bytes: config.quota_bytes.unwrap_or(0),
-            checkpoint_bytes: profile.wal.checkpoint_bytes.unwrap_or(CHECKPOINT_WAL_BYTES),
-            seal_bytes: SEAL_BYTES as u64,
+            checkpoint_bytes: profile
+                .wal
+                .checkpoint_bytes
+                .unwrap_or(CHECKPOINT_WAL_BYTES.min(memory / LOG_PARTS)),
+            index_bytes_max: (memory - OWN_BYTES.min(memory / 2)) / 100 * INDEX_PERCENT,
+            page_handles_max: usize::try_from(runtime::descriptors::limit() / 4)
+                .unwrap_or(usize::MAX),
+            seal_bytes: buffer_bytes(shards) as u64,
             staged_bytes_max: staged_bytes_max(shards, memory),
-            kept_log_bytes: lanes.kept_bytes,
+            kept_log_bytes: lanes
+                .kept_bytes
+                .min(memory / LOG_PARTS / u64::from(lanes.count)),
             load_max: Some(load_max(cores, memory, flags.max_request_bytes)),
             strict_reconfig: flags.strict_reconfig_check,
             learners_max: flags.max_learners as usize,
@@ -139,9 +155,10 @@ fn share(memory: u64, among: u16) -> u64 {
     memory / CHANGES_PARTS / u64::from(among.max(1))
 }
 
-/// Per-shard limit on staged bytes.
+/// Per-shard limit on staged bytes, and on those that a follower has not applied.
 fn staged_bytes_max(shards: u16, memory: u64) -> u64 {
-    share(memory, shards).clamp(STAGED_BYTES_LEAST, STAGED_BYTES_MAX as u64)
+    let least = (STAGED_BYTES_LEAST / u64::from(shards)).max(2 * buffer_bytes(shards) as u64);
+    share(memory, shards).clamp(least, STAGED_BYTES_MAX as u64)
 }
 
 /// Per-core limit on in-flight requests, with a floor that covers a maximum-size request.
@@ -210,13 +227,13 @@ mod tests {
             let grpc = call_limits(&config("")).shared_by(1, memory);
             let answers = grpc.core_unread_bytes_max + grpc.core_large_bytes_max;
             let requests = grpc.core_partial_bytes_max + load_max(1, memory, 1 << 20).bytes;
-            let staged = 4 * staged_bytes_max(4, memory);
+            let staged = 16 * staged_bytes_max(16, memory);
             (answers + requests + watch_bytes_max(1, memory)) as u64 + staged
         };
         let small = 256 << 20;
         assert!(all(small) <= small * 7 / 8, "{}", all(small));
         // The budgets stop growing on large machines.
-        assert_eq!(all(32 << 30), all(64 << 30));
+        assert_eq!(all(128 << 30), all(256 << 30));
         // Ordinary requests still fit when many cores each get a small share.
         let grpc = call_limits(&config("")).shared_by(31, small);
         assert!(grpc.core_partial_bytes_max >= 2 * grpc.message_bytes_max);

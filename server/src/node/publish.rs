@@ -241,7 +241,8 @@ async fn publish_node(core: &Core, metrics: &Metrics) {
     let members = core.context().members();
     let is_learner = members.is_learner(core.about().member);
     node.is_learner.set(i64::from(is_learner));
-    node.level.set(members.level().into());
+    node.level
+        .set(engine::level::minor_version(members.level()).into());
     node.quota_bytes.set(status.reported_quota());
     node.data_bytes.set(status.db_size);
     node.data_in_use_bytes.set(status.db_size_in_use);
@@ -250,6 +251,9 @@ async fn publish_node(core: &Core, metrics: &Metrics) {
     node.standby.set(core.context().alarms.is_standby().into());
     node.disk_full
         .set(i64::from(core.context().space.is_full()));
+    let index = &core.context().index_memory;
+    node.index_bytes.set(index.bytes() as i64);
+    node.index_limit_bytes.set(index.limit() as i64);
     node.unsettled_revisions.set(order.last() - order.settled());
     if let Ok(alarms) = core.maintenance.alarms().await {
         node.set_alarms(alarms);

@@ -372,7 +372,7 @@ pub(super) mod tests {
             "member 7 has 9 shards, and member 6 has 4",
         );
         refused(theirs, &Members::default(), "7 is not a member");
-        members.level = 8;
+        members.level = 9;
         refused(
             theirs,
             &members,

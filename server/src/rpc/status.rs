@@ -107,9 +107,12 @@ pub fn code(error: &Error) -> Code {
         | Error::TooManyLearners => Code::FailedPrecondition,
         // etcd's table is wrong here too, but its clients expect the resulting code.
         Error::NotEnoughStarted => Code::Unknown,
-        Error::NoSpace | Error::TooManyRequests | Error::ResponseTooLarge(_) => {
-            Code::ResourceExhausted
-        }
+        Error::NoSpace
+        | Error::NoMemory
+        | Error::NoMemoryToDelete
+        | Error::NoMemoryToRead
+        | Error::TooManyRequests
+        | Error::ResponseTooLarge(_) => Code::ResourceExhausted,
         Error::Corrupt | Error::Damaged(_) => Code::DataLoss,
         Error::NoLeader
         | Error::LeaderChanged

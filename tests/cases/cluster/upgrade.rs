@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use testkit::client::{Client, pair, pb, put_op, range_op, run, txn};
 use testkit::limit::Deadline;
-use testkit::peer;
 use testkit::target::{Kind, Launch, Target};
+use testkit::{node, peer};
 use tests::clients::Clients;
+use tests::snapshots::{LEVEL, command, said, tools};
 
 use super::{TIMEOUT, WRITERS, answered, connect, lead};
 
@@ -158,6 +159,59 @@ fn released_members_are_upgraded_under_an_old_leader() {
 #[ignore = "tests/run release"]
 fn released_members_are_upgraded_under_a_new_leader() {
     upgrade_under(0);
+}
+
+/// The new index format is written only once all members can read it, and not after a downgrade.
+#[test]
+#[ignore = "tests/run release"]
+fn members_can_return_to_the_released_build() {
+    let launch = Launch {
+        program: Some(released()),
+        ..Launch::default()
+    };
+    let mut targets = Target::cluster_as(&KIND, 3, &["--election-timeout=5000"], &launch).unwrap();
+    let clients = Clients::start(&targets, WRITERS, TIMEOUT);
+    let [etcdctl, ..] = tools(LEVEL);
+    let ask = |target: &Target, args: &[&str]| {
+        let mut asked = command(
+            &etcdctl,
+            &["--command-timeout=3m", "--endpoints", &target.endpoint()],
+        );
+        asked.args(args);
+        said(asked).unwrap();
+    };
+    let manifest_version =
+        |it: &Target| std::fs::read(it.store_dir().join("checkpoint/MANIFEST")).unwrap()[8];
+    let switch = |target: &mut Target, program: PathBuf| {
+        target.stop().unwrap();
+        target.set_program(program);
+        target.restart().unwrap();
+        clients.more(50).unwrap();
+        ask(target, &["defrag"]);
+    };
+    for target in &mut targets[..2] {
+        switch(target, node::stoa().unwrap());
+        assert_eq!(manifest_version(target), 2);
+    }
+    switch(&mut targets[2], node::stoa().unwrap());
+    let deadline = Deadline::start();
+    while let Some(target) = targets.iter().find(|it| manifest_version(it) != 3) {
+        deadline.check();
+        ask(target, &["defrag"]);
+    }
+    ask(&targets[0], &["downgrade", "enable", "3.7"]);
+    for target in &mut targets {
+        while !target
+            .process()
+            .log_text()
+            .contains("the previous release can open")
+        {
+            deadline.check();
+            clients.more(10).unwrap();
+        }
+        switch(target, released());
+    }
+    run(clients.end().unwrap().check(&targets)).unwrap();
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A request costs what it touches: a range reads the values that it returns, and a write waits
 //! only for those that it conflicts with. Times are the simulator's.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,7 +22,8 @@ use super::{step_until, two_cores};
 /// What each operation on a slow page file takes.
 const SLOW: Duration = Duration::from_secs(1);
 
-fn shape(cores: u16, shards: u16) -> Shape {
+/// A node that caches no page.
+pub fn shape(cores: u16, shards: u16) -> Shape {
     Shape {
         cores,
         shards: Some(shards),
@@ -32,19 +33,22 @@ fn shape(cores: u16, shards: u16) -> Shape {
     }
 }
 
-/// Runs `script` on a new node that caches no page.
-fn on_node(shape: Shape, script: impl AsyncFnOnce(&[SimCore], MemoryDisk) + 'static) {
-    let (mut world, is_done) = (World::new(1), Rc::new(Cell::new(false)));
+/// Runs `script` on a new node.
+pub fn on_node<T: 'static>(
+    shape: Shape,
+    script: impl AsyncFnOnce(&[SimCore], MemoryDisk) -> T + 'static,
+) -> T {
+    let (mut world, result) = (World::new(1), Rc::new(RefCell::new(None)));
     let cores = world.boot_unaudited(shape).unwrap();
-    let (disk, done) = (world.disk.clone(), is_done.clone());
+    let (disk, done) = (world.disk.clone(), result.clone());
     drop(spawn(async move {
-        script(&cores, disk).await;
-        done.set(true);
+        done.replace(Some(script(&cores, disk).await));
     }));
-    step_until(&mut world, || is_done.get());
+    step_until(&mut world, || result.borrow().is_some());
+    result.take().unwrap()
 }
 
-fn put(key: &str, value_bytes: usize) -> PutRequest {
+pub fn put(key: &str, value_bytes: usize) -> PutRequest {
     PutRequest {
         key: key.to_owned().into(),
         value: vec![b'v'; value_bytes].into(),
@@ -52,11 +56,11 @@ fn put(key: &str, value_bytes: usize) -> PutRequest {
     }
 }
 
-fn directory(name: &str) -> KeyRange {
+pub fn directory(name: &str) -> KeyRange {
     KeyRange::Span(format!("{name}/").into(), format!("{name}0").into())
 }
 
-fn txn(ops: impl IntoIterator<Item = Op>) -> TxnRequest {
+pub fn txn(ops: impl IntoIterator<Item = Op>) -> TxnRequest {
     TxnRequest {
         success: ops.into_iter().collect(),
         ..TxnRequest::default()
@@ -81,7 +85,7 @@ fn key_on(shard: u16, name: &str) -> String {
     keys_on(shard, name).next().unwrap()
 }
 
-async fn fill(core: &SimCore, keys: impl IntoIterator<Item = String>, value_bytes: usize) {
+pub async fn fill(core: &SimCore, keys: impl IntoIterator<Item = String>, value_bytes: usize) {
     for keys in Vec::from_iter(keys).chunks(32) {
         let puts = keys.iter().map(|key| Op::Put(put(key, value_bytes)));
         core.writes.txn(txn(puts)).await.unwrap();

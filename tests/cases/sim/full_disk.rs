@@ -19,7 +19,7 @@ use super::{step_until, two_cores};
 #[ignore = "tests/run system"]
 fn temporary_full_disk_loses_and_hangs_nothing() {
     let mut refused = 0;
-    for seed in 0..12 {
+    for seed in 0..48 {
         refused += full_for_a_while(seed);
     }
     assert!(refused > 50, "{refused} refusals prove little");
@@ -37,7 +37,7 @@ fn full_for_a_while(seed: u64) -> usize {
         ..two_cores()
     };
     let cores = world.boot(shape).unwrap();
-    world.disk.set_free_bytes(600_000 + 10_000 * seed);
+    world.disk.set_free_bytes(600_000 + 10_000 * (seed % 24));
     let told = Rc::new(RefCell::new((BTreeSet::new(), 0, 0)));
     for client in 0..4 {
         let (core, told) = (cores[client % 2].clone(), told.clone());

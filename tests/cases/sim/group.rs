@@ -69,6 +69,7 @@ async fn open() -> (Group, Rc<Witness>) {
             payload,
         }),
         unapplied_bytes_max: 1 << 20,
+        cache_bytes: 4 << 20,
         apply_step_bytes: 1 << 20,
         seed: 1,
         owner: witness.clone(),

@@ -177,7 +177,7 @@ fn recovered_entries_do_not_block_cache_eviction() {
             append(&mut store, vec![entry(1, index, 1 << 20)]).await;
             lane.flush().await.unwrap();
         }
-        store.set_applied(entry(1, 13, 0).id);
+        store.set_applied(entry(1, 13, 0).id, 4 << 20);
         assert!(store.cached_bytes() <= 4 << 20, "{}", store.cached_bytes());
         // All entries are still readable, and the cache accounting returns to zero.
         assert_eq!(indexes(&store, 0..14).await, (0..14).collect::<Vec<_>>());

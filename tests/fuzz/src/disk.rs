@@ -1,9 +1,10 @@
 //! Targets for on-disk formats. The data may be corrupt or belong to another node.
 
 use bytes::Bytes;
-use engine::format::checkpoint::{Footer, Manifest};
+use engine::format::checkpoint::Footer;
 use engine::format::effects::BatchReader;
 use engine::format::kv_wire::KvFields;
+use engine::format::manifest::Manifest;
 use engine::format::superblock::Superblock;
 use engine::format::{frame, segment};
 

@@ -143,11 +143,16 @@ impl Cluster {
         let executor = Executor::new(plan.seed);
         let mut disks = Stream::Disk.of(plan.seed);
         let mut fate = Stream::Fate.of(plan.seed);
+        let level = if plan.releases {
+            level::FIRST
+        } else {
+            level::LEVEL
+        };
         let member = |id| Member {
             is_member: Cell::new(id < 11 + plan.nodes),
             joins: Cell::new(false),
             named: RefCell::default(),
-            level: Cell::new(level::FIRST),
+            level: Cell::new(level),
             is_outdated: Cell::new(false),
             id,
             // Every other member has one lane, which its cores share.
@@ -217,7 +222,7 @@ impl Cluster {
             requests: RefCell::default(),
             changing: RefCell::default(),
             is_healed: Cell::new(false),
-            level: Cell::new(level::FIRST),
+            level: Cell::new(level),
             wanted: Cell::new(level::FIRST + 1),
         }
     }

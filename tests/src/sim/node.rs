@@ -116,7 +116,10 @@ async fn deliver(bags: Queues, from: usize, to: usize, core: SimCore) {
 pub fn options(shape: &Shape) -> NodeOptions {
     NodeOptions {
         identity: Identity::new(7, 9),
-        peer: Peer::default(),
+        peer: Peer {
+            level: engine::level::LEVEL,
+            ..Peer::default()
+        },
         others: Default::default(),
         learners: Default::default(),
         joins_existing: false,

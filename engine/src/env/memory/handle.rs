@@ -9,7 +9,7 @@ use std::task::{Poll, Waker};
 use bytes::Bytes;
 
 use super::super::{Disk, DiskFile, OpenMode};
-use super::{BLOCK_BYTES, FileRef, MemoryDisk, Op, Reply};
+use super::{BLOCK_BYTES, FileRef, MemoryDisk, Op, OpKind, Reply, Transfer};
 
 /// A one-shot channel for an operation's result.
 #[derive(Default)]
@@ -126,6 +126,18 @@ pub struct MemoryFile(Rc<Open>);
 
 impl MemoryFile {
     async fn act(self, op: Op) -> io::Result<Reply> {
+        if let Some(transfers) = &mut self.0.disk.world.borrow_mut().transfers {
+            let of = |kind, at, len| Transfer {
+                kind,
+                path: self.0.path.to_string(),
+                bytes: at..at + len as u64,
+            };
+            transfers.extend(match &op {
+                Op::Read { offset, len, .. } => Some(of(OpKind::Read, *offset, *len)),
+                Op::Write { offset, data, .. } => Some(of(OpKind::Write, *offset, data.len())),
+                _ => None,
+            });
+        }
         let slot = self.0.disk.submit(self.0.generation, &self.0.path, op);
         outcome(slot.await).await
     }

@@ -5,6 +5,8 @@ use testkit::mutate;
 use testkit::random::Random;
 
 use super::*;
+use crate::format::document;
+use crate::format::manifest::*;
 
 const PATH: &str = "checkpoint/MANIFEST";
 
@@ -17,8 +19,14 @@ fn manifest() -> Manifest {
         epoch: 17,
         compacted: 800,
         shards: vec![ShardImage {
-            index_bytes: 8192,
-            index_checksum: 0xabcd,
+            sections: vec![Section {
+                version: 1,
+                generation: 4,
+                settled: 900,
+                bytes: 8192,
+                checksum: 0xabcd,
+                versions: 0,
+            }],
             next_file: 3,
         }],
         groups: vec![
@@ -43,6 +51,7 @@ fn manifest() -> Manifest {
 
 fn head() -> IndexHead {
     IndexHead {
+        version: 1,
         identity: Identity::new(0xc1, 0xe2),
         shard: ShardId(3),
         generation: 4,
@@ -136,15 +145,15 @@ fn mismatched_index_header_is_rejected() {
 #[test]
 fn newer_index_version_is_reported() {
     let mut bytes = head().encode();
-    put(&mut bytes, 8, 2u16.to_le_bytes());
+    put(&mut bytes, 8, 3u16.to_le_bytes());
     let crc = crc32c::crc32c(&bytes[..60]);
     put(&mut bytes, 60, crc.to_le_bytes());
     let found = head().check(PATH, &bytes);
     assert!(matches!(
         found,
         Err(Fault::Newer {
-            found: 2,
-            supported: 1,
+            found: 3,
+            supported: 2,
             ..
         })
     ));

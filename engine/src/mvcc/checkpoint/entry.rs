@@ -7,24 +7,18 @@ use crate::mvcc::version::{PageId, PageSlot, Value, Version};
 const PLACE_DELETED: u64 = 0;
 const PLACE_PAGE: u64 = 1;
 
-/// Appends one entry; with `more`, the next entry continues the same key. Fails with the revision
-/// of a version that is not sealed.
-pub(super) fn encode(
-    out: &mut Vec<u8>,
-    key: &[u8],
-    versions: &[Version],
-    more: bool,
-) -> Result<(), Revision> {
-    put(out, key.len() as u64);
-    out.extend_from_slice(key);
-    put(out, versions.len() as u64 * 2 + u64::from(more));
-    for version in versions {
-        encode_version(out, version)?;
+/// Appends the header of an entry, for a section of format `version`.
+pub(super) fn put_entry(out: &mut Vec<u8>, entry: &Entry<'_>, version: u16) {
+    if version > 1 {
+        put(out, entry.shared as u64);
     }
-    Ok(())
+    put(out, entry.suffix.len() as u64);
+    out.extend_from_slice(entry.suffix);
+    put(out, entry.versions * 2 + u64::from(entry.more));
 }
 
-fn encode_version(out: &mut Vec<u8>, version: &Version) -> Result<(), Revision> {
+/// Fails with the revision if the version is not sealed.
+pub(super) fn put_version(out: &mut Vec<u8>, version: &Version) -> Result<(), Revision> {
     let place = match &version.value {
         Value::Deleted => PLACE_DELETED,
         Value::Sealed(_) => PLACE_PAGE,
@@ -53,7 +47,9 @@ fn encode_version(out: &mut Vec<u8>, version: &Version) -> Result<(), Revision> 
 }
 
 pub(super) struct Entry<'a> {
-    pub(super) key: &'a [u8],
+    /// The key is this many bytes of the one before, and the suffix.
+    pub(super) shared: usize,
+    pub(super) suffix: &'a [u8],
     /// Number of versions that follow, to be read with [`take_version`].
     pub(super) versions: u64,
     /// The next entry continues this key.
@@ -61,28 +57,29 @@ pub(super) struct Entry<'a> {
 }
 
 /// Consumes an entry header from `bytes`; `None` if it is truncated or malformed.
-pub(super) fn take_entry<'a>(bytes: &mut &'a [u8]) -> Option<Entry<'a>> {
-    let key_len = take(bytes)?;
-    let key = take_slice(bytes, key_len)?;
+pub(super) fn take_entry<'a>(bytes: &mut &'a [u8], version: u16) -> Option<Entry<'a>> {
+    let shared = if version > 1 {
+        small(bytes)? as usize
+    } else {
+        0
+    };
+    let len = take(bytes)?;
+    let suffix = take_slice(bytes, len)?;
     let count = take(bytes)?;
     Some(Entry {
-        key,
+        shared,
+        suffix,
         versions: count / 2,
         more: count % 2 == 1,
     })
 }
 
 /// Consumes one version from `bytes`; `None` if it is truncated or malformed.
+#[inline]
 pub(super) fn take_version(bytes: &mut &[u8]) -> Option<Version> {
     let kind = take(bytes)?;
     let revision = Revision::new(take(bytes)? as i64, take(bytes)? as i64);
-    let mut version = Version {
-        revision,
-        create_revision: 0,
-        version: 0,
-        lease: 0,
-        value: Value::Deleted,
-    };
+    let mut version = Version::tombstone(revision);
     match kind / 2 {
         PLACE_DELETED => {}
         PLACE_PAGE => {

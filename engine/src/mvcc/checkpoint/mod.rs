@@ -7,21 +7,26 @@
 //! entry ([`commit`]). Only then is the previous checkpoint removed.
 
 mod entry;
+mod merge;
 mod reader;
 mod writer;
 
+use std::collections::BTreeSet;
+
 use thiserror::Error;
 
-use crate::env::{Disk, none_if_missing};
+use crate::env::{Disk, OpenMode, none_if_missing};
 use crate::error::{Class, Error};
-use crate::format::checkpoint::Manifest;
+use crate::format::checkpoint::INDEX_VERSION;
 use crate::format::document;
 use crate::format::fault::{Fault, IoContext, join};
 use crate::format::identity::Identity;
+use crate::format::manifest::{Manifest, ShardImage};
 use crate::ids::{Revision, ShardId};
+use crate::limits::INDEX_SECTIONS_MAX;
 
-pub use reader::IndexReader;
-pub use writer::{IndexSummary, IndexWriter};
+pub use merge::IndexReader;
+pub use writer::IndexWriter;
 
 /// The checkpoint directory, relative to the disk's root.
 pub const DIR: &str = "checkpoint";
@@ -65,6 +70,17 @@ impl From<CheckpointError> for Error {
     }
 }
 
+/// Whether an index that now has `versions` should go on with a delta after `image`. Once half of
+/// the file is garbage, writing it anew costs no more than the garbage did.
+pub fn suits_delta(image: &ShardImage, versions: u64) -> bool {
+    let sections = &image.sections;
+    let stored: u64 = sections.iter().map(|section| section.versions).sum();
+    let is_current = sections
+        .first()
+        .is_some_and(|it| it.version == INDEX_VERSION);
+    is_current && sections.len() < INDEX_SECTIONS_MAX && stored <= 2 * versions
+}
+
 /// Makes a checkpoint current. All its index files must be finished. On success it is durable, and
 /// older checkpoints' files are removed unless the disk is too full for that.
 ///
@@ -76,7 +92,7 @@ pub async fn commit<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(), Checkp
         .await
         .io_context("sync the directory", DIR)?;
     document::replace(disk, DIR, NAME, TEMP, &manifest.encode()).await?;
-    match remove_others(disk, Some(manifest.generation)).await {
+    match remove_others(disk, &manifest.shards).await {
         // Some file systems need free space to remove a file. The next checkpoint retries.
         Err(Fault::NoSpace { .. }) => Ok(()),
         removed => Ok(removed?),
@@ -105,6 +121,27 @@ pub async fn load_manifest<D: Disk>(
     Ok(Some(manifest))
 }
 
+/// Checks the checksums of a shard's index file. Awaits `pause` with the size of each chunk.
+pub async fn verify<D: Disk>(
+    disk: &D,
+    identity: Identity,
+    shard: ShardId,
+    image: &ShardImage,
+    pause: impl AsyncFn(u64),
+) -> Result<(), CheckpointError> {
+    let path = index_path(image.file_generation(), shard);
+    let file = disk
+        .open(&path, OpenMode::READ)
+        .await
+        .io_context("open", &path)?;
+    for (bytes, section) in image.placed_sections() {
+        let mut reader = reader::SectionReader::<D>::new(file.clone(), &path, bytes, *section);
+        reader.check_head(section.head(identity, shard)).await?;
+        reader.verify(&pause).await?;
+    }
+    Ok(())
+}
+
 pub fn manifest_path() -> String {
     join(DIR, NAME)
 }
@@ -128,17 +165,19 @@ fn generation(name: &str) -> Option<u64> {
     generation.parse().ok()
 }
 
-/// Removes all index files except those of generation `kept`. The caller must be certain that this
-/// is the latest checkpoint (for `None`, that there is none) and that none is in progress.
+/// Removes all index files except those of the shards `kept`. The caller must be certain that this
+/// is the latest checkpoint (if empty, that there is none) and that none is in progress.
 ///
 /// # Errors
 /// The disk failed.
-pub async fn remove_others<D: Disk>(disk: &D, kept: Option<u64>) -> Result<(), Fault> {
+pub async fn remove_others<D: Disk>(disk: &D, kept: &[ShardImage]) -> Result<(), Fault> {
+    let path =
+        |(image, shard): (&ShardImage, _)| index_path(image.file_generation(), ShardId(shard));
+    let kept: BTreeSet<_> = kept.iter().zip(0..).map(path).collect();
     let names = disk.list(DIR).await.io_context("list", DIR)?;
     for name in names {
-        let generation = generation(&name);
-        if generation.is_some() && generation != kept {
-            let path = join(DIR, &name);
+        let path = join(DIR, &name);
+        if generation(&name).is_some() && !kept.contains(&path) {
             disk.remove(&path).await.io_context("remove", &path)?;
         }
     }

@@ -1,80 +1,138 @@
-//! Reads and validates one shard's index file, one chunk per step.
+//! Reads and validates one section of an index file, key by key.
 
+use std::ops::Range;
+
+use super::CheckpointError;
 use super::entry::{take_entry, take_version};
-use super::{CheckpointError, index_path};
-use crate::env::{Disk, DiskFile, OpenMode};
+use crate::env::{Disk, DiskFile};
 use crate::format::checkpoint::{
-    CHUNK_HEAD_BYTES, ChunkHead, ChunkKind, Footer, INDEX_HEAD_BYTES, IndexHead, ShardImage,
+    CHUNK_HEAD_BYTES, ChunkHead, ChunkKind, Footer, INDEX_HEAD_BYTES, IndexHead,
 };
 use crate::format::fault::{Fault, IoContext};
+use crate::format::manifest::Section;
 use crate::format::raw::u32_at;
-use crate::limits::WRITE_BYTES;
-use crate::mvcc::version::{Key, Version};
+use crate::limits::{BLOCK_BYTES, INDEX_CHUNK_BYTES, WRITE_BYTES};
+use crate::mvcc::packed::Packed;
 
-pub struct IndexReader<D: Disk> {
+/// All sections are open at once, so each reads only about 1/N of itself at a time.
+const READ_PARTS: u64 = 16;
+
+pub(super) struct SectionReader<D: Disk> {
     file: D::File,
     path: String,
-    image: ShardImage,
-    /// Read buffer, starting at file position `offset`. The first `taken` bytes are consumed.
+    pub section: Section,
+    /// The part of the file that has not been read.
+    unread: Range<u64>,
+    /// The bytes before that. The first `taken` are consumed.
     bytes: Vec<u8>,
     taken: usize,
-    offset: u64,
+    /// The rest of the current chunk in `bytes`, and its number of entries.
+    payload: Range<usize>,
+    entries: u32,
     checksum: u32,
     chunks: u32,
-    /// A key whose versions continue in the next entry.
-    open: Option<(Key, Vec<Version>)>,
-    last: Option<Key>,
-    keys: u64,
-    versions: u64,
-    footer: Option<Footer>,
+    counted: Footer,
+    pub key: Vec<u8>,
+    /// The caller takes them.
+    pub versions: Vec<Packed>,
+    /// Known at the end.
+    pub footer: Footer,
 }
 
-impl<D: Disk> IndexReader<D> {
-    /// Opens the index file that a manifest names and checks its header.
-    pub async fn open(
-        disk: &D,
-        head: IndexHead,
-        image: ShardImage,
-    ) -> Result<Self, CheckpointError> {
-        let path = index_path(head.generation, head.shard);
-        let opened = disk.open(&path, OpenMode::READ).await;
-        let file = opened.io_context("open", &path)?;
-        let len = file.len().await.io_context("get the file size", &path)?;
-        let mut reader = Self {
+impl<D: Disk> SectionReader<D> {
+    pub fn new(file: D::File, path: &str, bytes: Range<u64>, section: Section) -> Self {
+        Self {
             file,
-            path,
-            image,
+            path: path.to_owned(),
+            section,
+            unread: bytes,
             bytes: Vec::new(),
             taken: 0,
-            offset: 0,
+            payload: 0..0,
+            entries: 0,
             checksum: 0,
             chunks: 0,
-            open: None,
-            last: None,
-            keys: 0,
-            versions: 0,
-            footer: None,
-        };
-        if len != image.index_bytes {
-            let wanted = image.index_bytes;
-            let what = format!("file size mismatch: the manifest says {wanted}");
-            return Err(Fault::corrupt(&reader.path, len, what).into());
+            counted: Footer::default(),
+            key: Vec::new(),
+            versions: Vec::new(),
+            footer: Footer::default(),
         }
-        reader.fill(INDEX_HEAD_BYTES).await?;
-        head.check(&reader.path, &reader.bytes)?;
-        reader.checksum = u32_at(&reader.bytes, 60);
-        reader.taken = INDEX_HEAD_BYTES;
-        Ok(reader)
     }
 
-    /// Reads one chunk and passes each key and its versions to `take`, in key order. Returns
-    /// `false` at the end of the file. The data is not fully validated until then.
-    pub async fn step(
-        &mut self,
-        take: &mut impl FnMut(Key, Vec<Version>),
-    ) -> Result<bool, CheckpointError> {
-        if self.footer.is_some() {
-            return Ok(false);
+    pub async fn check_head(&mut self, head: IndexHead) -> Result<(), CheckpointError> {
+        let len = self
+            .file
+            .len()
+            .await
+            .io_context("get the file size", &self.path)?;
+        if len < self.unread.end {
+            let what = format!("file size mismatch: the manifest says {}", self.unread.end);
+            return Err(Fault::corrupt(&self.path, len, what).into());
+        }
+        self.fill(INDEX_HEAD_BYTES).await?;
+        head.check(&self.path, &self.bytes)?;
+        (self.checksum, self.taken) = (u32_at(&self.bytes, 60), INDEX_HEAD_BYTES);
+        Ok(())
+    }
+
+    /// Reads the next key and its versions. Returns `false` at the end.
+    pub async fn advance(&mut self) -> Result<bool, CheckpointError> {
+        let mut is_continued = false;
+        loop {
+            while self.entries == 0 {
+                // Boxed, since this future is made for every key.
+                if !Box::pin(self.next_chunk()).await? {
+                    let counts = |it: &Footer| (it.keys, it.versions);
+                    return match is_continued || counts(&self.footer) != counts(&self.counted) {
+                        true => Err(self.bad("footer count mismatch")),
+                        false => Ok(false),
+                    };
+                }
+            }
+            is_continued = self
+                .next_entry(is_continued)
+                .map_err(|what| self.bad(what))?;
+            if !is_continued {
+                self.counted.keys += 1;
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Checks the checksums of all chunks. Awaits `pause` with the size of each.
+    pub async fn verify(mut self, pause: impl AsyncFn(u64)) -> Result<(), CheckpointError> {
+        while self.next_chunk().await? {
+            pause(std::mem::take(&mut self.payload).len() as u64).await;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the key has another entry.
+    fn next_entry(&mut self, is_continued: bool) -> Result<bool, &'static str> {
+        const CUT: &str = "invalid chunk entry";
+        let mut bytes = &self.bytes[self.payload.clone()];
+        let entry = take_entry(&mut bytes, self.section.version).ok_or(CUT)?;
+        match entry.suffix.cmp(self.key.get(entry.shared..).ok_or(CUT)?) {
+            order if is_continued && order.is_ne() => return Err("incomplete key"),
+            order if !is_continued && order.is_le() => return Err("keys out of order"),
+            _ => {}
+        }
+        self.key.truncate(entry.shared);
+        self.key.extend_from_slice(entry.suffix);
+        for _ in 0..entry.versions {
+            self.versions
+                .push(take_version(&mut bytes).ok_or(CUT)?.into());
+        }
+        self.counted.versions += entry.versions;
+        self.payload.start = self.payload.end - bytes.len();
+        self.entries -= 1;
+        Ok(entry.more)
+    }
+
+    /// Returns `false` if it is the footer.
+    async fn next_chunk(&mut self) -> Result<bool, CheckpointError> {
+        if !self.payload.is_empty() {
+            return Err(self.bad("trailing bytes in chunk"));
         }
         self.fill(CHUNK_HEAD_BYTES).await?;
         let head = ChunkHead::read(&self.bytes[self.taken..]).map_err(|what| self.bad(what))?;
@@ -85,116 +143,56 @@ impl<D: Disk> IndexReader<D> {
         if (head.number, head.previous) != (self.chunks, self.checksum) {
             return Err(self.bad("missing, duplicate or foreign chunk"));
         }
-        self.checksum = checksum;
+        (self.checksum, self.entries) = (checksum, head.entries);
+        self.payload = self.taken + CHUNK_HEAD_BYTES..self.taken + len;
         self.chunks += 1;
+        self.taken += len;
         match head.kind {
-            ChunkKind::Entries => {
-                // Move the buffer out so that `self` can be borrowed mutably.
-                let bytes = std::mem::take(&mut self.bytes);
-                let payload = &bytes[self.taken + CHUNK_HEAD_BYTES..self.taken + len];
-                let entries = self.entries(payload, head.entries, take);
-                self.bytes = bytes;
-                entries.map_err(|what| self.bad(what))?;
-                self.taken += len;
-                Ok(true)
-            }
-            ChunkKind::Footer => {
-                self.end(len).await?;
-                Ok(false)
-            }
+            ChunkKind::Entries => Ok(true),
+            ChunkKind::Footer => self.end().await.map(|()| false),
         }
     }
 
-    /// The footer, once [`IndexReader::step`] has returned `false`.
-    pub fn footer(&self) -> Option<&Footer> {
-        self.footer.as_ref()
-    }
+    async fn end(&mut self) -> Result<(), CheckpointError> {
+        let footer = Footer::decode(&self.bytes[self.payload.clone()]);
+        self.footer = footer.ok_or_else(|| self.bad("invalid footer"))?;
 
-    fn entries(
-        &mut self,
-        mut bytes: &[u8],
-        count: u32,
-        take: &mut impl FnMut(Key, Vec<Version>),
-    ) -> Result<(), &'static str> {
-        const CUT: &str = "invalid chunk entry";
-        for _ in 0..count {
-            let entry = take_entry(&mut bytes).ok_or(CUT)?;
-            let (key, mut versions) = match self.open.take() {
-                Some((key, versions)) if *key == *entry.key => (key, versions),
-                Some(_) => return Err("incomplete key"),
-                None => {
-                    if self.last.as_ref().is_some_and(|last| *entry.key <= **last) {
-                        return Err("keys out of order");
-                    }
-                    // The count is untrusted, so cap the allocation.
-                    let room = entry.versions.min(bytes.len() as u64) as usize;
-                    (Key::from(entry.key), Vec::with_capacity(room))
-                }
-            };
-            for _ in 0..entry.versions {
-                versions.push(take_version(&mut bytes).ok_or(CUT)?);
-            }
-            self.versions += entry.versions;
-            if entry.more {
-                self.open = Some((key, versions));
-                continue;
-            }
-            self.keys += 1;
-            self.last = Some(Key::clone(&key));
-            take(key, versions);
-        }
-        match bytes {
-            [] => Ok(()),
-            _ => Err("trailing bytes in chunk"),
-        }
-    }
-
-    async fn end(&mut self, len: usize) -> Result<(), CheckpointError> {
-        let payload = &self.bytes[self.taken + CHUNK_HEAD_BYTES..self.taken + len];
-        let footer = Footer::decode(payload).ok_or_else(|| self.bad("invalid footer"))?;
-        if self.open.is_some() || (footer.keys, footer.versions) != (self.keys, self.versions) {
-            return Err(self.bad("footer count mismatch"));
-        }
-        if self.checksum != self.image.index_checksum {
+        if self.checksum != self.section.checksum {
             return Err(self.bad("file checksum does not match the manifest"));
         }
-        self.taken += len;
-        let at = self.offset + self.taken as u64;
-        let padding = self.image.index_bytes.saturating_sub(at);
-        if padding >= crate::limits::BLOCK_BYTES as u64 {
+        let padding = (self.unread.end - self.offset()) as usize;
+        self.fill(padding.min(BLOCK_BYTES)).await?;
+        if padding >= BLOCK_BYTES || self.bytes[self.taken..].iter().any(|&byte| byte != 0) {
             return Err(self.bad("trailing bytes after the footer"));
         }
-        self.fill(padding as usize).await?;
-        if self.bytes[self.taken..].iter().any(|&byte| byte != 0) {
-            return Err(self.bad("trailing bytes after the footer"));
-        }
-        self.footer = Some(footer);
         Ok(())
     }
 
     /// Reads until the buffer holds at least `len` unconsumed bytes.
     async fn fill(&mut self, len: usize) -> Result<(), CheckpointError> {
+        let usual =
+            (self.section.bytes / READ_PARTS + 1).next_multiple_of(INDEX_CHUNK_BYTES as u64);
         while self.bytes.len() - self.taken < len {
-            let at = self.offset + self.bytes.len() as u64;
-            let left = self.image.index_bytes.saturating_sub(at);
+            let Range { start, end } = self.unread;
             let read = self
                 .file
-                .read(at, left.min(WRITE_BYTES as u64) as usize)
-                .await
-                .io_context("read", &self.path)?;
+                .read(start, WRITE_BYTES.min(usual.min(end - start) as usize));
+            let read = read.await.io_context("read", &self.path)?;
             if read.is_empty() {
                 return Err(self.bad("the file ends inside a chunk"));
             }
-            self.bytes.drain(..self.taken);
-            self.offset += self.taken as u64;
-            self.taken = 0;
+            self.bytes.drain(..std::mem::take(&mut self.taken));
             self.bytes.extend_from_slice(&read);
+            self.unread.start += read.len() as u64;
         }
         Ok(())
     }
 
-    /// A corruption error at the current chunk's offset.
+    fn offset(&self) -> u64 {
+        self.unread.start - (self.bytes.len() - self.taken) as u64
+    }
+
     fn bad(&self, what: &str) -> CheckpointError {
-        Fault::corrupt(&self.path, self.offset + self.taken as u64, what).into()
+        Fault::corrupt(&self.path, self.offset(), what).into()
     }
 }

@@ -3,17 +3,16 @@
 
 mod store;
 
-use std::cell::RefCell;
 use std::io::ErrorKind;
 
 use super::*;
 use crate::env::memory::{MemoryDisk, OpKind};
 use crate::env::{Disk, OpenMode};
-use crate::format::checkpoint::{FileImage, IndexHead, Manifest, ShardImage};
+use crate::format::checkpoint::{FileImage, IndexHead};
 use crate::format::identity::Identity;
+use crate::format::manifest::{Manifest, Section, ShardImage};
 use crate::ids::ShardId;
 use crate::limits::{INDEX_CHUNK_BYTES, WRITE_BYTES};
-use crate::mvcc::pages::weight;
 use crate::mvcc::version::{Key, PageId, PageSlot, Value, Version};
 
 type Entries = Vec<(Key, Vec<Version>)>;
@@ -26,6 +25,7 @@ fn identity() -> Identity {
 
 fn head() -> IndexHead {
     IndexHead {
+        version: 2,
         identity: identity(),
         shard: ShardId(3),
         generation: 4,
@@ -100,65 +100,88 @@ fn files() -> Vec<FileImage> {
         .collect()
 }
 
-fn write(disk: &MemoryDisk, entries: &Entries) -> IndexSummary {
-    let mut writer = disk
-        .run(IndexWriter::create(disk, head()))
+fn begin(disk: &MemoryDisk, head: IndexHead, before: ShardImage) -> IndexWriter<MemoryDisk> {
+    disk.run(IndexWriter::begin(disk, head, before))
         .unwrap()
-        .unwrap();
-    for step in entries.chunks(512) {
-        for (key, versions) in step {
-            writer.push(key, versions).unwrap();
+        .unwrap()
+}
+
+fn write_with(
+    disk: &MemoryDisk,
+    mut writer: IndexWriter<MemoryDisk>,
+    entries: &[(Key, Vec<Version>)],
+) -> Result<ShardImage, CheckpointError> {
+    for (key, versions) in entries {
+        versions
+            .iter()
+            .try_for_each(|version| writer.push(key, version))?;
+        disk.run(writer.write_out()).unwrap()?;
+    }
+    disk.run(writer.finish(&files(), 4)).unwrap()
+}
+
+fn write(disk: &MemoryDisk, entries: &Entries) -> ShardImage {
+    write_with(disk, begin(disk, head(), ShardImage::default()), entries).unwrap()
+}
+
+fn read(disk: &MemoryDisk, image: &ShardImage) -> Result<Entries, CheckpointError> {
+    let all = async {
+        let mut reader = IndexReader::open(disk, identity(), head().shard, image).await?;
+        let mut found = Vec::new();
+        while let Some((key, versions)) = reader.next().await? {
+            found.push((
+                key.into(),
+                versions.iter().map(|it| it.unpack().into_owned()).collect(),
+            ));
         }
-        disk.run(writer.write_out()).unwrap().unwrap();
-    }
-    disk.run(writer.finish(&files())).unwrap().unwrap()
-}
-
-fn image(summary: &IndexSummary) -> ShardImage {
-    ShardImage {
-        index_bytes: summary.bytes,
-        index_checksum: summary.checksum,
-        next_file: 4,
-    }
-}
-
-fn read(disk: &MemoryDisk, image: ShardImage) -> Result<Entries, CheckpointError> {
-    let mut reader = disk.run(IndexReader::open(disk, head(), image)).unwrap()?;
-    let mut found = Vec::new();
-    while disk
-        .run(reader.step(&mut |key, versions| found.push((key, versions))))
-        .unwrap()?
-    {}
-    assert!(reader.footer().is_some());
-    Ok(found)
+        Ok(found)
+    };
+    let found = disk.run(all).unwrap();
+    let scrubbed = disk.run(verify(disk, identity(), head().shard, image, async |_| {}));
+    assert_eq!(scrubbed.unwrap().is_ok(), found.is_ok());
+    found
 }
 
 #[test]
-fn index_round_trips_and_counts_page_files() {
-    for keys in [0, 1, 2, 30_000] {
-        let disk = disk();
-        let entries = entries(keys);
-        let summary = write(&disk, &entries);
-        assert_eq!(summary.footer.keys, u64::from(keys));
-        assert_eq!(read(&disk, image(&summary)).unwrap(), entries);
-
-        let mut live = [0; 4];
-        let versions = entries.iter().flat_map(|(_, versions)| versions);
-        for version in versions.clone() {
-            if let Value::Sealed(slot) = &version.value {
-                live[slot.page.file as usize] += weight(slot.len);
-            }
-        }
-        assert_eq!(summary.footer.versions, versions.count() as u64);
-        let counted: Vec<_> = summary
-            .footer
-            .files
-            .iter()
-            .map(|f| (f.number, f.live))
-            .collect();
-        let named: Vec<_> = (0..4).zip(live).filter(|(_, live)| *live > 0).collect();
-        assert_eq!(counted, named);
+fn index_round_trips_in_both_versions() {
+    for (keys, version) in [0, 1, 2, 30_000]
+        .into_iter()
+        .flat_map(|it| [(it, 1), (it, 2)])
+    {
+        let (disk, entries) = (disk(), entries(keys));
+        let writer = begin(
+            &disk,
+            IndexHead { version, ..head() },
+            ShardImage::default(),
+        );
+        let image = write_with(&disk, writer, &entries).unwrap();
+        assert_eq!(read(&disk, &image).unwrap(), entries);
     }
+}
+
+#[test]
+fn deltas_add_and_replace_versions_once_a_manifest_names_them() {
+    let (disk, mut all) = (disk(), entries(5000));
+    let first = write(&disk, &all[1..].to_vec());
+    let append = |generation, before: &ShardImage, entries: &[_]| {
+        let writer = begin(
+            &disk,
+            IndexHead {
+                generation,
+                ..head()
+            },
+            before.clone(),
+        );
+        write_with(&disk, writer, entries).unwrap()
+    };
+    append(5, &first, &all);
+    assert_eq!(read(&disk, &first).unwrap(), all[1..]);
+    all[2].1[2] = version(all[2].1[2].revision.main, Some(77));
+    all[3].1.push(version(1 << 30, None));
+    let last_of = |at: usize| (all[at].0.clone(), vec![all[at].1.last().unwrap().clone()]);
+    let second = append(5, &first, &[all[0].clone(), last_of(3)]);
+    let last = append(7, &append(6, &second, &[]), &[last_of(2)]);
+    assert_eq!(read(&disk, &last).unwrap(), all);
 }
 
 #[test]
@@ -170,10 +193,10 @@ fn key_with_many_versions_spans_chunks() {
         .collect();
     let summary = write(&disk, &entries);
     assert!(
-        summary.bytes > 3 * INDEX_CHUNK_BYTES as u64,
+        summary.index_bytes() > 3 * INDEX_CHUNK_BYTES as u64,
         "more than one chunk"
     );
-    assert_eq!(read(&disk, image(&summary)).unwrap(), entries);
+    assert_eq!(read(&disk, &summary).unwrap(), entries);
 }
 
 #[test]
@@ -181,7 +204,7 @@ fn an_index_is_written_in_large_bounded_writes() {
     let disk = disk();
     let before = disk.operations();
     let summary = write(&disk, &entries(60_000));
-    let writes = summary.bytes.div_ceil(WRITE_BYTES as u64);
+    let writes = summary.index_bytes().div_ceil(WRITE_BYTES as u64);
     assert!(writes > 2);
     // One create, the writes and one sync.
     assert_eq!(disk.operations() - before, writes + 2);
@@ -190,32 +213,23 @@ fn an_index_is_written_in_large_bounded_writes() {
 #[test]
 fn writer_rejects_invalid_entries() {
     let disk = disk();
-    let mut writer = disk
-        .run(IndexWriter::create(&disk, head()))
-        .unwrap()
-        .unwrap();
+    let mut writer = begin(&disk, head(), ShardImage::default());
     let staged = Version {
         value: Value::Staged("v".into()),
         ..version(5, Some(1))
     };
-    let staged = writer.push(b"a", &[staged]).unwrap_err();
+    let staged = writer.push(b"a", &staged).unwrap_err();
     assert_eq!(staged.to_string(), "version 5.1 has no page yet");
     disk.run(disk.remove(PATH)).unwrap().unwrap();
 
-    let mut writer = disk
-        .run(IndexWriter::create(&disk, head()))
-        .unwrap()
-        .unwrap();
-    writer.push(b"b", &[version(5, Some(1))]).unwrap();
+    let mut writer = begin(&disk, head(), ShardImage::default());
+    writer.push(b"b", &version(5, Some(1))).unwrap();
     assert_eq!(
-        writer.push(b"a", &[version(6, Some(1))]),
+        writer.push(b"a", &version(6, Some(1))),
         Err(CheckpointError::Order)
     );
-    assert_eq!(
-        writer.push(b"b", &[version(6, Some(1))]),
-        Err(CheckpointError::Order)
-    );
-    let finished = disk.run(writer.finish(&[])).unwrap();
+
+    let finished = disk.run(writer.finish(&[], 4)).unwrap();
     assert_eq!(finished, Err(CheckpointError::NoFile(1)));
 }
 
@@ -223,8 +237,8 @@ fn writer_rejects_invalid_entries() {
 fn index_corruption_reports_file_and_offset() {
     let disk = disk();
     let summary = write(&disk, &entries(3000));
-    let image = image(&summary);
-    for (at, bit) in (0..summary.bytes).step_by(397).zip((0..8).cycle()) {
+    let image = &summary;
+    for (at, bit) in (0..summary.index_bytes()).step_by(397).zip((0..8).cycle()) {
         assert!(disk.flip_bit(PATH, at, bit));
         let Err(CheckpointError::Fault(Fault::Corrupt { path, offset, .. })) = read(&disk, image)
         else {
@@ -241,22 +255,22 @@ fn index_corruption_reports_file_and_offset() {
 }
 
 /// Asserts that a checksum or length that differs from the manifest's is an error.
-fn only_this_image_reads(disk: &MemoryDisk, image: ShardImage) {
+fn only_this_image_reads(disk: &MemoryDisk, image: &ShardImage) {
     let wrong = |change: fn(&mut ShardImage)| {
-        let mut other = image;
+        let mut other = image.clone();
         change(&mut other);
-        assert!(read(disk, other).is_err(), "{other:?}");
+        assert!(read(disk, &other).is_err(), "{other:?}");
     };
-    wrong(|image| image.index_checksum = 1);
-    wrong(|image| image.index_bytes -= 4096);
-    wrong(|image| image.index_bytes += 4096);
+    wrong(|image| image.sections[0].checksum = 1);
+    wrong(|image| image.sections[0].bytes -= 4096);
+    wrong(|image| image.sections[0].bytes += 4096);
 }
 
 #[test]
 fn small_index_detects_every_bit_flip() {
     let disk = disk();
-    let image = image(&write(&disk, &entries(9)));
-    for at in 0..image.index_bytes {
+    let image = &write(&disk, &entries(9));
+    for at in 0..image.index_bytes() {
         for bit in 0..8 {
             assert!(disk.flip_bit(PATH, at, bit));
             let found = read(&disk, image);
@@ -304,7 +318,7 @@ fn rearranged(entries: &Entries, arrange: &dyn Fn(&mut Vec<Vec<u8>>)) -> MemoryD
 fn missing_duplicate_or_reordered_chunk_is_detected() {
     let entries = entries(9000);
     let whole = disk();
-    let image = image(&write(&whole, &entries));
+    let image = &write(&whole, &entries);
     type Arrange = Box<dyn Fn(&mut Vec<Vec<u8>>)>;
     let cases: [(&str, Arrange); 5] = [
         ("nothing changed", Box::new(|_| {})),
@@ -321,17 +335,9 @@ fn missing_duplicate_or_reordered_chunk_is_detected() {
     ];
     for (name, arrange) in cases {
         let disk = rearranged(&entries, &arrange);
-        let image = ShardImage {
-            index_bytes: disk
-                .contents()
-                .iter()
-                .find(|(p, _)| p == PATH)
-                .unwrap()
-                .1
-                .len() as u64,
-            ..image
-        };
-        match read(&disk, image) {
+        let mut image = image.clone();
+        image.sections[0].bytes = disk.contents()[0].1.len() as u64;
+        match read(&disk, &image) {
             Ok(found) => assert!(name == "nothing changed" && found == entries, "{name}"),
             Err(error) => {
                 let named = error
@@ -362,12 +368,27 @@ fn leftovers_without_manifest_are_removed() {
         None
     );
     assert_eq!(disk.contents().len(), 1, "its manifest may be lost");
-    disk.run(remove_others(&disk, None)).unwrap().unwrap();
+    disk.run(remove_others(&disk, &[])).unwrap().unwrap();
     assert!(disk.contents().is_empty(), "an index without a manifest");
 }
 
 fn manifest(generation: u64) -> Manifest {
+    let section = Section {
+        version: 2,
+        generation,
+        settled: 5,
+        bytes: 4096,
+        checksum: 0,
+        versions: 0,
+    };
     Manifest {
+        shards: vec![
+            ShardImage {
+                sections: vec![section],
+                next_file: 4
+            };
+            4
+        ],
         cluster: 0xc1,
         member: 0xe2,
         generation,
@@ -414,11 +435,8 @@ fn full_disk_keeps_previous_checkpoint() {
         generation: 5,
         ..head()
     };
-    let mut writer = disk.run(IndexWriter::create(&disk, next)).unwrap().unwrap();
-    for (key, versions) in entries(10) {
-        writer.push(&key, &versions).unwrap();
-    }
-    let error = disk.run(writer.finish(&files())).unwrap().unwrap_err();
+    let writer = begin(&disk, next, ShardImage::default());
+    let error = write_with(&disk, writer, &entries(10)).unwrap_err();
     assert_eq!(error.class(), Class::Retry);
     let error = disk.run(commit(&disk, &manifest(5))).unwrap().unwrap_err();
     assert_eq!(error.class(), Class::Retry);
@@ -427,32 +445,11 @@ fn full_disk_keeps_previous_checkpoint() {
         Some(manifest(4))
     );
     let kept = manifest(4);
-    disk.run(remove_others(&disk, Some(kept.generation)))
+    disk.run(remove_others(&disk, &kept.shards))
         .unwrap()
         .unwrap();
     let names = disk.run(disk.list(DIR)).unwrap().unwrap();
     assert_eq!(names, ["00000000000000000004-00003.index", "MANIFEST"]);
-}
-
-/// Prints how long a million keys take; run it in release.
-#[test]
-#[ignore = "a measurement"]
-#[allow(clippy::disallowed_methods, clippy::print_stdout)]
-fn million_key_index_timing() {
-    let disk = disk();
-    let entries = entries(1_000_000);
-    let start = std::time::Instant::now();
-    let summary = write(&disk, &entries);
-    println!("written: {:?}, {} bytes", start.elapsed(), summary.bytes);
-    let count = RefCell::new(0);
-    let start = std::time::Instant::now();
-    let mut reader = disk
-        .run(IndexReader::open(&disk, head(), image(&summary)))
-        .unwrap()
-        .unwrap();
-    let mut take = |_, versions: Vec<Version>| *count.borrow_mut() += versions.len();
-    while disk.run(reader.step(&mut take)).unwrap().unwrap() {}
-    println!("read: {:?}, {} versions", start.elapsed(), count.borrow());
 }
 
 /// Some file systems need free space to change a directory. If that error were retryable after the

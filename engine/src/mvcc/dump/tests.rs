@@ -8,6 +8,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::mvcc::PageId;
 
 type Bucket = BTreeMap<Revision, (Vec<u8>, Version)>;
 
@@ -18,7 +19,9 @@ fn random(rng: &mut StdRng, revisions: i64) -> (Index, Bucket) {
         for sub in 0..rng.random_range(1..4) {
             let key = vec![b'k', rng.random_range(0..20) + 32 * sub as u8];
             let former = index.newest(&key).filter(|version| !version.is_delete());
-            let (create, count) = former.map_or((main, 0), |v| (v.create_revision, v.version));
+            let (create, count) = former
+                .as_ref()
+                .map_or((main, 0), |v| (v.create_revision, v.version));
             let is_delete = former.is_some() && rng.random_bool(0.3);
             let len = rng.random_range(0..40);
             let page = PageId {
@@ -83,7 +86,7 @@ fn all(walk: &mut DumpWalk, index: &Index, values: bool) -> Vec<(DumpHead, Vec<u
         let step = walk.step(index, values, &mut fetch, &mut missing).unwrap();
         let Some(batch) = step else {
             assert!(!missing.is_empty(), "a step that waits says for what");
-            loaded = missing;
+            loaded = Vec::from_iter(missing.iter().map(|slot| slot.page));
             continue;
         };
         let mut rest = &batch.bytes[..];

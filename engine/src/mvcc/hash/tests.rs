@@ -8,6 +8,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
+use crate::mvcc::PageId;
 
 /// A naive model of etcd's bucket and hasher. Holds all records that compaction has not removed.
 #[derive(Default)]
@@ -96,7 +97,7 @@ fn hash(shards: &[Index], rev: i64, compacted: i64, compacting: bool, steps: usi
             match walk.step(shard, steps, &mut fetch, &mut missing).unwrap() {
                 Step::Done => return walk.finish(),
                 Step::More => {}
-                Step::Missing => cache = missing,
+                Step::Missing => cache = Vec::from_iter(missing.iter().map(|slot| slot.page)),
             }
         }
     });
@@ -267,9 +268,9 @@ fn compaction_aborts_hash_walk() {
     }
 }
 
-/// The store may exceed memory, so pages must be releasable as soon as a step makes progress.
+/// The store may exceed memory, so only the pages that were asked for last are at hand.
 #[test]
-fn hash_walk_pins_few_pages() {
+fn hash_walk_holds_few_pages() {
     let mut index = Index::new();
     for n in 0..2000_i64 {
         let slot = PageSlot {
@@ -295,7 +296,6 @@ fn hash_walk_pins_few_pages() {
         keep_any: true,
     };
     let mut walk = HashWalk::new(ask);
-    // Like the shard, keep pages pinned across attempts so that new ones cannot evict them.
     let mut held: Vec<PageId> = Vec::new();
     let mut most = 0;
     loop {
@@ -303,13 +303,14 @@ fn hash_walk_pins_few_pages() {
         let mut fetch = |slot: &PageSlot| held.contains(&slot.page).then_some("some value");
         match walk.step(&index, 512, &mut fetch, &mut missing).unwrap() {
             Step::Done => break,
-            Step::More => held.clear(),
-            Step::Missing => held.append(&mut missing),
+            Step::More => {}
+            Step::Missing => held = missing.iter().map(|slot| slot.page).collect(),
         }
+        held.dedup();
         most = most.max(held.len());
     }
     assert_eq!(walk.finish().len(), 2000);
-    assert_eq!(most, PAGES_AHEAD);
+    assert_eq!(most, READ_TURN_BYTES / 2 / crate::limits::PAGE_BYTES_MIN);
 }
 
 #[test]

@@ -1,10 +1,13 @@
 //! Invariant checks for tests and the simulator. They must pass between any two index operations.
 
 use super::Index;
+use super::attachments::Attachments;
+use super::leaves::Leaves;
+use super::node::{Node, Subtree};
+use super::sizes::Sizes;
 use crate::ids::Revision;
-use crate::mvcc::Value;
 use crate::mvcc::history::Change;
-use crate::mvcc::key_lifetimes::turns;
+use crate::mvcc::version::Key;
 
 impl Index {
     /// Checks the invariants of the whole index.
@@ -12,119 +15,90 @@ impl Index {
     /// # Errors
     /// A description of the first violation.
     pub fn check(&self) -> Result<(), String> {
-        self.tree.check(&self.slab)?;
-        let counts = self.tree.counts();
-        if counts.keys != self.slab.len() as u64 {
-            return Err(format!(
-                "{} keys in the tree, {} entries",
-                counts.keys,
-                self.slab.len()
-            ));
-        }
-        self.check_entries()?;
-        self.check_history()?;
-        self.check_lives()?;
-        let is_newer = |change: &Change| change.revision() > self.newest;
-        if self.staging.changes.iter().any(is_newer) {
-            return Err("a staged change above the newest revision".into());
-        }
-        Ok(())
-    }
-
-    fn check_entries(&self) -> Result<(), String> {
-        let mut versions = 0;
-        let mut staged = 0;
-        let mut key_bytes = 0;
-        let mut wrong = None;
-        self.seek_entries(None, usize::MAX, |_, entry| {
-            let (key, all) = (entry.key(), entry.versions());
-            key_bytes += key.len() as u64;
-            versions += all.len() as u64;
-            if all.is_empty() || !all.is_sorted_by(|a, b| a.revision < b.revision) {
-                wrong = Some(format!(
-                    "versions of {} are out of order",
-                    key.escape_ascii()
-                ));
-            }
-            for version in all {
-                if let Value::Staged(bytes) = &version.value {
-                    staged += bytes.len() as u64;
-                    if !self.is_listed_as_staged(version.revision) {
-                        wrong = Some(format!("{:?} is not listed as staged", version.revision));
-                    }
-                }
-                if version.revision.main >= self.compacted && !self.is_listed(version.revision) {
-                    wrong = Some(format!("{:?} is not in the history", version.revision));
-                }
-            }
-        });
-        if let Some(wrong) = wrong {
-            return Err(wrong);
-        }
-        let books = [
-            ("versions", versions, self.versions),
-            ("staged bytes", staged, self.staging.bytes),
-            ("key bytes", key_bytes, self.key_bytes),
-        ];
-        match books.iter().find(|(_, found, noted)| found != noted) {
-            Some((what, found, noted)) => Err(format!("{found} {what}, {noted} noted")),
-            None => Ok(()),
-        }
-    }
-
-    /// Checks the recorded key creations and deletions against the versions.
-    fn check_lives(&self) -> Result<(), String> {
-        let (mut born, mut died) = (Vec::new(), Vec::new());
-        self.seek_entries(None, usize::MAX, |_, entry| {
-            for (revision, is_birth) in turns(entry.versions()) {
-                if revision.main > self.compacted {
-                    let list = if is_birth { &mut born } else { &mut died };
-                    list.push(revision);
+        let (mut sizes, mut attachments) = (Sizes::default(), Attachments::default());
+        let (mut changes, mut staged, mut turns) =
+            (Vec::new(), Vec::new(), [Vec::new(), Vec::new()]);
+        let (mut last, mut is_sorted, leaves) = (None::<Key>, true, &self.tree.leaves);
+        self.seek_entries(None, usize::MAX, |id, key, entry| {
+            is_sorted &= last.replace(leaves.key(id)).as_deref() < Some(key)
+                && self.tree.find(key).is_some_and(|found| found.0 == id)
+                && entry
+                    .versions()
+                    .is_sorted_by(|a, b| a.revision() < b.revision());
+            sizes.key_bytes += key.len() as u64;
+            attachments.change(id, 0, entry.lease());
+            let mut is_deleted = true;
+            for version in entry.versions() {
+                let change = Change::of(version.revision(), id);
+                sizes.add(key.len(), &version.unpack());
+                changes.push(change);
+                staged.extend(version.staged().map(|_| change));
+                if std::mem::replace(&mut is_deleted, version.is_delete()) != is_deleted {
+                    turns[usize::from(is_deleted)].push(change);
                 }
             }
         });
         let above = Revision::new(self.compacted + 1, 0);
-        for (what, mut found, dying) in [("births", born, false), ("deaths", died, true)] {
-            let noted = self.lifetimes.from(above, dying).map(|c| c.revision());
-            let noted: Vec<_> = noted.collect();
+        let lists = |mut found: Vec<Change>, listed: &mut dyn Iterator<Item = &Change>| {
+            found.retain(|change| change.revision() >= above);
             found.sort_unstable();
-            if found != noted {
-                return Err(format!("{what} are {found:?}, {noted:?} noted"));
+            listed.eq(&found)
+        };
+        let (history, [born, died]) = (&self.history, turns);
+        let is_listed = |it: &Change| history.get(history.seek(it.revision())) == Some(it);
+        let first = history.front().map_or(i64::MAX, |it| it.main);
+        let keys = leaves.entries.len() as u64;
+        let is_staged = |it| self.staged.binary_search(it).is_ok();
+        let is_old = |it: &Change| it.revision() <= self.newest;
+        let mut oldest = changes.iter().filter(|it| it.main == self.compacted);
+        ensure(is_sorted, "keys and versions ascend")?;
+        ensure(depth(leaves, &self.tree.root).is_some(), "subtrees add up")?;
+        ensure(self.tree.counts().keys == keys, "each entry has a key")?;
+        ensure(sizes == self.sizes, "sizes add up")?;
+        ensure(attachments == self.attachments, "leases have their keys")?;
+        ensure(staged.iter().all(is_staged), "staged versions are listed")?;
+        ensure(
+            changes.iter().chain(&self.staged).all(is_old),
+            "none is above the newest",
+        )?;
+        ensure(oldest.all(is_listed), "a watch can start at the compaction")?;
+        ensure(!self.is_swept() || first >= self.compacted, "it is swept")?;
+        let is_complete = lists(changes, &mut history.iter_from(history.seek(above)))
+            && lists(born, &mut self.lifetimes.from(above, false))
+            && lists(died, &mut self.lifetimes.from(above, true));
+        ensure(is_complete, "changes, creations and deletions are listed")
+    }
+}
+
+fn ensure(holds: bool, what: &str) -> Result<(), String> {
+    holds
+        .then_some(())
+        .ok_or_else(|| format!("violated: {what}"))
+}
+
+/// The depth of all leaves, if it is the same and what is noted of each subtree is true.
+fn depth(leaves: &Leaves, tree: &Subtree) -> Option<usize> {
+    let (mut keys, mut live, mut newest, mut depths) = (0, 0, 0, Vec::new());
+    match &tree.node {
+        Node::Leaf(number) => {
+            let leaf = leaves.get(*number);
+            for (place, id) in leaf.ids().iter().enumerate() {
+                let entry = &leaves.entries[*id];
+                (entry.is_alive() == (leaf.live >> place & 1 == 1)).then_some(())?;
+                (keys, live) = (keys + 1, live + u32::from(entry.is_alive()));
+                newest = newest.max(entry.versions().last()?.main());
+            }
+            depths.push(0);
+        }
+        Node::Inner(inner) => {
+            for child in &inner.children {
+                (keys, live) = (keys + child.keys, live + child.live);
+                newest = newest.max(child.newest);
+                depths.push(depth(leaves, child).filter(|_| child.keys > 0)? + 1);
             }
         }
-        Ok(())
     }
-
-    fn check_history(&self) -> Result<(), String> {
-        let mut last = Revision::default();
-        for change in self.history.iter_from(0) {
-            if change.revision() <= last {
-                return Err(format!("history out of order at {:?}", change.revision()));
-            }
-            last = change.revision();
-            let found = self.slab[change.id].version_of(change.revision());
-            if found.is_none() && change.main > self.compacted {
-                return Err(format!("history refers to missing {:?}", change.revision()));
-            }
-            if self.is_swept() && change.main < self.compacted {
-                return Err(format!("{:?} was not swept", change.revision()));
-            }
-        }
-        if last > self.newest {
-            return Err("a change above the newest revision".into());
-        }
-        Ok(())
-    }
-
-    fn is_listed(&self, revision: Revision) -> bool {
-        let found = self.history.get(self.history.seek(revision));
-        found.is_some_and(|change| change.revision() == revision)
-    }
-
-    fn is_listed_as_staged(&self, revision: Revision) -> bool {
-        self.staging
-            .changes
-            .binary_search_by_key(&revision, |c| c.revision())
-            .is_ok()
-    }
+    depths.dedup();
+    let is_true = (keys, live) == (tree.keys, tree.live) && newest <= tree.newest;
+    (is_true && depths.len() == 1).then(|| depths[0])
 }

@@ -9,9 +9,13 @@
 //! a change up to C superseded it, and either change is in the history. Swept changes leave the
 //! history, so each write is visited about once, regardless of the number of keys.
 
-use super::{Index, quota_bytes, record_bytes};
+use super::Index;
+use super::entry::{Entry, compacted_len};
 use crate::mvcc::history::Change;
-use crate::mvcc::{PageSlot, Value, Version};
+use crate::mvcc::{PageSlot, Value};
+
+/// Dropping this many versions of a key takes as long as getting to it.
+const DROPS_PER_CHANGE: usize = 4;
 
 /// Progress of the latest compaction's sweep.
 #[derive(Debug, Default)]
@@ -41,12 +45,10 @@ impl Index {
     /// Sweeps up to `changes` changes and appends the page slots of dropped versions to `dropped`.
     /// Returns whether the sweep is finished.
     pub fn compact_step(&mut self, changes: usize, dropped: &mut Vec<PageSlot>) -> bool {
-        for _ in 0..changes {
-            if self.sweep.done {
-                break;
-            }
+        let mut work = 0;
+        while work < changes && !self.sweep.done {
             match self.next_to_sweep() {
-                Some(change) => self.sweep_entry(change.id, dropped),
+                Some(change) => work += 1 + self.sweep_entry(change.id, dropped) / DROPS_PER_CHANGE,
                 None => self.sweep.done = true,
             }
         }
@@ -69,31 +71,30 @@ impl Index {
         (change.main == self.compacted).then_some(change)
     }
 
-    fn sweep_entry(&mut self, id: u32, dropped: &mut Vec<PageSlot>) {
-        let compacted = self.compacted;
-        let key_len = self.slab.key(id).len();
-        let mut gone = Vec::new();
-        self.slab[id].compact(compacted, &mut |version| gone.push(version));
-        if !gone.is_empty() && self.slab[id].versions().is_empty() {
-            self.remove_entry(id);
+    /// Returns the number of versions that it has dropped.
+    fn sweep_entry(&mut self, id: u32, dropped: &mut Vec<PageSlot>) -> usize {
+        let leaves = &mut self.tree.leaves;
+        let versions = leaves.entries.get(id).map_or(&[][..], Entry::versions);
+        let count = compacted_len(versions, self.compacted);
+        let Some(last) = versions[..count].last() else {
+            return 0;
+        };
+        let (key, is_gone) = (leaves.key(id), count == versions.len());
+        if last.is_delete() && leaves.entries[id].is_saved.get() {
+            self.saved
+                .sweep(&key, last.revision(), leaves.entries.len());
         }
-        for version in gone {
-            dropped.extend(self.forget(key_len, version));
-        }
-    }
-
-    /// Updates the counters for a removed version. Returns its page slot if it was sealed.
-    pub(super) fn forget(&mut self, key_len: usize, version: Version) -> Option<PageSlot> {
-        self.versions -= 1;
-        self.record_bytes -= record_bytes(key_len, &version);
-        self.quota_bytes -= quota_bytes(key_len, &version);
-        match version.value {
-            Value::Deleted => None,
-            Value::Staged(bytes) => {
-                self.staging.bytes -= bytes.len() as u64;
-                None
+        leaves.entries[id].remove(0..count, |version| {
+            let version = version.unpack();
+            self.sizes.remove(key.len(), &version);
+            if let Value::Sealed(slot) = version.value {
+                dropped.push(slot);
             }
-            Value::Sealed(slot) => Some(slot),
+        });
+        if is_gone {
+            self.tree.update(&key, 0, |_, _| {});
+            self.forget(&key);
         }
+        count
     }
 }

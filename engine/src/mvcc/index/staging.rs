@@ -1,30 +1,12 @@
 //! The list of staged versions, in revision order. The shard reads it to seal them, then records
 //! their page slots with [`Index::mark_sealed`].
 
-use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use super::Index;
+use crate::limits::READ_TURN_KEYS;
 use crate::mvcc::history::Change;
 use crate::mvcc::{Key, PageSlot, Value, Version};
-
-/// The versions not yet sealed. Compaction and sealing leave stale changes in the list, which are
-/// dropped when they reach the front.
-#[derive(Debug, Default)]
-pub(super) struct Staging {
-    /// Sorted by revision.
-    pub changes: VecDeque<Change>,
-    /// Total size of the values that are still staged.
-    pub bytes: u64,
-}
-
-impl Staging {
-    pub fn drop_above(&mut self, rev: i64) {
-        while self.changes.back().is_some_and(|change| change.main > rev) {
-            self.changes.pop_back();
-        }
-    }
-}
 
 /// A handle to a staged version, which avoids a lookup by key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,9 +19,9 @@ impl Index {
     /// Each stays staged until it is passed to [`Index::mark_sealed`].
     pub fn unsealed<'a, F>(&'a self, after: Option<Unsealed>, upto: i64, mut take: F)
     where
-        F: FnMut(Unsealed, &'a Key, &'a Version) -> ControlFlow<()>,
+        F: FnMut(Unsealed, Key, &'a Version) -> ControlFlow<()>,
     {
-        let changes = &self.staging.changes;
+        let changes = &self.staged;
         let start = after.map_or(0, |Unsealed(last)| {
             changes.partition_point(|change| change.revision() <= last.revision())
         });
@@ -47,8 +29,8 @@ impl Index {
             .range(start..)
             .take_while(|change| change.main <= upto);
         for change in upto {
-            if let Some((key, version)) = self.staged(*change)
-                && take(Unsealed(*change), key, version).is_break()
+            if let Some(version) = self.staged(*change)
+                && take(Unsealed(*change), self.tree.leaves.key(change.id), version).is_break()
             {
                 return;
             }
@@ -58,29 +40,30 @@ impl Index {
     /// Marks a version from [`Index::unsealed`] as sealed in `slot`. Returns `false` if it is gone
     /// or no longer staged, which makes `slot` garbage.
     pub fn mark_sealed(&mut self, Unsealed(change): Unsealed, slot: PageSlot) -> bool {
-        let Some(version) = self.slab[change.id].version_of_mut(change.revision()) else {
+        let entry = self.tree.leaves.entries.get_mut(change.id);
+        let version = entry.and_then(|entry| entry.version_of_mut(change.revision()));
+        let staged = version.filter(|version| version.staged().is_some());
+        let Some(Value::Staged(value)) = staged.map(|version| version.move_to(slot)) else {
             return false;
         };
-        let Value::Staged(value) = &version.value else {
-            return false;
-        };
-        self.staging.bytes -= value.len() as u64;
-        version.value = Value::Sealed(slot);
+        self.sizes.staged_bytes -= value.len() as u64;
         true
     }
 
     /// Drops stale changes from the front.
     pub fn prune_staged(&mut self) {
-        while let Some(change) = self.staging.changes.front()
+        while let Some(change) = self.staged.front()
             && self.staged(*change).is_none()
         {
-            self.staging.changes.pop_front();
+            self.staged.pop_front();
+        }
+        if self.staged.capacity() > 4 * self.staged.len().max(READ_TURN_KEYS) {
+            self.staged.shrink_to(2 * self.staged.len());
         }
     }
 
-    fn staged(&self, change: Change) -> Option<(&Key, &Version)> {
-        let entry = &self.slab[change.id];
-        let version = entry.version_of(change.revision())?;
-        matches!(version.value, Value::Staged(_)).then_some((entry.key(), version))
+    fn staged(&self, change: Change) -> Option<&Version> {
+        let entry = self.tree.leaves.entries.get(change.id)?;
+        entry.version_of(change.revision())?.staged()
     }
 }

@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod model;
-mod speed;
 mod world;
 
 use std::ops::ControlFlow;
@@ -12,7 +11,7 @@ use world::World;
 
 use super::*;
 use crate::keys::KeyRange;
-use crate::mvcc::{PageId, PageSlot, Unsealed};
+use crate::mvcc::{PageSlot, Unsealed};
 
 /// The first `most` staged versions up to `upto`, fetched in two calls to exercise resuming.
 fn unsealed(index: &Index, upto: i64, most: usize) -> Vec<(Unsealed, Key, Version)> {
@@ -23,7 +22,7 @@ fn unsealed(index: &Index, upto: i64, most: usize) -> Vec<(Unsealed, Key, Versio
             if found.len() == part {
                 return ControlFlow::Break(());
             }
-            found.push((place, key.clone(), version.clone()));
+            found.push((place, key, version.clone()));
             ControlFlow::Continue(())
         });
     }
@@ -53,7 +52,7 @@ fn index_matches_model() {
 }
 
 fn put(index: &mut Index, rev: i64, key: &str) {
-    let former = index.at(key.as_bytes(), rev).cloned();
+    let former = index.at(key.as_bytes(), rev);
     let version = Version {
         revision: Revision::new(rev, 0),
         create_revision: former.as_ref().map_or(rev, |f| f.create_revision),
@@ -65,27 +64,12 @@ fn put(index: &mut Index, rev: i64, key: &str) {
 }
 
 fn delete(index: &mut Index, rev: i64, key: &str) {
-    let version = Version {
-        revision: Revision::new(rev, 0),
-        create_revision: 0,
-        version: 0,
-        lease: 0,
-        value: Value::Deleted,
-    };
+    let version = Version::tombstone(Revision::new(rev, 0));
     index.stage(key.as_bytes(), version);
 }
 
 fn revisions(index: &Index, from: i64) -> Vec<i64> {
-    let mut found = Vec::new();
-    index.changes(
-        Revision::new(from, 0),
-        i64::MAX,
-        usize::MAX,
-        |_, version| {
-            found.push(version.revision.main);
-        },
-    );
-    found
+    index.changes(from).map(|it| it.1.revision.main).collect()
 }
 
 fn compact(index: &mut Index, rev: i64) {
@@ -156,50 +140,6 @@ fn drop_above_discards_void_revisions() {
 }
 
 #[test]
-fn dump_excludes_newer_revisions() {
-    let mut index = Index::new();
-    put(&mut index, 2, "a");
-    put(&mut index, 3, "a");
-    put(&mut index, 4, "b");
-    let mut found = Vec::new();
-    let mut dump = |after: Option<&Key>, index: &Index| {
-        index.dump_step(after, 2, 1, &mut |key, versions| {
-            found.push((key.to_vec(), versions.len()));
-        })
-    };
-    let after = dump(None, &index);
-    put(&mut index, 5, "c");
-    let after = dump(after.as_ref(), &index);
-    let after = dump(after.as_ref(), &index);
-    assert_eq!(dump(after.as_ref(), &index), None);
-    assert_eq!(found, [(b"a".to_vec(), 1)]);
-}
-
-#[test]
-fn relocating_missing_version_fails() {
-    let mut index = Index::new();
-    put(&mut index, 2, "a");
-    put(&mut index, 3, "a");
-    compact(&mut index, 3);
-    let page = PageId { file: 1, block: 0 };
-    let place = Value::Sealed(PageSlot {
-        page,
-        slot: 0,
-        len: 5,
-    });
-    assert_eq!(
-        index.relocate(b"a", Revision::new(2, 0), place.clone()),
-        None
-    );
-    assert_eq!(
-        index.relocate(b"x", Revision::new(2, 0), place.clone()),
-        None
-    );
-    assert!(index.relocate(b"a", Revision::new(3, 0), place).is_some());
-    assert_eq!(index.stats().staged_bytes, 0);
-}
-
-#[test]
 fn bulk_insert_and_delete_in_any_order() {
     for (step, back) in [(1, false), (1, true), (7919, false), (7919, true)] {
         let mut index = Index::new();
@@ -224,5 +164,67 @@ fn bulk_insert_and_delete_in_any_order() {
             1,
             "the delete at the compaction revision"
         );
+    }
+}
+
+#[test]
+fn long_keys_fill_leaves_sooner() {
+    let mut index = Index::new();
+    let key = |n: i64| {
+        format!(
+            "{}{n}{}",
+            "k".repeat(n as usize % 3 * 20_000),
+            "x".repeat(n as usize % 5 * 9000)
+        )
+    };
+    (2..300).for_each(|n| put(&mut index, n, &key(n)));
+    index.check().unwrap();
+    (2..290).for_each(|n| delete(&mut index, n + 300, &key(n)));
+    compact(&mut index, 600);
+    assert_eq!(index.stats().keys, 10);
+}
+
+#[test]
+fn shared_prefixes_are_stored_once_and_memory_comes_back() {
+    for step in [1, 7919, 19_999] {
+        let mut index = Index::new();
+        let key = |n: i64| format!("/{}/{:06}", "long".repeat(50), n * step % 20_000);
+        (0..20_000).for_each(|n| put(&mut index, n + 2, &key(n)));
+        compact(&mut index, 20_001);
+        assert!(
+            index.memory_bytes() < 20_000 * 85,
+            "{}",
+            index.memory_bytes()
+        );
+        (0..20_000).for_each(|n| delete(&mut index, n + 30_000, &key(n)));
+        compact(&mut index, 60_000);
+        assert!(index.memory_bytes() < 2000);
+    }
+}
+
+#[test]
+fn head_of_a_queue_is_found_without_its_tombstones() {
+    let mut index = Index::new();
+    (0..20_000).for_each(|n| put(&mut index, n + 2, &format!("{n:06}")));
+    (0..19_990).for_each(|n| delete(&mut index, n + 30_000, &format!("{n:06}")));
+    let all = KeyRange::From(Bytes::new());
+    for (rev, first) in [(60_000, "019990"), (40_000, "010001")] {
+        let looked = index.scan_upto(&all, rev, u64::MAX, |key, _| {
+            assert_eq!(key, first.as_bytes());
+            ControlFlow::Break(())
+        });
+        assert!((1..=128).contains(&looked), "{looked}");
+    }
+}
+
+#[test]
+fn later_pages_of_an_old_list_count_only_the_page_before() {
+    let (mut index, key) = (Index::new(), |n: i64| format!("{n:06}"));
+    (0..5000).for_each(|n| put(&mut index, n + 2, &key(2 * n)));
+    (0..5000).for_each(|n| put(&mut index, n + 6000, &key(2 * n + 1)));
+    let count = |from, budget| index.count_within(&KeyRange::From(key(from).into()), 5500, budget);
+    assert_eq!((count(0, 100), count(0, usize::MAX)), (None, Some(5000)));
+    for from in (100..10_000).step_by(100) {
+        assert_eq!(count(from, 100), Some(5000 - from as u64 / 2));
     }
 }

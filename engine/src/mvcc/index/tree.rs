@@ -1,214 +1,134 @@
-//! A B+tree of entry ids, ordered by the keys in the slab. Every subtree has counts of its keys and
-//! live keys, so a rank query costs one descent.
+//! A B+tree from keys to entries. A rank costs one descent, and a walk can pass over subtrees
+//! that have no live key or no recent change.
 
 use std::ops::ControlFlow;
 
-use super::heads::CAP;
-use super::node::{Counts, Inner, Leaf, Node};
-use super::slab::Slab;
+use super::entry::Entry;
+use super::keys::CAP;
+use super::leaves::{Leaf, Leaves, below};
+use super::node::{Node, Subtree};
+use crate::mvcc::version::Key;
 
 /// Fill of a bulk-loaded node. Leaves some space for inserts.
-const BUILT: usize = CAP * 7 / 8;
+pub(super) const BUILT: usize = CAP * 7 / 8;
+
+/// A number of keys, and how many of them are live.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Counts {
+    pub keys: u64,
+    pub live: u64,
+}
 
 #[derive(Debug)]
 pub(super) struct Tree {
-    root: Node,
+    pub root: Subtree,
+    pub leaves: Leaves,
+}
+
+impl Default for Tree {
+    fn default() -> Self {
+        Self::build(Leaves::default(), Vec::new())
+    }
 }
 
 impl Tree {
-    pub fn new() -> Self {
-        Self {
-            root: Node::Leaf(Box::new(Leaf::new())),
-        }
-    }
-
-    /// Bulk-loads a tree in linear time from entries in key order.
-    pub fn build(slab: &Slab, ids: &[u32]) -> Self {
-        // The nodes of the current level, each with its smallest key.
-        let mut level = Vec::new();
-        for group in even_groups(ids) {
-            let least = slab[group[0]].key().clone();
-            level.push((least, Node::Leaf(Box::new(Leaf::of(slab, group)))));
-        }
+    /// `level` has all of `leaves` in key order, each with the separator before it.
+    pub fn build(mut leaves: Leaves, mut level: Vec<(Key, Subtree)>) -> Self {
         while level.len() > 1 {
             let groups = level.len().div_ceil(BUILT);
             let mut rest = level.into_iter();
-            let mut above = Vec::with_capacity(groups);
-            for group in 0..groups {
+            let parent = |group| {
                 let take = rest.len().div_ceil(groups - group);
-                let (mut seps, kids): (Vec<_>, Vec<_>) = rest.by_ref().take(take).unzip();
-                let least = seps.remove(0);
-                above.push((least, Node::Inner(Box::new(Inner::of(seps, kids)))));
-            }
-            level = above;
+                let (keys, children): (Vec<_>, Vec<_>) = rest.by_ref().take(take).unzip();
+                (keys[0].clone(), Subtree::inner(&keys[1..], children))
+            };
+            level = (0..groups).map(parent).collect();
         }
-        level
-            .pop()
-            .map_or_else(Self::new, |(_, root)| Self { root })
+        let root = level.pop().map(|(_, root)| root).unwrap_or_else(|| {
+            let empty = leaves.add(&[], &[], [0; 2]);
+            Subtree::leaf(&leaves, empty, 0)
+        });
+        Self { root, leaves }
     }
 
-    pub fn find(&self, slab: &Slab, key: &[u8]) -> Option<u32> {
-        let mut node = &self.root;
-        loop {
-            match node {
-                Node::Inner(inner) => node = &inner.kids[inner.child(key)],
-                Node::Leaf(leaf) => {
-                    let place = leaf.heads.find(key, |i| slab.key(leaf.ids[i]))?;
-                    return Some(leaf.ids[place]);
-                }
-            }
-        }
+    pub fn find(&self, key: &[u8]) -> Option<(u32, &Entry)> {
+        let leaf = self.descend(key, |_| {});
+        let id = leaf.ids()[leaf.keys.search(key).ok()?];
+        Some((id, &self.leaves.entries[id]))
     }
 
-    pub fn insert(&mut self, slab: &Slab, id: u32) {
-        if let Some((sep, right)) = self.root.insert(slab, id) {
-            let left = std::mem::replace(&mut self.root, Node::Leaf(Box::new(Leaf::new())));
-            self.root = Node::Inner(Box::new(Inner::of(vec![sep], vec![left, right])));
+    /// See [`Subtree::update`].
+    pub fn update<T>(
+        &mut self,
+        key: &[u8],
+        newest: i64,
+        change: impl FnOnce(u32, &mut Entry) -> T,
+    ) -> T {
+        let (mut change, mut result) = (Some(change), None);
+        let mut once = |id, entry: &mut Entry| result = change.take().map(|it| it(id, entry));
+        if let Some((key, right)) = self.root.update(&mut self.leaves, key, newest, &mut once) {
+            let node = std::mem::replace(&mut self.root.node, Node::Leaf(0));
+            self.root = Subtree::inner(&[key], vec![Subtree { node, ..self.root }, right]);
         }
-    }
-
-    pub fn remove(&mut self, slab: &Slab, id: u32) {
-        self.root.remove(slab, id);
-        while let Node::Inner(inner) = &mut self.root
-            && inner.kids.len() == 1
+        while let Node::Inner(inner) = &mut self.root.node
+            && inner.children.len() == 1
         {
-            self.root = inner.kids.remove(0);
+            self.root = inner.children.remove(0);
         }
-    }
-
-    pub fn set_live(&mut self, slab: &Slab, id: u32) {
-        self.root.set_live(slab, id);
+        result.expect("each key has a leaf")
     }
 
     pub fn counts(&self) -> Counts {
-        self.root.counts()
+        Counts {
+            keys: self.root.keys.into(),
+            live: self.root.live.into(),
+        }
     }
 
     /// Counts the keys less than `key`.
-    pub fn rank(&self, slab: &Slab, key: &[u8]) -> Counts {
-        let mut below = Counts::default();
-        let mut node = &self.root;
+    pub fn rank(&self, key: &[u8]) -> Counts {
+        let (mut keys, mut live) = (0, 0);
+        let leaf = self.descend(key, |it| (keys, live) = (keys + it.keys, live + it.live));
+        let (Ok(place) | Err(place)) = leaf.keys.search(key);
+        Counts {
+            keys: u64::from(keys) + place as u64,
+            live: u64::from(live + (leaf.live & below(place)).count_ones()),
+        }
+    }
+
+    /// Calls `f` with each id, key and entry from `from` to just before `end`, until it breaks.
+    /// Leaves out the subtrees that `wants` rejects.
+    pub fn walk<'a>(
+        &'a self,
+        (from, end): (&[u8], Option<&[u8]>),
+        wants: impl Fn(&Subtree) -> bool,
+        mut f: impl FnMut(u32, &[u8], &'a Entry) -> ControlFlow<()>,
+    ) {
+        let _ = self
+            .root
+            .walk(&self.leaves, from, &wants, &mut |leaf, first| {
+                let len = leaf.keys.len();
+                let (Ok(end) | Err(end)) = end.map_or(Err(len), |end| leaf.keys.search(end));
+                self.leaves.visit(leaf, first..end, &mut f)?;
+                match end < len {
+                    true => ControlFlow::Break(()),
+                    false => ControlFlow::Continue(()),
+                }
+            });
+    }
+
+    /// The leaf of `key`. `passed` gets the subtrees that have all keys before that leaf.
+    fn descend(&self, key: &[u8], mut passed: impl FnMut(&Subtree)) -> &Leaf {
+        let mut node = &self.root.node;
         loop {
             match node {
+                Node::Leaf(number) => return self.leaves.get(*number),
                 Node::Inner(inner) => {
                     let place = inner.child(key);
-                    below = below.plus(inner.before(place));
-                    node = &inner.kids[place];
-                }
-                Node::Leaf(leaf) => {
-                    let (Ok(place) | Err(place)) = leaf.search(slab, key);
-                    let mask = if place == CAP {
-                        u64::MAX
-                    } else {
-                        (1 << place) - 1
-                    };
-                    let live = u64::from((leaf.live & mask).count_ones());
-                    return below.plus(Counts {
-                        keys: place as u64,
-                        live,
-                    });
+                    inner.children[..place].iter().for_each(&mut passed);
+                    node = &inner.children[place].node;
                 }
             }
         }
     }
-
-    /// Calls `f` with each entry in key order. `from` is the lower bound, as (key, inclusive).
-    pub fn walk<F>(&self, slab: &Slab, from: Option<(&[u8], bool)>, f: &mut F) -> ControlFlow<()>
-    where
-        F: FnMut(u32) -> ControlFlow<()>,
-    {
-        self.root.walk(slab, from, f)
-    }
-
-    pub fn memory_bytes(&self) -> usize {
-        node_bytes(&self.root)
-    }
-
-    pub fn check(&self, slab: &Slab) -> Result<(), String> {
-        check_node(slab, &self.root, true).map(|_| ())
-    }
-}
-
-/// Splits `ids` into nearly equal groups, so that no bulk-loaded node is underfull.
-fn even_groups(ids: &[u32]) -> impl Iterator<Item = &[u32]> {
-    let groups = ids.len().div_ceil(BUILT);
-    let mut rest = ids;
-    (0..groups).map(move |group| {
-        let (taken, left) = rest.split_at(rest.len().div_ceil(groups - group));
-        rest = left;
-        taken
-    })
-}
-
-fn node_bytes(node: &Node) -> usize {
-    match node {
-        Node::Leaf(_) => size_of::<Leaf>(),
-        Node::Inner(inner) => {
-            let own = size_of::<Inner>() + CAP * (16 + size_of::<Node>() + 4 + 4);
-            // All children are of the same kind, so leaves can be counted without visiting them.
-            match inner.kids.first() {
-                Some(Node::Leaf(_)) => own + inner.kids.len() * size_of::<Leaf>(),
-                _ => own + inner.kids.iter().map(node_bytes).sum::<usize>(),
-            }
-        }
-    }
-}
-
-/// Checks a subtree; returns its depth, and its first and last entry.
-fn check_node(slab: &Slab, node: &Node, root: bool) -> Result<(usize, u32, u32), String> {
-    match node {
-        Node::Leaf(leaf) => {
-            leaf.heads.check(|i| slab.key(leaf.ids[i]))?;
-            for (place, &id) in leaf.ids().iter().enumerate() {
-                if (leaf.live >> place) & 1 != u64::from(slab[id].is_alive()) {
-                    return Err(format!("the living bit of entry {id} is wrong"));
-                }
-            }
-            if leaf.heads.len() < CAP && leaf.live >> leaf.heads.len() != 0 {
-                return Err("living bits beyond the entries".into());
-            }
-            match (leaf.ids().first(), leaf.ids().last()) {
-                (Some(&first), Some(&last)) => Ok((0, first, last)),
-                _ if root => Ok((0, 0, 0)),
-                _ => Err("an empty leaf".into()),
-            }
-        }
-        Node::Inner(inner) => check_inner(slab, inner, root),
-    }
-}
-
-fn check_inner(slab: &Slab, inner: &Inner, root: bool) -> Result<(usize, u32, u32), String> {
-    inner.heads.check(|i| &inner.seps[i])?;
-    let count = inner.kids.len();
-    if count > CAP || inner.seps.len() + 1 != count || inner.heads.len() + 1 != count {
-        return Err(format!("{count} children, {} separators", inner.seps.len()));
-    }
-    if root && count < 2 {
-        return Err("a root with one child".into());
-    }
-    let mut ends = Vec::new();
-    for (place, kid) in inner.kids.iter().enumerate() {
-        let (depth, first, last) = check_node(slab, kid, false)?;
-        let counts = kid.counts();
-        if counts.keys != u64::from(inner.keys[place]) {
-            return Err(format!("child {place} counts {} keys", inner.keys[place]));
-        }
-        if counts.live != u64::from(inner.live[place]) {
-            return Err(format!(
-                "child {place} counts {} living keys",
-                inner.live[place]
-            ));
-        }
-        if place > 0 && slab.key(first) < &*inner.seps[place - 1] {
-            return Err(format!("child {place} reaches below its separator"));
-        }
-        if place + 1 < count && slab.key(last) >= &*inner.seps[place] {
-            return Err(format!("child {place} reaches above its separator"));
-        }
-        ends.push((depth, first, last));
-    }
-    if ends.iter().any(|end| end.0 != ends[0].0) {
-        return Err("leaves at different depths".into());
-    }
-    Ok((ends[0].0 + 1, ends[0].1, ends[count - 1].2))
 }

@@ -32,104 +32,76 @@ fn page(block: u32) -> Page {
     })
 }
 
-fn has(cache: &PageCache, block: u32) -> bool {
-    cache.places.contains_key(&id(block))
+fn has(cache: &PageCache, blocks: std::ops::Range<u32>) -> bool {
+    blocks
+        .into_iter()
+        .all(|block| cache.peek(id(block)).is_some())
+}
+
+fn fill(cache: &mut PageCache, blocks: std::ops::Range<u32>, access: Access) {
+    for block in blocks {
+        cache.insert(id(block), page(block), access);
+        assert!(cache.bytes() <= cache.bytes_max);
+        assert_eq!(cache.bytes(), cache.entries.len() * BLOCK_BYTES);
+    }
 }
 
 #[test]
-fn cache_stays_within_capacity() {
-    let mut cache = PageCache::new(5 * BLOCK_BYTES, 5 * BLOCK_BYTES);
-    for block in 0..1000 {
-        cache.insert(id(block % 37), page(block % 37));
-        assert!(cache.bytes() <= 5 * BLOCK_BYTES);
-        let held = (0..37).filter(|block| has(&cache, *block)).count();
-        assert_eq!(held * BLOCK_BYTES, cache.bytes());
-        for block in 0..37 {
-            if has(&cache, block) {
-                let value = cache.places.get(&id(block)).map(|at| &cache.entries[*at]);
-                let entry = value.unwrap().as_ref().unwrap();
-                assert_eq!(entry.page.value(0).unwrap(), block.to_le_bytes()[..]);
-            }
+fn lists_and_writes_leave_the_pages_of_gets() {
+    let mut cache = PageCache::new(80 * BLOCK_BYTES, 80 * BLOCK_BYTES);
+    fill(&mut cache, 0..30, Access::Get);
+    fill(&mut cache, 30..60, Access::Once);
+    (30..60).for_each(|block| assert!(cache.get(id(block), Access::Get).is_some()));
+    fill(&mut cache, 100..1000, Access::List);
+    fill(&mut cache, 1000..2000, Access::Once);
+    assert!(has(&cache, 0..60) && has(&cache, 990..1000) && has(&cache, 1990..2000));
+}
+
+#[test]
+fn page_in_use_outlasts_others_of_its_kind() {
+    for access in [Access::List, Access::Get] {
+        let mut cache = PageCache::new(4 * BLOCK_BYTES, 0);
+        for block in 0..100 {
+            fill(&mut cache, block..block + 1, access);
+            assert!(
+                cache.get(id(0), access).is_some(),
+                "evicted by page {block}"
+            );
         }
     }
-    assert!(cache.entries.len() <= 7, "places are used again");
 }
 
 #[test]
-fn hot_page_survives_scan() {
-    let mut cache = PageCache::new(4 * BLOCK_BYTES, 4 * BLOCK_BYTES);
-    cache.insert(id(0), page(0));
-    for block in 1..100 {
-        cache.insert(id(block), page(block));
-        assert!(cache.get(id(0)).is_some(), "evicted by page {block}");
-    }
-}
-
-#[test]
-fn pinned_pages_are_not_evicted() {
+fn pinned_pages_stay_and_evict_nothing() {
     let mut cache = PageCache::new(2 * BLOCK_BYTES, 0);
-    for block in 0..6 {
-        cache.pin(id(block), page(block));
-    }
-    cache.pin(id(0), page(0));
-    assert!((0..6).all(|block| has(&cache, block)));
-    for block in 0..6 {
-        cache.unpin(id(block));
-    }
-    assert_eq!(cache.bytes(), 2 * BLOCK_BYTES);
-    assert!(has(&cache, 0), "still pinned once");
+    fill(&mut cache, 6..8, Access::Get);
+    (0..6)
+        .chain([0])
+        .for_each(|block| cache.pin(id(block), page(block)));
+    assert!(has(&cache, 0..8));
+    (0..6).for_each(|block| cache.unpin(id(block)));
+    assert!(has(&cache, 0..1), "still pinned once");
     cache.unpin(id(0));
-    cache.unpin(id(0));
+    assert!(has(&cache, 6..8) && cache.bytes() == 2 * BLOCK_BYTES);
 }
 
 #[test]
-fn removing_file_evicts_its_pages() {
-    let mut cache = PageCache::new(100 * BLOCK_BYTES, 100 * BLOCK_BYTES);
-    cache.insert(id(0), page(0));
+fn removed_pages_leave_nothing_behind() {
+    let mut cache = PageCache::new(100 * BLOCK_BYTES, 0);
+    fill(&mut cache, 0..50, Access::Get);
     cache.pin(id(1), page(1));
-    cache.insert(PageId { file: 2, block: 0 }, page(0));
-    cache.remove_file(1);
-    assert_eq!(cache.bytes(), BLOCK_BYTES);
-    assert!(cache.get(id(0)).is_none());
-    assert!(cache.get(PageId { file: 2, block: 0 }).is_some());
+    cache.remove((0..49).map(id));
     cache.unpin(id(1));
+    assert!(has(&cache, 49..50) && cache.bytes() == BLOCK_BYTES);
+    assert_eq!(cache.queues[Access::Get as usize].pages.len(), 1);
 }
 
 #[test]
-fn unread_pages_have_separate_limit() {
+fn pages_that_are_used_once_have_their_own_limit() {
     let mut cache = PageCache::new(100 * BLOCK_BYTES, 3 * BLOCK_BYTES);
     for block in 0..50 {
-        cache.insert(id(block), page(block));
-        assert!(cache.bytes() <= 3 * BLOCK_BYTES);
+        fill(&mut cache, block..block + 1, Access::Once);
+        cache.get(id(block), Access::Once);
     }
-    assert!((47..50).all(|block| has(&cache, block)), "the newest stay");
-    for block in 100..150 {
-        cache.insert(id(block), page(block));
-        assert!(cache.get(id(block)).is_some());
-        cache.pin(id(block + 100), page(block + 100));
-        cache.unpin(id(block + 100));
-    }
-    // 50 that were read after they had been written, 47 from the disk, and the unread ones.
-    assert_eq!(cache.bytes(), 100 * BLOCK_BYTES);
-    assert!((100..150).filter(|block| has(&cache, *block)).count() >= 47);
-    assert_eq!(cache.unread.get(), unread(&cache));
-}
-
-#[test]
-fn write_queue_stays_bounded() {
-    let mut cache = PageCache::new(4 * BLOCK_BYTES, 4 * BLOCK_BYTES);
-    // A page that is never read stays at the front of the write queue.
-    for block in 0..10_000 {
-        cache.insert(id(block), page(block));
-        if block % 100 > 0 {
-            cache.get(id(block));
-        }
-        assert_eq!(cache.unread.get(), unread(&cache));
-    }
-    assert!(cache.written.len() <= 100 && cache.entries.len() <= 6);
-}
-
-fn unread(cache: &PageCache) -> usize {
-    let unread = cache.entries.iter().flatten().filter(|e| !e.read.get());
-    unread.map(Entry::bytes).sum()
+    assert!(has(&cache, 47..50) && cache.bytes() == 3 * BLOCK_BYTES);
 }

@@ -8,14 +8,14 @@ use futures::lock::Mutex;
 
 use super::error::PageError;
 use super::seal::Writer;
-use super::{Damage, Inner, PageFile, PageOptions, Pages, weight};
+use super::{Damage, Inner, PageFile, PageOptions, Pages, Referenced, weight};
 use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
 use crate::format::checkpoint::FileImage;
 use crate::format::fault::{Fault, IoContext, join};
 use crate::ids::ShardId;
 use crate::limits::BLOCK_BYTES;
 use crate::mvcc::page_cache::PageCache;
-use crate::mvcc::version::PageSlot;
+use crate::mvcc::version::{PageId, PageSlot};
 
 /// The pages directory, relative to the disk's root. It has one subdirectory per shard.
 pub const DIR: &str = "pages";
@@ -54,6 +54,7 @@ impl<D: Disk> Pages<D> {
             damage: Damage::default(),
             next_file: Cell::new(next_file.max(last)),
             reads: Cell::new(0),
+            totals: Cell::new(None),
             open_file: Cell::new(None),
             writer: Mutex::new(Writer::new(None)),
         };
@@ -63,12 +64,21 @@ impl<D: Disk> Pages<D> {
         })
     }
 
+    /// Takes what is live from the index that was loaded.
+    pub fn set_referenced(&self, mut referenced: Referenced) {
+        for (number, file) in &mut *self.inner.files.borrow_mut() {
+            (file.image.live, file.starts) = referenced.take(*number);
+        }
+        self.inner.totals.take();
+    }
+
     /// Counts `slot` as garbage, after its version was compacted, dropped or moved.
     pub fn dead(&self, slot: &PageSlot) {
         if let Some(file) = self.inner.files.borrow_mut().get_mut(&slot.page.file) {
             let live = &mut file.image.live;
             debug_assert!(*live >= weight(slot.len), "more garbage than records");
             *live = live.saturating_sub(weight(slot.len));
+            self.inner.totals.take();
         }
     }
 
@@ -85,23 +95,39 @@ impl<D: Disk> Pages<D> {
                 .values()
                 .find(due)
                 .map(|f| f.image);
-            let Some(FileImage { number: file, .. }) = found else {
+            let Some(FileImage {
+                number: file,
+                blocks,
+                ..
+            }) = found
+            else {
                 return Ok(removed);
             };
             remove(&self.inner.disk, &self.inner.path(file)).await?;
             self.inner.files.borrow_mut().remove(&file);
+            self.inner.totals.take();
             self.inner.handles.borrow_mut().retain(|held| *held != file);
-            self.inner.cache.borrow_mut().remove_file(file);
+            self.inner
+                .cache
+                .borrow_mut()
+                .remove((0..blocks).map(|block| PageId { file, block }));
             self.inner.damage.remove_file(file);
             removed += 1;
         }
     }
 
-    /// All page files in ascending order, for a checkpoint, which recomputes `live` for its footer.
-    /// All listed blocks are durable.
+    /// All page files in ascending order. All listed blocks are durable.
     pub fn files(&self) -> Vec<FileImage> {
+        self.files_of(0)
+    }
+
+    /// The same without those that are removed once checkpoint `generation` is durable.
+    pub fn files_of(&self, generation: u64) -> Vec<FileImage> {
         let files = self.inner.files.borrow();
-        files.values().map(|file| file.image).collect()
+        let kept = files
+            .values()
+            .filter(|it| it.retired.is_none_or(|begun| begun >= generation));
+        kept.map(|file| file.image).collect()
     }
 
     /// The number of the next page file to create, for the manifest.

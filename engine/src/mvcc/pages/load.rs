@@ -5,14 +5,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use futures::future::{FutureExt, LocalBoxFuture, Shared, WeakShared};
-use futures::stream::{self, StreamExt, TryStreamExt};
 
 use super::error::PageError;
+use super::read::Reader;
 use super::{Inner, Pages};
-use crate::env::{Disk, DiskFile, OpenMode};
-use crate::format::fault::{Fault, IoContext};
-use crate::format::page::{Page, PageHead};
-use crate::limits::{PAGE_BYTES, PAGE_READS_MAX};
+use crate::env::{Disk, OpenMode};
+use crate::format::fault::IoContext;
+use crate::format::page::Page;
+use crate::limits::PAGE_READS_MAX;
 use crate::mvcc::page_cache::PageCache;
 use crate::mvcc::version::PageId;
 
@@ -56,20 +56,31 @@ impl<D: Disk> Pages<D> {
             cache,
             pages: Vec::with_capacity(pages.len()),
         };
-        let mut loads = stream::iter(pages)
-            .map(|&id| async move { Ok::<_, PageError>((id, self.page(id).await?)) })
-            .buffered(PAGE_READS_MAX);
-        while let Some((id, page)) = loads.try_next().await? {
+        let mut pin = |id, page| {
             pinned.cache.borrow_mut().pin(id, page);
             pinned.pages.push(id);
+        };
+        if let [id] = *pages {
+            pin(id, self.page(id).await?);
+            return Ok(pinned);
         }
-        drop(loads);
-        Ok(pinned)
+        let (mut ids, mut failure) = (pages.to_vec(), None);
+        ids.sort_unstable();
+        ids.dedup();
+        let cached = |id| self.inner.cache.borrow().peek(id).cloned();
+        ids.retain(|id| cached(*id).map(|page| pin(*id, page)).is_none());
+        self.inner.reads.update(|reads| reads + ids.len() as u64);
+        let mut take = |id, page: Result<Page, PageError>| match page {
+            Ok(page) => pin(id, page.detached()),
+            Err(error) => failure = Some(error),
+        };
+        Box::pin(Reader(&self.inner).read_each(&ids, PAGE_READS_MAX, &mut take)).await;
+        failure.map_or(Ok(pinned), Err)
     }
 
     /// Returns a page from the cache or the disk, without adding it to the cache.
-    pub(super) async fn page(&self, id: PageId) -> Result<Page, PageError> {
-        if let Some(page) = self.inner.cache.borrow_mut().get(id) {
+    async fn page(&self, id: PageId) -> Result<Page, PageError> {
+        if let Some(page) = self.inner.cache.borrow().peek(id) {
             return Ok(page.clone());
         }
         let running = self
@@ -86,7 +97,7 @@ impl<D: Disk> Pages<D> {
         let inner = Rc::clone(&self.inner);
         let read = async move {
             inner.reads.set(inner.reads.get().wrapping_add(1));
-            let read = inner.read(id).await;
+            let read = Reader(&inner).read(id).await;
             inner.loading.borrow_mut().remove(&id);
             read
         };
@@ -98,36 +109,6 @@ impl<D: Disk> Pages<D> {
 }
 
 impl<D: Disk> Inner<D> {
-    /// Reads and verifies a page, and records it as damaged if that fails.
-    pub(super) async fn read(&self, id: PageId) -> Result<Page, PageError> {
-        let file = self.handle(id).await?;
-        self.read_from(&file, id).await.map_err(|fault| {
-            if !self.files.borrow().contains_key(&id.file) {
-                return PageError::Gone { file: id.file };
-            }
-            self.damage.note(id, &fault);
-            fault.into()
-        })
-    }
-
-    async fn read_from(&self, file: &D::File, id: PageId) -> Result<Page, Fault> {
-        let (path, place) = (self.path(id.file), self.place(id));
-        // Nearly all pages fit in this size, so one read usually suffices.
-        let read = file.read(place.offset(), PAGE_BYTES).await;
-        let mut image = read.io_context("read", &path)?;
-        let len = PageHead::read(&image, &path, &place)?.bytes;
-        if len > PAGE_BYTES {
-            let read = file.read(place.offset(), len).await;
-            image = read.io_context("read", &path)?;
-        } else if len * 2 <= image.len() {
-            // Do not keep a large buffer alive for a small page.
-            image = bytes::Bytes::copy_from_slice(&image[..len]);
-        } else {
-            image.truncate(len);
-        }
-        Page::new(image, &path, &place)
-    }
-
     /// An open handle for reading the file of `page`.
     pub(super) async fn handle(&self, page: PageId) -> Result<D::File, PageError> {
         let file = page.file;

@@ -14,9 +14,13 @@
 
 mod damage;
 mod error;
+mod fetch;
 mod files;
 mod load;
+mod read;
+mod referenced;
 mod rewrite;
+mod scan;
 mod seal;
 
 use std::cell::{Cell, Ref, RefCell};
@@ -40,12 +44,16 @@ use crate::limits::{
     BLOCK_BYTES, PAGE_CACHE_BYTES_MIN, PAGE_CACHE_UNREAD_BYTES, PAGE_FILE_BYTES, PAGE_HANDLES_MAX,
 };
 
-pub use damage::{Damage, Scan};
+pub use super::page_cache::Access;
+pub use damage::Damage;
 pub use error::PageError;
+pub use fetch::{Fetch, HeldPages, Reading};
 pub(crate) use files::path;
 pub use files::{DIR, any_file};
 pub use load::Pinned;
+pub use referenced::Referenced;
 pub use rewrite::{FileWork, RecordChunk};
+pub use scan::Scan;
 pub use seal::Source;
 
 /// One version of a key with its value, as passed to sealing and read back for rewriting.
@@ -71,7 +79,7 @@ pub struct PageOptions {
     pub identity: Identity,
     /// Size limit of the page cache. Defaults to [`PAGE_CACHE_BYTES_MIN`].
     pub cache_bytes: usize,
-    /// The part of it that pages may use before they have been read.
+    /// The part of it for pages that no client has got or listed.
     pub unread_bytes: usize,
     /// Size at which a new page file is started: [`PAGE_FILE_BYTES`], or less on a small disk.
     pub file_bytes: u64,
@@ -127,6 +135,7 @@ impl<D: Disk> Clone for Pages<D> {
 pub(super) struct PageFile<F> {
     /// Its sealed blocks, all durable, and the weight of the records in them.
     pub(super) image: FileImage,
+    starts: referenced::Starts,
     /// Opened at first use.
     pub(super) handle: Option<F>,
     /// If retired, the generation of the newest checkpoint that had been started at the time.
@@ -139,6 +148,7 @@ impl<F> PageFile<F> {
     pub(super) fn new(image: FileImage) -> Self {
         Self {
             image,
+            starts: referenced::Starts::default(),
             handle: None,
             retired: None,
             damaged: false,
@@ -159,6 +169,8 @@ struct Inner<D: Disk> {
     damage: Damage,
     next_file: Cell<u32>,
     reads: Cell<u64>,
+    /// The sums over `files`, which every batch asks for, until they change.
+    totals: Cell<Option<PageStats>>,
     /// The file that the next seal appends to.
     open_file: Cell<Option<u32>>,
     writer: Mutex<Writer<D::File>>,
@@ -173,18 +185,19 @@ impl<D: Disk> Pages<D> {
     /// The value at `slot`, which keeps its page's buffer alive.
     ///
     /// Returns `None` if the page is not cached: load it and retry.
-    pub fn peek(&self, slot: &PageSlot) -> Option<Bytes> {
-        let view = self.view();
+    pub fn peek(&self, slot: &PageSlot, access: Access) -> Option<Bytes> {
+        let view = self.view(access);
         let (page, value) = view.find(slot)?;
         Some(page.keep(value))
     }
 
     /// Borrows the cache, to read many values without reference counting each. Pages cannot be
     /// loaded or evicted meanwhile, so do not hold the view across an await.
-    pub fn view(&self) -> PagesView<'_, D> {
+    pub fn view(&self, access: Access) -> PagesView<'_, D> {
         PagesView {
             cache: self.inner.cache.borrow(),
             pages: self,
+            access,
         }
     }
 
@@ -192,7 +205,7 @@ impl<D: Disk> Pages<D> {
     #[cfg(test)]
     pub(crate) fn peek_record(&self, slot: &PageSlot) -> Option<SealRecord> {
         let cache = self.inner.cache.borrow();
-        let record = rewrite::record_of(cache.get(slot.page)?, slot.slot);
+        let record = rewrite::record_of(cache.peek(slot.page)?, slot.slot);
         if record.is_none() {
             self.note_mismatch(slot);
         }
@@ -200,6 +213,31 @@ impl<D: Disk> Pages<D> {
     }
 
     pub fn stats(&self) -> PageStats {
+        let totals = self
+            .inner
+            .totals
+            .get()
+            .unwrap_or_else(|| self.add_up_files());
+        self.inner.totals.set(Some(totals));
+        let cache = self.inner.cache.borrow();
+        PageStats {
+            cached_bytes: cache.bytes(),
+            hits: cache.hits(),
+            reads: self.inner.reads.get(),
+            ..totals
+        }
+    }
+
+    /// Limits the cache to a part of its size. To be called periodically.
+    pub fn poll_cache(&self, percent: usize) {
+        let whole = self.inner.options.cache_bytes;
+        self.inner
+            .cache
+            .borrow_mut()
+            .poll(whole - whole / 100 * (100 - percent));
+    }
+
+    fn add_up_files(&self) -> PageStats {
         let files = self.inner.files.borrow();
         let bytes = |file: &PageFile<D::File>| u64::from(file.image.blocks) * BLOCK_BYTES as u64;
         let retired = files.values().filter(|file| file.retired.is_some());
@@ -208,15 +246,20 @@ impl<D: Disk> Pages<D> {
             retired_bytes: retired.map(bytes).sum(),
             allocated_bytes: files.values().map(bytes).sum(),
             live_bytes: files.values().map(|f| f.image.live).sum(),
-            cached_bytes: self.inner.cache.borrow().bytes(),
-            hits: self.inner.cache.borrow().hits(),
-            reads: self.inner.reads.get(),
+            ..PageStats::default()
         }
     }
 
     /// Size at which a new page file is started.
     pub fn file_bytes(&self) -> u64 {
         self.inner.options.file_bytes
+    }
+
+    fn value_in<'a>(&self, page: &'a Page, slot: &PageSlot) -> Result<&'a [u8], PageError> {
+        let value = page
+            .value_ref(slot.slot)
+            .filter(|value| value.len() == slot.len as usize);
+        value.ok_or_else(|| self.mismatch(slot))
     }
 
     fn mismatch(&self, slot: &PageSlot) -> PageError {
@@ -236,6 +279,7 @@ impl<D: Disk> Pages<D> {
 pub struct PagesView<'a, D: Disk> {
     cache: Ref<'a, PageCache>,
     pages: &'a Pages<D>,
+    access: Access,
 }
 
 impl<D: Disk> PagesView<'_, D> {
@@ -245,7 +289,7 @@ impl<D: Disk> PagesView<'_, D> {
     }
 
     fn find(&self, slot: &PageSlot) -> Option<(&Page, &[u8])> {
-        let page = self.cache.get(slot.page)?;
+        let page = self.cache.get(slot.page, self.access)?;
         match page.value_ref(slot.slot) {
             Some(value) if value.len() == slot.len as usize => Some((page, value)),
             _ => {

@@ -2,13 +2,14 @@
 //! background task reseals the live records and then retires the file.
 
 use super::error::PageError;
+use super::read::Reader;
 use super::{PageFile, Pages, SealRecord};
 use crate::env::{Disk, DiskFile};
 use crate::format::fault::IoContext;
 use crate::format::page::{Page, PageHead};
 use crate::ids::Revision;
 use crate::limits::{BLOCK_BYTES, WRITE_BYTES};
-use crate::mvcc::version::{PageId, PageSlot};
+use crate::mvcc::version::{Key, PageId, PageSlot};
 
 /// Small files are merged automatically once there are this many.
 const SMALL_FILES: usize = 8;
@@ -23,10 +24,10 @@ pub struct FileWork {
     pub total: u64,
 }
 
-/// A page of records, read back for rewriting.
+/// The records of some pages, read back for rewriting.
 #[derive(Clone, Debug)]
 pub struct RecordChunk {
-    /// All records of the page, live or not, with their slots, in revision order.
+    /// Live or not, with their slots.
     pub records: Vec<(PageSlot, SealRecord)>,
     /// First block of the next page; `None` at the end of the file.
     pub next: Option<u32>,
@@ -119,21 +120,22 @@ impl<D: Disk> Pages<D> {
         file.damaged
     }
 
-    /// Reads the records of the page at `block` for rewriting, without caching it. Start at block
-    /// 0.
+    /// Reads the records of some pages from `block` on, without caching them. Start at block 0.
     ///
     /// The caller reseals the records that the index still references here, updates the index, and
     /// then calls [`Pages::retire`].
     pub async fn records(&self, file: u32, block: u32) -> Result<RecordChunk, PageError> {
-        let page = PageId { file, block };
-        let content = self.page(page).await?;
-        let records = (0..content.records()).filter_map(|slot| {
-            let record = record_of(&content, slot)?;
-            let len = record.value.len() as u32;
-            Some((PageSlot { page, slot, len }, record))
+        let (pages, next) = Reader(&self.inner)
+            .read_onward(PageId { file, block })
+            .await?;
+        let records = pages.iter().flat_map(|&(page, ref content)| {
+            (0..content.records()).filter_map(move |slot| {
+                let record = record_of(content, slot)?;
+                let len = record.value.len() as u32;
+                Some((PageSlot { page, slot, len }, record))
+            })
         });
         let records = records.collect();
-        let next = block + (content.image().len() / BLOCK_BYTES) as u32;
         let next = Some(next).filter(|next| *next < self.inner.blocks(file));
         Ok(RecordChunk { records, next })
     }
@@ -143,6 +145,7 @@ impl<D: Disk> Pages<D> {
     pub fn retire(&self, file: u32, begun: u64) {
         if let Some(file) = self.inner.files.borrow_mut().get_mut(&file) {
             file.image.live = 0;
+            self.inner.totals.take();
             file.retired.get_or_insert(begun);
         }
     }
@@ -152,7 +155,7 @@ impl<D: Disk> Pages<D> {
 pub(super) fn record_of(page: &Page, slot: u32) -> Option<SealRecord> {
     let record = page.record(slot)?;
     Some(SealRecord {
-        key: record.key.into(),
+        key: Key::from_slice(record.key),
         revision: Revision::new(record.main, record.sub),
         create_revision: record.create_revision,
         version: record.version,

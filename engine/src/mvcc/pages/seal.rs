@@ -6,13 +6,13 @@ use std::collections::VecDeque;
 use bytes::{Buf, Bytes};
 
 use super::error::PageError;
-use super::{Inner, PageFile, Pages, SealRecord, weight};
+use super::{Access, Inner, PageFile, Pages, SealRecord, weight};
 use crate::env::{Disk, DiskFile, OpenMode};
 use crate::error::Class;
 use crate::format::checkpoint::FileImage;
 use crate::format::fault::{Fault, IoContext};
-use crate::format::page::{PAGE_CAPACITY_BYTES, Page, PageDraft, Record, record_bytes};
-use crate::limits::{BLOCK_BYTES, PAGE_FILE_BYTES, WRITE_BYTES};
+use crate::format::page::{Page, PageDraft, Record, is_full, record_bytes};
+use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_FILE_BYTES, WRITE_BYTES};
 use crate::mvcc::version::{PageId, PageSlot};
 
 const _: () = assert!(PAGE_FILE_BYTES / BLOCK_BYTES as u64 <= u32::MAX as u64 / 2);
@@ -45,7 +45,7 @@ struct OpenFile<F> {
 pub trait Source {
     /// Calls `make` with the next page's records, or does nothing if none are left. They must be
     /// non-empty and in ascending revision order. Only a single record may exceed
-    /// [`PAGE_CAPACITY_BYTES`].
+    /// [`crate::format::page::PAGE_CAPACITY_BYTES`].
     fn page(&mut self, make: &mut dyn FnMut(&[Record<'_>]));
 }
 
@@ -137,8 +137,8 @@ impl<D: Disk> Pages<D> {
     }
 
     /// Writes the records from `source` into pages and returns their slots in the same order. On
-    /// return the pages are durable and have been added to the cache. `pause` is awaited after each
-    /// page so that other tasks can run.
+    /// return the pages are durable and have been added to the cache. `pause` is awaited every few
+    /// pages so that other tasks can run.
     ///
     /// Seals are serialized. Pages are written [`WRITE_BYTES`] at a time and stay in memory until
     /// the seal completes.
@@ -187,13 +187,17 @@ impl<D: Disk> Inner<D> {
         source: &mut impl Source,
         pause: &impl AsyncFn(),
     ) -> Result<Sealed, PageError> {
-        let mut sealed = Sealed::default();
+        let (mut sealed, mut bytes) = (Sealed::default(), 0);
         loop {
             let mut drafted = None;
             source.page(&mut |records| drafted = Some(Drafted::new(records)));
             let Some(drafted) = drafted else { break };
+            bytes += drafted.draft.blocks() as usize * BLOCK_BYTES;
             self.add_page(writer, drafted, &mut sealed).await?;
-            pause().await;
+            if bytes >= PAGE_BYTES {
+                bytes = 0;
+                pause().await;
+            }
         }
         if let Some(open) = &mut writer.open {
             self.flush(open).await?;
@@ -315,8 +319,10 @@ impl<D: Disk> Inner<D> {
             file.image.blocks = id.block + blocks;
             file.image.total += total;
             file.image.live += total;
-            cache.insert(id, page);
+            file.starts.add(id.block);
+            cache.insert(id, page, Access::Once);
         }
+        self.totals.take();
         sealed.slots
     }
 
@@ -340,11 +346,12 @@ impl<D: Disk> Inner<D> {
 fn page_end(records: &[SealRecord]) -> usize {
     let mut bytes = 0;
     for (at, record) in records.iter().enumerate() {
-        bytes += record_bytes(record.key.len(), record.value.len());
+        let more = record_bytes(record.key.len(), record.value.len());
         let falls = at > 0 && record.revision <= records[at - 1].revision;
-        if at > 0 && (falls || bytes > PAGE_CAPACITY_BYTES) {
+        if falls || is_full(bytes, more) {
             return at;
         }
+        bytes += more;
     }
     records.len()
 }

@@ -79,7 +79,7 @@ fn expect(
     assert_eq!(records.len(), slots.len());
     for (record, slot) in records.iter().zip(slots) {
         let pinned = disk.run(pages.load(slot.page)).unwrap().unwrap();
-        assert_eq!(pages.peek(slot).unwrap(), record.value);
+        assert_eq!(pages.peek(slot, Access::Get).unwrap(), record.value);
         assert_eq!(&pages.peek_record(slot).unwrap(), record);
         drop(pinned);
     }
@@ -94,11 +94,15 @@ fn sealed_records_are_cached_and_survive_crash() {
         .collect();
     let slots = seal(&disk, &pages, &records);
     for (record, slot) in records.iter().zip(&slots) {
-        assert_eq!(pages.peek(slot).unwrap(), record.value, "just sealed");
+        assert_eq!(
+            pages.peek(slot, Access::Get).unwrap(),
+            record.value,
+            "just sealed"
+        );
     }
     disk.crash();
     let again = reopen(&disk, &pages);
-    assert!(again.peek(&slots[0]).is_none());
+    assert!(again.peek(&slots[0], Access::Get).is_none());
     expect(&disk, &again, &records, &slots);
 }
 
@@ -115,11 +119,11 @@ fn value_outlives_page_eviction() {
         .unwrap();
     let records: Vec<_> = (2..200).map(|main| record(main, 3000)).collect();
     let slots = seal(&disk, &pages, &records);
-    let held = pages.peek(slots.last().unwrap()).unwrap();
+    let held = pages.peek(slots.last().unwrap(), Access::Get).unwrap();
     expect(&disk, &pages, &records, &slots);
     assert!(
-        pages.peek(&slots[0]).is_none(),
-        "the cache is one page large"
+        pages.peek(&slots[0], Access::Get).is_none(),
+        "the cache holds few pages"
     );
     assert_eq!(held, records.last().unwrap().value);
     assert!(pages.stats().cached_bytes <= PAGE_BYTES);
@@ -141,7 +145,7 @@ fn load_all_pins_pages_until_dropped() {
     let wanted: Vec<_> = slots.iter().map(|slot| slot.page).collect();
     let pinned = disk.run(pages.load_all(&wanted)).unwrap().unwrap();
     for (record, slot) in records.iter().zip(&slots) {
-        assert_eq!(pages.peek(slot).unwrap(), record.value);
+        assert_eq!(pages.peek(slot, Access::Get).unwrap(), record.value);
     }
     drop(pinned);
     assert_eq!(pages.stats().cached_bytes, 0);

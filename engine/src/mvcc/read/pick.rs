@@ -1,10 +1,9 @@
 //! Decides from the indexes alone which pairs a range returns, and in what order.
 
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
-use std::ops::ControlFlow;
-use std::vec;
+use std::ops::{ControlFlow, Range};
 
 use super::{Filter, Sort, SortTarget};
 use crate::error::Error;
@@ -12,6 +11,7 @@ use crate::ids::ShardId;
 use crate::keys::KeyRange;
 use crate::limits::READ_TURN_KEYS;
 use crate::mvcc::index::Counter;
+use crate::mvcc::version::PageSlot;
 use crate::mvcc::{Index, Key};
 
 /// What each shard looks for.
@@ -20,7 +20,8 @@ pub struct Search {
     pub range: KeyRange,
     pub rev: i64,
     pub filter: Filter,
-    /// Not by value, which the index does not have.
+    /// The index has no values, so by value stands for by page: the order in which to read them
+    /// all.
     pub sort: Sort,
     /// A shard's first pairs in that order are enough. With 0 it only counts.
     pub quota: usize,
@@ -43,28 +44,62 @@ pub struct Place {
     pub bytes: u32,
 }
 
-/// Sorts in the order of the response.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 struct Pick {
     number: i64,
-    key: Key,
-    keys_descend: bool,
+    /// In its list's keys.
+    key: Range<usize>,
     place: Place,
 }
 
-impl Ord for Pick {
-    fn cmp(&self, other: &Self) -> Ordering {
-        let by_number = self.number.cmp(&other.number);
-        by_number.then_with(|| match self.keys_descend {
-            true => other.key.cmp(&self.key),
-            false => self.key.cmp(&other.key),
-        })
+/// Sorts in the order of the response. Only one of the keys is given.
+type Rank<'a> = (i64, &'a [u8], Option<Reverse<&'a [u8]>>);
+
+impl Pick {
+    #[inline]
+    fn rank<'a>(&self, keys: &'a [u8], keys_descend: bool) -> Rank<'a> {
+        match (&keys[self.key.clone()], keys_descend) {
+            (key, false) => (self.number, key, None),
+            (key, true) => (self.number, &[], Some(Reverse(key))),
+        }
     }
 }
 
-impl PartialOrd for Pick {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
+/// Candidates of one shard.
+#[derive(Clone, Debug, Default)]
+struct List {
+    picks: Vec<Pick>,
+    keys: Vec<u8>,
+    keys_descend: bool,
+}
+
+impl List {
+    #[inline]
+    fn push(&mut self, number: i64, key: &[u8], place: Place) {
+        self.keys.extend_from_slice(key);
+        let key = self.keys.len() - key.len()..self.keys.len();
+        self.picks.push(Pick { number, key, place });
+    }
+
+    #[inline]
+    fn rank(&self, at: usize) -> Option<Rank<'_>> {
+        Some(self.picks.get(at)?.rank(&self.keys, self.keys_descend))
+    }
+
+    fn sort(&mut self) {
+        self.picks
+            .sort_unstable_by_key(|it| it.rank(&self.keys, self.keys_descend));
+    }
+
+    fn keep_first(&mut self, count: usize) {
+        let (mut picks, keys) = (
+            std::mem::take(&mut self.picks),
+            std::mem::take(&mut self.keys),
+        );
+        picks.select_nth_unstable_by_key(count, |it| it.rank(&keys, self.keys_descend));
+        for pick in picks.into_iter().take(count) {
+            self.push(pick.number, &keys[pick.key], pick.place);
+        }
     }
 }
 
@@ -72,7 +107,7 @@ impl PartialOrd for Pick {
 #[derive(Clone, Debug, Default)]
 pub struct Picks {
     /// Each is sorted.
-    lists: Vec<Vec<Pick>>,
+    lists: Vec<List>,
     /// The lowest key at which a scan in key order met its quota.
     horizon: Option<Key>,
     /// The keys in the range, regardless of quota and filter.
@@ -83,7 +118,12 @@ pub struct Picks {
 
 impl Picks {
     pub fn candidates(&self) -> usize {
-        self.lists.iter().map(Vec::len).sum()
+        self.lists.iter().map(|list| list.picks.len()).sum()
+    }
+
+    pub fn memory_bytes(&self) -> u64 {
+        let bytes = |list: &List| list.keys.len() + size_of_val(&list.picks[..]);
+        self.lists.iter().map(bytes).sum::<usize>() as u64
     }
 
     pub fn absorb(&mut self, mut other: Self) {
@@ -96,25 +136,28 @@ impl Picks {
     /// Whether the range's first `pairs` are sure to be among the candidates.
     pub fn has_first(&self, pairs: usize) -> bool {
         self.horizon.as_ref().is_none_or(|horizon| {
-            let sure = |list: &Vec<Pick>| list.partition_point(|pick| pick.key <= *horizon);
+            let sure = |list: &List| {
+                list.picks
+                    .partition_point(|it| list.keys[it.key.clone()] <= **horizon)
+            };
             self.lists.iter().map(sure).sum::<usize>() >= pairs
         })
     }
 
-    pub fn into_order(self) -> impl Iterator<Item = Place> {
-        let mut lists: Vec<vec::IntoIter<Pick>> =
-            self.lists.into_iter().map(Vec::into_iter).collect();
-        let firsts = lists.iter_mut().enumerate();
-        let firsts = firsts.filter_map(|(at, list)| Some(Reverse((list.next()?, at))));
+    /// The places in the order of the search, each with the number by which it was sorted.
+    pub fn in_order(&self) -> impl Iterator<Item = (i64, Place)> {
+        let firsts = self.lists.iter().enumerate();
+        let firsts = firsts.filter_map(|(list, it)| Some(Reverse((it.rank(0)?, list, 0))));
         let mut heap: BinaryHeap<_> = firsts.collect();
         std::iter::from_fn(move || {
             let mut least = heap.peek_mut()?;
-            let place = least.0.0.place;
-            match lists[least.0.1].next() {
-                Some(next) => least.0.0 = next,
+            let (_, list, at) = least.0;
+            match self.lists[list].rank(at + 1) {
+                Some(next) => least.0 = (next, list, at + 1),
                 None => drop(PeekMut::pop(least)),
             }
-            Some(place)
+            let pick = &self.lists[list].picks[at];
+            Some((pick.number, pick.place))
         })
     }
 
@@ -128,7 +171,7 @@ impl Picks {
 pub struct Picker<'a> {
     search: &'a Search,
     shard: ShardId,
-    list: Vec<Pick>,
+    list: List,
     /// The key to resume at; `None` for the range's start.
     next: Option<Key>,
     live: u64,
@@ -141,7 +184,7 @@ impl<'a> Picker<'a> {
         Self {
             search,
             shard,
-            list: Vec::new(),
+            list: List::default(),
             next: None,
             live: 0,
             counter: (search.quota == 0).then(|| Counter::new(search.range.clone(), search.rev)),
@@ -177,11 +220,11 @@ impl<'a> Picker<'a> {
     fn scan(&mut self, index: &Index, budget: &mut usize, picks: &mut Picks) {
         let (search, from) = (self.search, self.next.take());
         let (range, sort) = (&search.range, search.sort);
+        self.list.keys_descend = sort.descends && sort.target == SortTarget::Key;
         let start = from.as_deref().unwrap_or(range.start());
-        index.entries_from(range, start, |id, entry| {
-            let key = entry.key();
+        index.entries_from(range, start, search.rev, |id, key, entry| {
             if *budget == 0 {
-                self.next = Some(key.clone());
+                self.next = Some(Key::from_slice(key));
                 return ControlFlow::Break(());
             }
             *budget -= 1;
@@ -192,14 +235,16 @@ impl<'a> Picker<'a> {
             let bytes = key.len() + usize::from(!search.keys_only) * version.value_len();
             let (shard, bytes) = (self.shard, bytes as u32);
             picks.bytes += u64::from(bytes);
-            self.list.push(Pick {
-                number: sort.number(0, version),
-                key: key.clone(),
-                keys_descend: sort.descends && sort.target == SortTarget::Key,
-                place: Place { shard, id, bytes },
-            });
-            if sort == Sort::BY_KEY && self.list.len() == search.quota {
-                picks.lower_horizon(Some(key.clone()));
+            let number = match (sort.target, version.slot()) {
+                (SortTarget::Value, Some(PageSlot { page, .. })) => {
+                    i64::from(shard.0) << 52 | i64::from(page.file) << 20 | i64::from(page.block)
+                }
+                (SortTarget::Value, None) => -1 - i64::from(id),
+                _ => sort.number(0, &version),
+            };
+            self.list.push(number, key, Place { shard, id, bytes });
+            if sort == Sort::BY_KEY && self.list.picks.len() == search.quota {
+                picks.lower_horizon(Some(Key::from_slice(key)));
                 self.counter = Some(Counter::new(range.clone(), search.rev));
                 return ControlFlow::Break(());
             }
@@ -210,14 +255,13 @@ impl<'a> Picker<'a> {
     /// Drops what is outranked. A long list is handed over in parts, so that no step sorts much.
     fn rank(&mut self, picks: &mut Picks) {
         let (quota, is_sorted) = (self.search.quota, self.search.sort == Sort::BY_KEY);
-        if self.list.len() > quota {
-            self.list.select_nth_unstable(quota);
-            self.list.truncate(quota);
+        if self.list.picks.len() > quota {
+            self.list.keep_first(quota);
         }
-        let is_long = !is_sorted && self.list.len() > READ_TURN_KEYS;
-        if is_long || self.next.is_none() && !self.list.is_empty() {
+        let is_long = !is_sorted && self.list.picks.len() > READ_TURN_KEYS;
+        if is_long || self.next.is_none() && !self.list.picks.is_empty() {
             if !is_sorted {
-                self.list.sort_unstable();
+                self.list.sort();
             }
             picks.lists.push(std::mem::take(&mut self.list));
         }

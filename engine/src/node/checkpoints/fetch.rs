@@ -13,13 +13,14 @@ use futures::stream::{self, StreamExt};
 use crate::env::Env;
 use crate::env::raft_runtime::within;
 use crate::error::{Class, Error};
-use crate::format::checkpoint::{FileImage, IndexHead, Manifest, ShardImage};
+use crate::format::checkpoint::{FileImage, Footer};
 use crate::format::fault::Fault;
 use crate::format::identity::Identity;
+use crate::format::manifest::{Manifest, ShardImage};
 use crate::format::page::PageLocation;
 use crate::ids::ShardId;
 use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
-use crate::mvcc::checkpoint::load_manifest;
+use crate::mvcc::checkpoint::{load_manifest, manifest_path};
 use crate::mvcc::pages;
 use crate::node::checkpoints::Checkpoints;
 use crate::node::install::error::FetchError;
@@ -64,7 +65,7 @@ struct Version {
 struct Source<'a> {
     member: u64,
     version: Version,
-    settled: i64,
+    shards: Vec<ShardImage>,
     /// The sender's identity in the files, which is replaced with `owner`.
     identity: Identity,
     owner: Identity,
@@ -242,7 +243,7 @@ impl<E: Env> Fetcher<E> {
         image: &[u8],
         copied: &Copied,
     ) -> Result<i64, FetchError> {
-        let path = CheckpointFile::Manifest.path(version.generation);
+        let path = manifest_path();
         let mut theirs = Manifest::decode(&path, image)?;
         let is_expected = theirs.cluster == self.local.about.cluster && theirs.member == from;
         if !is_expected || theirs.shards.len() != usize::from(self.local.context.shards) {
@@ -266,7 +267,7 @@ impl<E: Env> Fetcher<E> {
                 let source = Source {
                     member: from,
                     version,
-                    settled: theirs.settled,
+                    shards: theirs.shards.clone(),
                     identity: Identity::new(theirs.cluster, theirs.member),
                     owner,
                     copied,
@@ -293,7 +294,7 @@ impl<E: Env> Fetcher<E> {
         let mut named = BTreeSet::new();
         for shard in self.local.shards.all() {
             let image = &mut manifest.shards[usize::from(shard.0)];
-            image.index_checksum = self.fetch_shard(source, shard, *image, &mut named).await?;
+            self.fetch_shard(source, shard, image, &mut named).await?;
         }
         adopt::remove_parts(&self.local.disk, shards, |path| named.contains(path)).await?;
         manifest.member = self.local.about.member;
@@ -339,31 +340,29 @@ impl<E: Env> Fetcher<E> {
         }
     }
 
-    /// Copies index and pages of a shard, and adds their paths to `named`. Returns the checksum of
-    /// the index.
+    /// Copies index and pages of a shard, and adds their paths to `named`. Gives `image` the
+    /// checksums of the copy.
     async fn fetch_shard(
         &self,
         source: &Source<'_>,
         shard: ShardId,
-        image: ShardImage,
+        image: &mut ShardImage,
         named: &mut BTreeSet<String>,
-    ) -> Result<u32, FetchError> {
-        let head = IndexHead {
-            identity: source.identity,
-            shard,
-            generation: source.version.generation,
-            settled: source.settled,
-        };
+    ) -> Result<(), FetchError> {
         let file = CheckpointFile::Index(shard);
-        let path = file.path(source.version.generation);
-        let signer = IndexRewriter::new(head, source.owner, &path);
-        let mut index = IncomingFile::create(&self.local.disk, &path, signer).await?;
-        self.fetch_parts(source, file, 0..image.index_bytes, &mut index)
-            .await?;
-        let signer = index.finish().await?;
-        let (came, checksum) = signer.checksums();
-        let footer = signer.footer.filter(|_| came == image.index_checksum);
-        let footer = footer.ok_or_else(|| Fault::corrupt(&path, 0, "file checksum mismatch"))?;
+        let (path, mut footer, mut at) = (file.path(&source.shards), Footer::default(), 0);
+        for section in &mut image.sections {
+            let signer =
+                IndexRewriter::new(section.head(source.identity, shard), source.owner, &path);
+            let mut index = IncomingFile::go_on(&self.local.disk, &path, signer, at).await?;
+            self.fetch_parts(source, file, at..at + section.bytes, &mut index)
+                .await?;
+            let signer = index.finish().await?;
+            let (came, checksum) = signer.checksums();
+            let sound = signer.footer.filter(|_| came == section.checksum);
+            footer = sound.ok_or_else(|| Fault::corrupt(&path, at, "file checksum mismatch"))?;
+            (section.checksum, at) = (checksum, at + section.bytes);
+        }
         named.insert(path);
         let paths = footer
             .files
@@ -376,7 +375,7 @@ impl<E: Env> Fetcher<E> {
         while let Some(fetched) = files.next().await {
             fetched?;
         }
-        Ok(checksum)
+        Ok(())
     }
 
     /// Fetches the missing tail of a page file. Keeps the progress if interrupted.
@@ -387,7 +386,7 @@ impl<E: Env> Fetcher<E> {
         pages: FileImage,
     ) -> Result<(), FetchError> {
         let file = CheckpointFile::Pages(shard, pages.number);
-        let path = file.path(source.version.generation);
+        let path = file.path(&source.shards);
         let bytes = u64::from(pages.blocks) * BLOCK_BYTES as u64;
         let have = source.copied.borrow().get(&path).copied().unwrap_or(0);
         if have == bytes {
@@ -445,7 +444,7 @@ impl<E: Env> Fetcher<E> {
             let len = PART_BYTES.min((end - offset) as usize);
             let part = part.get(..len);
             let early = || {
-                let path = file.path(source.version.generation);
+                let path = file.path(&source.shards);
                 Fault::corrupt(&path, offset, "the file ends early")
             };
             let part = part.ok_or_else(early)?;

@@ -4,7 +4,9 @@ pub(crate) mod fetch;
 pub(crate) mod send;
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -12,8 +14,11 @@ use futures::lock::Mutex;
 
 use crate::env::Env;
 use crate::error::{Class, Error};
-use crate::format::checkpoint::{LogEnd, Manifest};
-use crate::ids::LaneId;
+use crate::format::checkpoint::INDEX_VERSION;
+use crate::format::identity::Identity;
+use crate::format::manifest::{LogEnd, Manifest, ShardImage};
+use crate::ids::{LaneId, ShardId};
+use crate::level;
 use crate::limits::CHECKPOINT_WAL_BYTES;
 use crate::mvcc::checkpoint;
 use crate::node::counts;
@@ -33,6 +38,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// log after it. Bounded because startup reads the whole log into memory.
 const HELD_TIMES: u64 = 16;
 
+/// The manifest may take 1/N of what was logged for it.
+const META_PARTS: u64 = 8;
+
 /// The node's checkpoint state.
 #[derive(Default)]
 pub(crate) struct CheckpointState {
@@ -40,6 +48,13 @@ pub(crate) struct CheckpointState {
     generation: u64,
     /// Generation of the current checkpoint, if any.
     in_force: Option<u64>,
+    shards: Arc<[ShardImage]>,
+    /// The shards know what has changed since the current checkpoint, and its files are sound.
+    allows_deltas: bool,
+    /// The size of the leases and users, which each checkpoint writes whole.
+    meta_bytes: u64,
+    /// See [`WriteCheckpoint`].
+    urgent_log_bytes: u64,
     /// Until this time another member needs the current checkpoint and the log after it.
     held_until_ns: u64,
     /// Another member's checkpoint will be installed at the next start, so none may be written.
@@ -49,8 +64,11 @@ pub(crate) struct CheckpointState {
 }
 
 impl CheckpointState {
-    pub fn new(in_force: Option<u64>, foreign: Vec<LaneId>) -> Self {
+    pub fn new(manifest: Option<&Manifest>, foreign: Vec<LaneId>) -> Self {
+        let in_force = manifest.map(|it| it.generation);
         Self {
+            shards: manifest.map(|it| it.shards[..].into()).unwrap_or_default(),
+            allows_deltas: manifest.is_some(),
             generation: in_force.unwrap_or(0),
             in_force,
             foreign,
@@ -107,16 +125,21 @@ impl<E: Env> Checkpoints<E> {
             if !context.status.is_ready() {
                 continue;
             }
-            let is_held = {
+            let (is_held, meta_bytes) = {
                 let state = self.state.lock().await;
                 self.refill_reserve().await;
-                state.held_until_ns > now()
+                (state.held_until_ns > now(), state.meta_bytes)
             };
             if is_held && self.is_member_catching_up(&mut replicated).await {
                 self.state.lock().await.hold(now());
             }
             let times = if is_held { HELD_TIMES } else { 1 };
-            let most = self.local.limits.checkpoint_bytes.saturating_mul(times);
+            let most = self
+                .local
+                .limits
+                .checkpoint_bytes
+                .saturating_mul(times)
+                .max(META_PARTS * meta_bytes);
             let is_long = context.space.log_bytes() > most;
             // The cluster is downgrading to a release that cannot read the existing log.
             let is_newer = context.data_level.get() > context.members().level();
@@ -128,7 +151,7 @@ impl<E: Env> Checkpoints<E> {
                 self.state.lock().await.held_until_ns = 0;
             }
             let began_ns = now();
-            let made = self.make().await;
+            let made = self.make_within(most.saturating_mul(2)).await;
             let took_ns = made.is_ok().then(|| now().saturating_sub(began_ns));
             self.pace.record(order, space, took_ns, now());
             if let Err(error) = made {
@@ -156,7 +179,13 @@ impl<E: Env> Checkpoints<E> {
     /// The disk is full (the previous checkpoint stays current) or has failed (the node stops).
     /// `NoLeader` if the node has not caught up or is about to install a copied checkpoint.
     pub async fn make(&self) -> Result<(), Error> {
+        self.make_within(0).await
+    }
+
+    /// The same, but gives way to clients until the log has grown to `log_bytes`.
+    async fn make_within(&self, log_bytes: u64) -> Result<(), Error> {
         let mut state = self.state.lock().await;
+        state.urgent_log_bytes = log_bytes;
         // Log replay is incomplete until the node has caught up.
         if !self.local.context.status.is_ready() || state.is_install_pending {
             return Err(Error::NoLeader);
@@ -170,6 +199,38 @@ impl<E: Env> Checkpoints<E> {
             self.refill_reserve().await;
         }
         made
+    }
+
+    /// The same, with new index files.
+    async fn make_whole(&self) -> Result<(), Error> {
+        self.state.lock().await.allows_deltas = false;
+        self.make().await
+    }
+
+    /// Reads a shard's index file at about `rate` bytes per second, and replaces it if it is
+    /// damaged. Otherwise only the next start would notice, and fail.
+    pub async fn scrub_index(&self, shard: ShardId, rate: NonZeroU64) {
+        let current = async || {
+            self.state
+                .lock()
+                .await
+                .shards
+                .get(usize::from(shard.0))
+                .cloned()
+        };
+        let Some(image) = current().await else { return };
+        let identity = Identity::new(self.local.about.cluster, self.local.about.member);
+        let pause =
+            async |bytes| E::sleep(Duration::from_nanos(bytes * 1_000_000_000 / rate)).await;
+        if let Err(error) =
+            checkpoint::verify(&self.local.disk, identity, shard, &image, pause).await
+            && current()
+                .await
+                .is_some_and(|it| it.file_generation() == image.file_generation())
+        {
+            let is_replaced = self.make_whole().await.is_ok();
+            tracing::error!(%error, is_replaced, remedy = "check the device", "damaged index file");
+        }
     }
 
     async fn checkpoint_or_spend(&self, state: &mut CheckpointState) -> Result<(), Error> {
@@ -189,7 +250,7 @@ impl<E: Env> Checkpoints<E> {
     async fn try_checkpoint(&self, state: &mut CheckpointState) -> Result<(), Error> {
         let made = self.make_checkpoint(state).await;
         if made == Err(Error::NoSpace) {
-            checkpoint::remove_others(&self.local.disk, state.in_force).await?;
+            checkpoint::remove_others(&self.local.disk, &state.shards).await?;
         }
         made
     }
@@ -203,10 +264,16 @@ impl<E: Env> Checkpoints<E> {
         self.local.context.data_level.begin_checkpoint();
         // A downgrade that commits from now on does not change what this checkpoint needs.
         let begun_at = self.local.context.members().level();
+        let is_current = begun_at >= level::DELTAS;
+        // A failed attempt leaves it off: its blocks must not be written again.
+        let allows_deltas = std::mem::take(&mut state.allows_deltas) && is_current;
         let write = WriteCheckpoint {
             generation,
             settled,
             epoch,
+            urgent_log_bytes: state.urgent_log_bytes,
+            version: if is_current { INDEX_VERSION } else { 1 },
+            last: allows_deltas.then(|| state.shards.clone()),
         };
         let parts = self.local.shards.ask_all(|| write.clone()).await?;
         let mut lanes: BTreeMap<u16, LogEnd> = BTreeMap::new();
@@ -224,7 +291,7 @@ impl<E: Env> Checkpoints<E> {
             settled,
             epoch,
             compacted: self.local.context.order.compacted().max(0),
-            shards: parts.iter().map(|part| part.shard).collect(),
+            shards: parts.iter().map(|part| part.shard.clone()).collect(),
             groups: parts.into_iter().map(|part| part.group).collect(),
             lanes: lanes.into_values().collect(),
             meta,
@@ -238,8 +305,12 @@ impl<E: Env> Checkpoints<E> {
             return Err(error);
         }
         state.in_force = Some(generation);
+        (state.shards, state.allows_deltas) = (manifest.shards.into(), true);
+        state.meta_bytes = manifest.meta.len() as u64;
         let level = needed.max(self.local.context.members().level());
-        self.local.context.data_level.end_checkpoint(level);
+        if self.local.context.data_level.end_checkpoint(level) {
+            tracing::info!("the previous release can open the data directory");
+        }
         counts::add(&self.local.context.counts.checkpoints, 1);
         self.release(generation, &mut state.foreign).await
     }
@@ -310,7 +381,7 @@ impl<E: Env> Checkpoints<E> {
                 true => self.rewrite_in_reserve().await,
                 false => self.rewrite_all().await,
             };
-            self.make().await?;
+            self.make_whole().await?;
             match rewritten {
                 Err(Error::NoSpace) if self.local.context.space.used_bytes() < before => {}
                 rewritten => return rewritten,

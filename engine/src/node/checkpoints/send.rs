@@ -11,6 +11,7 @@ use crate::node::checkpoints::Checkpoints;
 use crate::node::install::{HELD, PART_BYTES};
 use crate::node::local_member::LocalMember;
 use crate::node::message::{CheckpointFile, PeerMessage};
+use crate::node::pacer::Pacer;
 use crate::node::transfers::{Outcome, Transfers};
 
 /// A peer's requests are remembered this far back, which covers all that it has in flight.
@@ -122,12 +123,18 @@ impl<E: Env> Sender<E> {
             return (0, Bytes::new());
         }
         state.hold(self.local.context.clock.now_ns());
-        let path = file.path(in_force);
+        let path = file.path(&state.shards);
         let read = async {
             let opened = self.local.disk.open(&path, OpenMode::READ).await?;
             opened.read(offset, PART_BYTES).await
         };
-        match read.await {
+        let mut pacer = Pacer::new(&self.local.context);
+        let read = read.await;
+        drop(state);
+        // The peer must be done before the log that is held for it reaches its limit.
+        let is_late = self.local.context.space.log_bytes() > self.local.limits.checkpoint_bytes;
+        pacer.rest::<E>(is_late).await;
+        match read {
             Ok(bytes) => (in_force, bytes),
             Err(error) => {
                 tracing::warn!(path, %error, "failed to send checkpoint chunk");

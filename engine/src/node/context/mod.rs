@@ -23,6 +23,7 @@ use crate::group::types::Members;
 use crate::ids::{CoreId, LaneId};
 use crate::lease::Deadlines;
 use crate::mvcc::directories::Directories;
+use crate::node::budget::Budget;
 use crate::node::claims::Claims;
 use crate::node::counts::{self, Counts};
 use crate::node::layout::Layout;
@@ -36,6 +37,7 @@ use crate::node::replies::{self, Replies, Sender};
 use crate::node::shared::Shared;
 use crate::node::shared::alarms::ActiveAlarms;
 use crate::node::shared::data_level::DataLevel;
+use crate::node::shared::index_memory::IndexMemory;
 use crate::node::shared::status::MemberStatus;
 use crate::node::shared::vitals::Vitals;
 use crate::node::shared::watchers::{Interest, Watchers};
@@ -65,6 +67,7 @@ pub struct CoreContext {
     pub order: Arc<Order>,
     pub status: Arc<MemberStatus>,
     pub space: Arc<DiskSpace>,
+    pub index_memory: Arc<IndexMemory>,
     pub alarms: Arc<ActiveAlarms>,
     pub data_level: Arc<DataLevel>,
     pub watchers: Arc<Watchers>,
@@ -105,6 +108,7 @@ pub struct CoreContext {
     pub counts: Counts,
     /// Schedules the steps of heavy work on this core.
     pub steps: Steps,
+    pub(crate) budget: Budget,
     mail: Rc<dyn Mail<Message>>,
     waiters: RefCell<VecDeque<Waiter>>,
     replies: Rc<Replies<Answer>>,
@@ -167,6 +171,8 @@ impl CoreContext {
             order: parts.shared.order,
             status: parts.shared.status,
             space: parts.shared.space,
+            index_memory: parts.shared.index_memory,
+            budget: Budget::new(parts.shared.timetable, parts.clock.clone()),
             alarms: parts.shared.alarms,
             data_level: parts.shared.data_level,
             watchers: parts.shared.watchers,

@@ -13,6 +13,7 @@ use crate::mvcc::dump::{DumpBatch, DumpHead};
 use crate::node::core::Core;
 pub use crate::node::message::NodeSnapshot;
 use crate::node::message::{CloseDump, GatherDump, OpenDump, ReadDump, ReadNodeState, RewindDump};
+use crate::node::pacer::Pacer;
 use crate::node::shards::Shards;
 
 /// An open dump, closed on drop.
@@ -142,7 +143,13 @@ impl<E: Env> Dump<E> {
                 id: self.id,
                 values: self.values,
             };
+            let mut pacer = Pacer::new(&self.shards.context);
             let batch = *self.shards.ask(ShardId(place as u16), read).await?;
+            // No compaction frees anything while the dump is open.
+            let context = &self.shards.context;
+            pacer
+                .rest::<E>(context.space.is_near_quota() || context.index_memory.is_full())
+                .await;
             self.feeds[place] = Feed {
                 batch,
                 ..Feed::default()

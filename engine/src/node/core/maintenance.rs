@@ -94,6 +94,12 @@ impl<E: Env> Maintenance<E> {
             };
             errors.push(format!("{of}alarm:{name}"));
         }
+        errors.extend(
+            self.context
+                .index_memory
+                .is_full()
+                .then(|| Error::NoMemory.to_string()),
+        );
         let revision = self.context.order.settled();
         // Each shard has its own log of batched entries, so only the revision counts all changes.
         let changes = u64::try_from(revision).unwrap_or(0);

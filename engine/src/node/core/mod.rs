@@ -42,6 +42,7 @@ use crate::node::options::{About, Limits};
 use crate::node::read::own;
 use crate::node::services::Services;
 use crate::node::shard::Shard;
+use crate::node::shard::upkeep::reclaim::Reclaimer;
 use crate::node::shards::Shards;
 use crate::node::shared::vitals::REPORT_INTERVAL;
 use crate::node::write::here;
@@ -112,6 +113,7 @@ impl<E: Env> Core<E> {
         for shard in self.owned() {
             E::spawn(shard.clone().propose());
             E::spawn(shard.clone().maintain());
+            E::spawn(Reclaimer::run(shard.clone()));
             E::spawn(shard.clone().repair());
         }
         E::spawn(self.watches.clone().catch_up());
@@ -243,6 +245,7 @@ impl<E: Env> Core<E> {
             }
             is_log_waiting = self.log.as_ref().is_some_and(|log| log.poll());
             self.owned().for_each(|shard| shard.retry_upkeep());
+            self.services.iter().for_each(|it| it.report_memory());
             // Raise the alarm again if it was disarmed too early.
             if context.space.is_full() && !context.alarms.no_space() {
                 context.raise_no_space();

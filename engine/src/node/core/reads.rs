@@ -9,14 +9,13 @@ use crate::event::KeyValue;
 use crate::format::kv_wire::KvFields;
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
-use crate::limits::READ_TURN_KEYS;
+use crate::limits::{HELD_PAGES_BYTES, READ_TURN_KEYS};
+use crate::mvcc::pages::HeldPages;
 use crate::mvcc::read::{Extent, Run};
-use crate::node::check;
 use crate::node::context::CoreContext;
 use crate::node::core::heavy::with_permit;
 use crate::node::core::read_index::ReadIndex;
 use crate::node::cost::{ReadCost, large_reads_of_txn};
-use crate::node::counts;
 use crate::node::message::{GetInShard, MeasureReads, size};
 use crate::node::read::{Pairs, RangeRead};
 use crate::node::request::{
@@ -26,8 +25,8 @@ use crate::node::request::{
 use crate::node::route::shard_of;
 use crate::node::shard::read;
 use crate::node::shards::Shards;
-use crate::node::txn::evaluate;
-use crate::node::txn::program;
+use crate::node::txn::{evaluate, program};
+use crate::node::{check, counts};
 
 /// A read's result, or `Err` with its cost if it needs a permit, or a larger one.
 type Found<T> = Result<T, ReadCost>;
@@ -149,7 +148,7 @@ impl<E: Env> Reads<E> {
         loop {
             let current = self.newest(request.serializable).await?;
             let at = self.read_revision(request, current)?;
-            match self.read(request, at, current, is_heavy).await {
+            match self.read(request, at, current, is_heavy, None).await {
                 // A compaction passed `current` during the read. Retry at a newer revision.
                 Err(Error::Compacted) if request.revision <= 0 => {}
                 done => return done,
@@ -187,8 +186,9 @@ impl<E: Env> Reads<E> {
         at: i64,
         current: i64,
         is_heavy: bool,
+        held: Option<&HeldPages>,
     ) -> Result<Found<RangeReply>, Error> {
-        let found = self.pairs(request, at, is_heavy).await?;
+        let found = self.pairs(request, at, is_heavy, held).await?;
         Ok(found.map(|it| reply(current, it.runs, it.more, it.count)))
     }
 
@@ -197,6 +197,7 @@ impl<E: Env> Reads<E> {
         request: &RangeRequest,
         at: i64,
         is_heavy: bool,
+        held: Option<&HeldPages>,
     ) -> Result<Found<Pairs>, Error> {
         let shards = &*self.shards;
         RangeRead {
@@ -204,6 +205,7 @@ impl<E: Env> Reads<E> {
             request,
             at,
             is_heavy,
+            held,
         }
         .run()
         .await
@@ -211,9 +213,18 @@ impl<E: Env> Reads<E> {
 
     /// Runs a read-only transaction, with all compares and reads at one settled revision.
     pub(super) async fn read_txn(self: &Rc<Self>, request: TxnRequest) -> Result<TxnReply, Error> {
-        self.permitted(request, check::txn_bytes, async |reads, request, permit| {
-            reads.try_read_txn(request, permit).await
-        })
+        let ranges = request.compare.len() + request.success.len().max(request.failure.len());
+        let held = (ranges > 1).then(|| HeldPages::new(HELD_PAGES_BYTES));
+        self.permitted(
+            request,
+            check::txn_bytes,
+            async move |reads, request, permit| {
+                if let (Some(held), Some(permit)) = (&held, permit) {
+                    held.widen(permit.bytes());
+                }
+                reads.try_read_txn(request, permit, held.as_ref()).await
+            },
+        )
         .await
     }
 
@@ -221,11 +232,12 @@ impl<E: Env> Reads<E> {
         &self,
         request: &TxnRequest,
         permit: Option<ReadCost>,
+        held: Option<&HeldPages>,
     ) -> Result<Found<TxnReply>, Error> {
         loop {
             let is_serializable = program::is_serializable(request);
             let current = self.newest(is_serializable).await?;
-            match self.read_txn_at(request, current, permit).await {
+            match self.read_txn_at(request, current, permit, held).await {
                 Err(Error::Compacted) if current < self.context.order.oldest_readable() => {}
                 done => return done,
             }
@@ -237,11 +249,12 @@ impl<E: Env> Reads<E> {
         request: &TxnRequest,
         current: i64,
         permit: Option<ReadCost>,
+        held: Option<&HeldPages>,
     ) -> Result<Found<TxnReply>, Error> {
         let is_heavy = permit.is_some();
         let mut succeeded = true;
         for compare in &request.compare {
-            match self.compare_at(compare, current, is_heavy).await? {
+            match self.compare_at(compare, current, is_heavy, held).await? {
                 Ok(holds) => succeeded &= holds,
                 // The permit must also cover the other compares and whichever branch follows.
                 Err(_) => {
@@ -264,7 +277,7 @@ impl<E: Env> Reads<E> {
                     return Err(Error::Compacted);
                 }
                 let at = self.read_revision(range, current)?;
-                match self.read(range, at, current, is_heavy).await? {
+                match self.read(range, at, current, is_heavy, held).await? {
                     Ok(reply) => {
                         bytes += reply.kvs.iter().map(|kvs| kvs.len() as u64).sum::<u64>();
                         responses.push(OpReply::Range(reply));
@@ -295,8 +308,9 @@ impl<E: Env> Reads<E> {
         compare: &Compare,
         at: i64,
         is_heavy: bool,
+        held: Option<&HeldPages>,
     ) -> Result<Found<bool>, Error> {
-        let found = self.pairs(&read_of(compare), at, is_heavy).await?;
+        let found = self.pairs(&read_of(compare), at, is_heavy, held).await?;
         Ok(found.map(|Pairs { runs, .. }| {
             let pairs = runs.iter().flat_map(Run::fields).map(pair);
             evaluate::conclude_pairs(compare, pairs)

@@ -9,6 +9,8 @@ use futures::future::join_all;
 use crate::env::Env;
 use crate::error::Error;
 use crate::event::Event;
+use crate::limits::HELD_PAGES_BYTES;
+use crate::mvcc::pages::HeldPages;
 use crate::node::context::CoreContext;
 use crate::node::counts;
 use crate::node::message::{History, InterestBarrier, PastEvents};
@@ -132,10 +134,12 @@ impl<E: Env> Watches<E> {
         }
         // Half as much again, so that evenly spread keys seldom need a second round.
         let share = |all: usize| all.min((all + all / 2).div_ceil(shards.len()));
+        let held = HeldPages::new(HELD_PAGES_BYTES);
         let mut merge = Merge::new(job, shards.len());
         loop {
             let (from, behind) = merge.behind();
             let wanted = History {
+                held: held.clone(),
                 range: job.range.clone(),
                 from,
                 through: job.through,

@@ -4,10 +4,10 @@
 
 use crate::env::{Disk, none_if_missing};
 use crate::error::Class;
-use crate::format::checkpoint::Manifest;
 use crate::format::document;
 use crate::format::fault::{Fault, IoContext, join};
 use crate::format::identity::Identity;
+use crate::format::manifest::Manifest;
 use crate::format::superblock::{self, Superblock};
 use crate::mvcc::checkpoint::CheckpointError;
 use crate::mvcc::{checkpoint, pages};

@@ -77,8 +77,8 @@ impl<D: Disk, S: Rewriter> IncomingFile<D, S> {
     }
 }
 
-/// Rewrites a shard's index file. Chunk checksums are chained from the header, which contains the
-/// owner, so all of them change.
+/// Rewrites a section of an index file. Chunk checksums are chained from the header, which contains
+/// the owner, so all of them change.
 pub(crate) struct IndexRewriter {
     head: IndexHead,
     owner: Identity,

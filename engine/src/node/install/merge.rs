@@ -4,7 +4,7 @@
 //! A member cannot give up what its own covers, because it may have purged those entries. Nor can
 //! it wait for a better offer, because a restarted peer writes no checkpoint until a quorum serves.
 
-use crate::format::checkpoint::{GroupImage, Manifest};
+use crate::format::manifest::{GroupImage, Manifest};
 
 /// Number of entries that a checkpoint covers in one group's log.
 pub(crate) fn covered_len(group: &GroupImage) -> u64 {

@@ -132,7 +132,7 @@ requests! {
     /// A request that any core handles.
     CoreRequest:
     Pick(Box<PickPairs>) -> Option<Box<Picked>>,
-    Encode(EncodePairs) -> Run,
+    Encode(EncodePairs) -> Vec<Run>,
     Txn(RunTxn) -> Written,
     Step(EvaluateStep) -> StepResult,
     Release(ReleaseClaim) -> (),
@@ -197,7 +197,7 @@ replies! {
     Step(StepResult),
     Pair(ShardRun),
     Picked(Option<Box<Picked>>),
-    Run(Run),
+    Runs(Vec<Run>),
     History(PastEvents),
     HashShare(Box<HashShare>),
     Digest(Digest),

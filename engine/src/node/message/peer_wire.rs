@@ -20,6 +20,7 @@
 //! | 46 | checkpoint sent | token u64 |
 //! | 47 | digest | token u64; see `peer_wire/checks.rs` |
 //! | 48 | repair | shard u16, token u64; see there |
+//! | 49 | lacks memory | |
 
 mod checks;
 
@@ -49,6 +50,7 @@ const ADMISSION: u8 = 45;
 const CHECKPOINT_SENT: u8 = 46;
 const DIGEST: u8 = 47;
 const REPAIR: u8 = 48;
+const LACKS_MEMORY: u8 = 49;
 
 /// Encodes a message as a list of buffers.
 pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
@@ -88,6 +90,7 @@ pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
         }
         PeerMessage::CheckpointBusy => out.open.put_u8(CHECKPOINT_BUSY),
         PeerMessage::CheckpointSent { token } => out.put_head(CHECKPOINT_SENT, &[*token]),
+        PeerMessage::LacksMemory => out.open.put_u8(LACKS_MEMORY),
         PeerMessage::AskMembers => out.open.put_u8(ASK_MEMBERS),
         PeerMessage::AskBegun => out.open.put_u8(ASK_BEGUN),
         PeerMessage::Begun(reply) => {
@@ -163,6 +166,7 @@ pub fn decode(mut from: Bytes) -> Option<PeerMessage> {
         },
         CHECKPOINT_BUSY => PeerMessage::CheckpointBusy,
         CHECKPOINT_SENT => PeerMessage::CheckpointSent { token: word(from)? },
+        LACKS_MEMORY => PeerMessage::LacksMemory,
         ASK_MEMBERS => PeerMessage::AskMembers,
         ASK_BEGUN => PeerMessage::AskBegun,
         BEGUN => {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::format::checkpoint::LogEnd;
+use crate::format::manifest::LogEnd;
 use crate::group::lane_access::Place;
 use crate::ids::ShardId;
 use crate::wal::{FrameHead, FrameLocation, Lsn, WalError};

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search};
 use crate::node::request::{TxnReply, TxnRequest};
 use crate::node::route::ShardList;
@@ -25,10 +26,14 @@ pub struct Picked {
     pub run: Option<Run>,
 }
 
-/// Loads and encodes picked pairs, no more than fit one turn.
+/// Loads and encodes picked pairs. The reply has a run for each turn.
 #[derive(Clone, Debug)]
 pub struct EncodePairs {
-    pub places: Vec<Place>,
+    /// As many in each as may be encoded without yielding.
+    pub turns: Vec<Vec<Place>>,
+    pub access: Access,
+    pub is_heavy: bool,
+    pub held: Option<HeldPages>,
     pub rev: i64,
     pub keys_only: bool,
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::checks::{DigestMessage, RepairMessage};
+use crate::format::manifest::ShardImage;
 use crate::group::message::{Head, LogMessage};
 use crate::group::types::{LogId, Members, Peer};
 use crate::ids::ShardId;
@@ -34,6 +35,8 @@ pub enum PeerMessage {
     Members(Box<Members>),
     /// Requests the membership because the sender is not hearing from a leader.
     AskMembers,
+    /// The sender's index is at its memory limit.
+    LacksMemory,
     /// Requests the leader's settled revision. The leader confirms its leadership before replying.
     ReadRevision {
         /// The shard whose group confirms it.
@@ -155,11 +158,14 @@ pub struct JoinReply {
 }
 
 impl CheckpointFile {
-    /// The file's path in checkpoint `generation`, relative to the disk root.
-    pub(crate) fn path(self, generation: u64) -> String {
+    /// The file's path in a checkpoint of `shards`, relative to the disk root.
+    pub(crate) fn path(self, shards: &[ShardImage]) -> String {
         match self {
             Self::Manifest => checkpoint::manifest_path(),
-            Self::Index(shard) => checkpoint::index_path(generation, shard),
+            Self::Index(shard) => {
+                let image = shards.get(usize::from(shard.0));
+                checkpoint::index_path(image.map_or(0, ShardImage::file_generation), shard)
+            }
             Self::Pages(shard, number) => pages::path(shard, number),
         }
     }

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::event::Event;
-use crate::format::checkpoint::{GroupImage, LogEnd, ShardImage};
+use crate::format::manifest::{GroupImage, LogEnd, ShardImage};
 use crate::group::types::{LogId, Members};
 use crate::keys::KeyRange;
 use crate::mvcc::hash::HashRecord;
+use crate::mvcc::pages::HeldPages;
 use crate::mvcc::read::Run;
 use crate::node::request::RangeRequest;
 use crate::wal::Lsn;
@@ -86,6 +87,7 @@ pub struct ReadProgress;
 /// Reads historical watch events.
 #[derive(Clone, Debug)]
 pub struct History {
+    pub held: HeldPages,
     pub range: KeyRange,
     /// First revision.
     pub from: i64,
@@ -196,6 +198,12 @@ pub struct WriteCheckpoint {
     pub settled: i64,
     /// The epoch that the manifest will name.
     pub epoch: u64,
+    /// The length of the log from which it no longer gives way to clients.
+    pub urgent_log_bytes: u64,
+    /// The format version for the index files.
+    pub version: u16,
+    /// The shards of the last checkpoint, if deltas may follow it.
+    pub last: Option<Arc<[ShardImage]>>,
 }
 
 /// A shard's part of a checkpoint, for the manifest.

@@ -13,6 +13,7 @@ use crate::env::Env;
 use crate::error::{Error, check_response_size};
 use crate::ids::{CoreId, ShardId};
 use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
+use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search, Sort, share};
 use crate::node::cost::ReadCost;
 use crate::node::message::{EncodePairs, PickPairs, Picked, size};
@@ -23,6 +24,12 @@ use crate::node::shards::Shards;
 /// Without a limit, a core that has no more pairs than this sends them along with its picks.
 const FEW_PAIRS: usize = 64;
 
+/// For the cache, a range of up to this many pairs counts as a get.
+const GET_PAIRS_MAX: usize = 8;
+
+/// What a pair takes beside its key and value while it is loaded and encoded.
+const PAIR_BYTES: u64 = 100;
+
 /// What a range returns.
 pub(crate) struct Pairs {
     /// In the order of the response.
@@ -31,8 +38,8 @@ pub(crate) struct Pairs {
     pub count: i64,
 }
 
-/// Pairs that cores have encoded, each core's in the order of the response.
-type Encoded = Vec<(CoreId, Run)>;
+/// Pairs that cores have encoded, each core's by turn and in the order of the response.
+type Encoded = Vec<(CoreId, Vec<Run>)>;
 
 /// One attempt at a range.
 pub(crate) struct RangeRead<'a, E: Env> {
@@ -41,6 +48,8 @@ pub(crate) struct RangeRead<'a, E: Env> {
     pub at: i64,
     /// Whether the caller holds a permit for heavy work.
     pub is_heavy: bool,
+    /// For a response that has other ranges too.
+    pub held: Option<&'a HeldPages>,
 }
 
 impl<E: Env> RangeRead<'_, E> {
@@ -57,7 +66,7 @@ impl<E: Env> RangeRead<'_, E> {
             ReadStrategy::ByKey => (Sort::BY_KEY, limit, None),
             ReadStrategy::Cut(sort) => (Sort::BY_KEY, limit.saturating_add(1), Some(sort)),
             ReadStrategy::Sorted(sort) if sort.target == SortTarget::Value => {
-                (Sort::BY_KEY, usize::MAX, Some(sort))
+                (sort, usize::MAX, Some(sort))
             }
             ReadStrategy::Sorted(sort) => (sort, limit, None),
         };
@@ -68,33 +77,53 @@ impl<E: Env> RangeRead<'_, E> {
             check_response_size(picks.bytes)?;
         }
         let (count, more) = (picks.count as i64, picks.candidates() > limit);
-        let mut places = picks.into_order().take(len).peekable();
+        let (mut places, is_by_page) = (
+            picks.in_order().take(len).peekable(),
+            order.target == SortTarget::Value,
+        );
         let mut sorter = resort.map(|sort| sort::Sorter::new(sort, request.limit()));
-        let (mut runs, mut bytes) = (Vec::new(), 0);
+        let (mut runs, mut turns, mut bytes) = (Vec::new(), Vec::new(), 0);
         while places.peek().is_some() {
-            let turn = next_turn(&mut places);
+            let turn = next_turn(&mut places, is_by_page);
+            bytes += turn.iter().map(|place| u64::from(place.bytes)).sum::<u64>();
+            turns.push(turn);
             if self.is_heavy {
                 context.steps.next::<E>().await;
             } else if places.peek().is_some() {
                 return self.cost().await.map(Err);
             }
-            let run = self.encode(turn, std::mem::take(&mut encoded)).await?;
+            // Turns that may share pages are loaded together.
+            if is_by_page || places.peek().is_none() {
+                self.admit(&picks, &turns, std::mem::take(&mut bytes))?;
+                runs = self
+                    .encode(std::mem::take(&mut turns), std::mem::take(&mut encoded))
+                    .await?;
+            }
             if let Some(sorter) = &mut sorter {
-                sorter.add::<E>(&context.steps, &run).await;
-            } else {
-                bytes += run.bytes.len() as u64;
-                check_response_size(bytes)?;
-                runs.push(run);
+                sorter
+                    .add::<E>(&context.steps, std::mem::take(&mut runs))
+                    .await;
             }
         }
         if let Some(sorter) = sorter {
             let run = sorter
                 .sorted::<E>(&context.steps, request.drops_values())
                 .await;
-            check_response_size(run.bytes.len() as u64)?;
             runs.push(run);
         }
+        check_response_size(runs.iter().map(|run| run.bytes.len() as u64).sum())?;
         Ok(Ok(Pairs { runs, more, count }))
+    }
+
+    /// Refuses to encode `turns`, whose keys and values have `bytes`, if they cannot fit.
+    fn admit(&self, picks: &Picks, turns: &[Vec<Place>], bytes: u64) -> Result<(), Error> {
+        check_response_size(bytes)?;
+        if !self.is_heavy {
+            return Ok(());
+        }
+        let pairs: usize = turns.iter().map(Vec::len).sum();
+        let all = picks.memory_bytes() + bytes + PAIR_BYTES * pairs as u64;
+        self.shards.context.index_memory.admit_range(all)
     }
 
     async fn cost(&self) -> Result<ReadCost, Error> {
@@ -164,67 +193,100 @@ impl<E: Env> RangeRead<'_, E> {
             };
             let Picked { picks, run } = *picked;
             all.absorb(picks);
-            encoded.extend(run.map(|run| (core, run)));
+            encoded.extend(run.map(|run| (core, vec![run])));
         }
         Ok(Some((all, encoded)))
     }
 
-    /// Has each core encode its part of `places`, unless it has done so.
-    async fn encode(&self, places: Vec<Place>, mut encoded: Encoded) -> Result<Run, Error> {
+    /// Has each core encode its part of `turns`, unless it has done so. Returns a run for each
+    /// turn.
+    async fn encode(
+        &self,
+        turns: Vec<Vec<Place>>,
+        mut encoded: Encoded,
+    ) -> Result<Vec<Run>, Error> {
         let context = &self.shards.context;
-        let (rev, keys_only) = (self.at, self.request.is_keys_only());
-        let ask = async |(core, places): (CoreId, Vec<Place>)| {
+        let is_get = !self.is_heavy && turns[0].len() <= GET_PAIRS_MAX;
+        let ask = async |(core, turns): (CoreId, Vec<Vec<Place>>)| {
             let encode = EncodePairs {
-                places,
-                rev,
-                keys_only,
+                turns,
+                access: if is_get { Access::Get } else { Access::List },
+                is_heavy: self.is_heavy,
+                held: self.held.cloned(),
+                rev: self.at,
+                keys_only: self.request.is_keys_only(),
             };
-            let run = match core == context.core {
+            let runs = match core == context.core {
                 true => own::encode(self.shards, &encode).await,
                 false => context.ask_core(core, encode).await,
             };
-            run.map(|run| (core, run))
+            runs.map(|runs| (core, runs))
         };
         let owner = |place: &Place| self.shards.owner(place.shard);
-        let first = owner(&places[0]);
-        if encoded.is_empty() && places.iter().all(|place| owner(place) == first) {
-            return Ok(ask((first, places)).await?.1);
+        let first = owner(&turns[0][0]);
+        if encoded.is_empty() && turns.iter().flatten().all(|place| owner(place) == first) {
+            return Ok(ask((first, turns)).await?.1);
         }
-        let mut parts = vec![Vec::new(); usize::from(context.cores)];
-        for place in &places {
-            parts[usize::from(owner(place).0)].push(*place);
+        let mut parts = vec![Vec::<Vec<Place>>::new(); usize::from(context.cores)];
+        for (turn, places) in turns.iter().enumerate() {
+            for place in places {
+                let part = &mut parts[usize::from(owner(place).0)];
+                part.resize_with(turns.len(), Vec::new);
+                part[turn].push(*place);
+            }
         }
         for (core, _) in &encoded {
             parts[usize::from(core.0)].clear();
         }
-        let parts = context.all_cores().zip(parts);
-        let parts: Vec<_> = parts.filter(|(_, part)| !part.is_empty()).collect();
+        let parts: Vec<_> = context
+            .all_cores()
+            .zip(parts)
+            .filter(|(_, part)| !part.is_empty())
+            .collect();
         encoded.extend(try_join_all(parts.into_iter().map(ask)).await?);
-        let mut entries: Vec<_> = context.all_cores().map(|_| None).collect();
-        for (core, run) in &encoded {
+        let mut runs = Vec::with_capacity(turns.len());
+        for (turn, places) in turns.iter().enumerate() {
+            if turn > 0 {
+                context.steps.next::<E>().await;
+            }
+            let parts = encoded
+                .iter_mut()
+                .map(|(core, runs)| (*core, std::mem::take(&mut runs[turn])));
+            runs.push(self.interleave(places, &Vec::from_iter(parts)));
+        }
+        Ok(runs)
+    }
+
+    fn interleave(&self, places: &[Place], parts: &[(CoreId, Run)]) -> Run {
+        let mut entries: Vec<_> = self.shards.context.all_cores().map(|_| None).collect();
+        for (core, run) in parts {
             entries[usize::from(core.0)] = Some(run.entries());
         }
-        let mut run = Run::with_room_for(&places);
-        for place in &places {
-            let entries = entries[usize::from(owner(place).0)].as_mut();
+        let mut run = Run::with_room_for(places);
+        for place in places {
+            let entries = entries[usize::from(self.shards.owner(place.shard).0)].as_mut();
             run.push_entry(
                 entries
                     .and_then(Iterator::next)
                     .expect("each place is encoded"),
             );
         }
-        Ok(run)
+        run
     }
 }
 
-/// Takes as many pairs as one turn may encode, and at least one.
-fn next_turn(places: &mut Peekable<impl Iterator<Item = Place>>) -> Vec<Place> {
-    let (mut turn, mut bytes) = (Vec::new(), 0);
-    while turn.len() < READ_TURN_KEYS
-        && bytes < READ_TURN_BYTES
-        && let Some(place) = places.next()
+/// Takes as many pairs as one turn may encode, and at least one. If they are numbered by page, the
+/// turn ends with a page.
+fn next_turn(
+    places: &mut Peekable<impl Iterator<Item = (i64, Place)>>,
+    is_by_page: bool,
+) -> Vec<Place> {
+    let (mut turn, mut bytes, mut page) = (Vec::new(), 0, None);
+    while let has_room = (turn.len() < READ_TURN_KEYS && bytes < READ_TURN_BYTES)
+        && let Some((number, place)) = places.next_if(|it| has_room || page == Some(it.0))
     {
         bytes += place.bytes as usize;
+        page = is_by_page.then_some(number);
         turn.push(place);
     }
     turn

@@ -1,19 +1,21 @@
 //! A core's part of a range: it picks from the indexes of its own shards, and encodes their pairs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
-use smallvec::SmallVec;
 
 use crate::env::Env;
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::limits::READ_TURN_KEYS;
-use crate::mvcc::pages::Pinned;
+use crate::mvcc::pages::{Access, Fetch, PagesView, Reading};
 use crate::mvcc::read::{Picker, Picks, Place, Run};
-use crate::mvcc::{PageId, Value};
+use crate::mvcc::{Index, Value, Version};
 use crate::node::counts;
 use crate::node::message::{EncodePairs, PickPairs, Picked};
+use crate::node::route::ShardList;
 use crate::node::shards::Shards;
 
 /// Each shard adds this many keys to a turn, since it picks more than its mean share.
@@ -22,9 +24,8 @@ const SHARD_KEYS: usize = 32;
 /// A core encodes no more than this unasked.
 const EAGER_BYTES_MAX: u64 = 64 << 10;
 
-/// Pages that are loaded after a cache miss.
-const PAGES_AHEAD: usize = 64;
-
+/// Reads that one range has in a core's ring at once.
+const CORE_READS_MAX: usize = 32;
 /// Values are scattered in memory. Touching this many before they are copied lets the CPU's cache
 /// misses overlap.
 const PREFETCH_BATCH: usize = 16;
@@ -52,86 +53,184 @@ pub(crate) async fn pick<E: Env>(
     }
     let mut run = None;
     if (1..=ask.encodes_max).contains(&picks.candidates()) && picks.bytes <= EAGER_BYTES_MAX {
-        let all = EncodePairs {
-            places: picks.clone().into_order().collect(),
-            rev: ask.search.rev,
-            keys_only: ask.search.keys_only,
-        };
-        run = Some(encode(shards, &all).await?);
+        let places: Vec<_> = picks.in_order().map(|it| it.1).collect();
+        let mut encoder = Encoder::new(shards, ask.search.rev, ask.search.keys_only, Access::List);
+        encoder.encode(&places)?;
+        // It loads nothing, since the search may be repeated.
+        run = encoder
+            .lacking
+            .is_empty()
+            .then(|| encoder.finish().remove(0));
     }
     Ok(Some(Box::new(Picked { picks, run })))
 }
 
 /// See [`EncodePairs`].
-pub(crate) async fn encode<E: Env>(shards: &Shards<E>, ask: &EncodePairs) -> Result<Run, Error> {
-    let (mut run, mut pinned) = (Run::with_room_for(&ask.places), Vec::new());
-    while run.len() < ask.places.len() {
-        if !encode_batch(shards, ask, &mut run)? {
-            pinned.clear();
-            pinned = Box::pin(load_ahead(shards, &ask.places[run.len()..], ask.rev)).await?;
-        }
-    }
-    let values = if ask.keys_only { 0 } else { run.len() };
-    counts::add(&shards.context.counts.values_read, values as u64);
-    Ok(run)
-}
-
-/// Appends the next few pairs to `run`. Returns false if it stopped at a page that is not cached.
-fn encode_batch<E: Env>(
+pub(crate) async fn encode<E: Env>(
     shards: &Shards<E>,
     ask: &EncodePairs,
-    run: &mut Run,
-) -> Result<bool, Error> {
-    type Batch<T> = SmallVec<[T; PREFETCH_BATCH]>;
-    let places = ask.places[run.len()..].iter().take(PREFETCH_BATCH);
-    let stores: Batch<_> = places
-        .clone()
-        .map(|it| shards.own(it.shard).store.borrow())
-        .collect();
-    let views: Batch<_> = stores.iter().map(|store| store.pages.view()).collect();
-    let mut pairs = Batch::new();
-    for ((place, store), view) in places.zip(&stores).zip(&views) {
-        let (key, version) = store.index.picked(place.id, ask.rev)?;
-        let value = match &version.value {
-            _ if ask.keys_only => None,
-            Value::Staged(value) => Some(&value[..]),
-            Value::Sealed(slot) if slot.len > 0 => match view.peek(slot) {
-                None => break,
-                found => found,
-            },
-            Value::Sealed(_) | Value::Deleted => Some(&[][..]),
-        };
-        pairs.push((key, version, value));
+) -> Result<Vec<Run>, Error> {
+    let mut encoder = Encoder::new(shards, ask.rev, ask.keys_only, ask.access);
+    for places in &ask.turns {
+        if ask.is_heavy {
+            shards.context.steps.next::<E>().await;
+        }
+        encoder.encode(places)?;
     }
-    let values = pairs.iter().filter_map(|pair| pair.2);
-    let lines =
-        values.flat_map(|value| value.iter().step_by(CACHE_LINE_BYTES).take(PREFETCH_LINES));
-    std::hint::black_box(lines.fold(0, |touched, byte| touched ^ byte));
-    for (key, version, value) in &pairs {
-        run.push(key, version, *value);
+    while !encoder.lacking.is_empty() {
+        Box::pin(encoder.fill(ask)).await?;
     }
-    Ok(pairs.len() == stores.len())
+    Ok(encoder.finish())
 }
 
-/// Pins the pages of the first `places`, cached or not, so that loading one evicts no other.
-async fn load_ahead<E: Env>(
-    shards: &Shards<E>,
-    places: &[Place],
+/// Where the value of a pair goes.
+struct Blank {
+    place: Place,
+    run: usize,
+    offset: usize,
+}
+
+/// Encodes pairs with blanks for the values that are not in memory, and then fills those.
+struct Encoder<'a, E: Env> {
+    shards: &'a Shards<E>,
     rev: i64,
-) -> Result<Vec<Option<Pinned>>, Error> {
-    let mut needed: BTreeMap<ShardId, BTreeSet<PageId>> = BTreeMap::new();
-    let mut pages = 0;
-    for place in places {
-        let store = shards.own(place.shard).store.borrow();
-        if let Value::Sealed(slot) = &store.index.picked(place.id, rev)?.1.value
-            && slot.len > 0
-        {
-            pages += usize::from(needed.entry(place.shard).or_default().insert(slot.page));
-        }
-        if pages == PAGES_AHEAD {
-            break;
+    keys_only: bool,
+    access: Access,
+    runs: Vec<Run>,
+    lacking: BTreeMap<ShardId, Fetch<Blank>>,
+}
+
+impl<'a, E: Env> Encoder<'a, E> {
+    fn new(shards: &'a Shards<E>, rev: i64, keys_only: bool, access: Access) -> Self {
+        Self {
+            shards,
+            rev,
+            keys_only,
+            access,
+            runs: Vec::new(),
+            lacking: BTreeMap::new(),
         }
     }
-    let load = async |(id, pages)| shards.own(id).load(&Vec::from_iter(pages)).await;
-    try_join_all(needed.into_iter().map(load)).await
+
+    /// Adds a run.
+    fn encode(&mut self, places: &[Place]) -> Result<(), Error> {
+        // Each shard is borrowed once, and not for each pair.
+        let mut ids = ShardList::new();
+        let mut numbers = vec![usize::MAX; usize::from(self.shards.context.shards)];
+        for place in places {
+            let number = &mut numbers[usize::from(place.shard.0)];
+            if *number == usize::MAX {
+                *number = ids.len();
+                ids.push(place.shard);
+            }
+        }
+        let stores = Vec::from_iter(ids.iter().map(|id| self.shards.own(*id).store.borrow()));
+        let views = Vec::from_iter(
+            stores
+                .iter()
+                .map(|it| (&it.index, it.pages.view(self.access))),
+        );
+        let view_of = |place: &Place| &views[numbers[usize::from(place.shard.0)]];
+        let (mut run, mut versions) = (
+            Run::with_room_for(places),
+            Vec::with_capacity(PREFETCH_BATCH),
+        );
+        for batch in places.chunks(PREFETCH_BATCH) {
+            versions.clear();
+            for place in batch {
+                versions.push(view_of(place).0.picked(place.id, self.rev)?);
+            }
+            self.encode_batch(batch, &versions, view_of, &mut run);
+        }
+        self.runs.push(run);
+        Ok(())
+    }
+
+    fn encode_batch<'v, 's: 'v>(
+        &mut self,
+        places: &[Place],
+        versions: &[Cow<'_, Version>],
+        view_of: impl Fn(&Place) -> &'v (&'s Index, PagesView<'s, E::Disk>),
+        out: &mut Run,
+    ) {
+        let mut values = [None; PREFETCH_BATCH];
+        for ((value, version), place) in values.iter_mut().zip(versions).zip(places) {
+            *value = match &version.value {
+                _ if self.keys_only => None,
+                Value::Staged(value) => Some(&value[..]),
+                Value::Sealed(slot) if slot.len > 0 => view_of(place).1.peek(slot),
+                Value::Sealed(_) | Value::Deleted => Some(&[][..]),
+            };
+        }
+        let lines = values
+            .iter()
+            .flatten()
+            .flat_map(|value| value.iter().step_by(CACHE_LINE_BYTES).take(PREFETCH_LINES));
+        std::hint::black_box(lines.fold(0, |touched, byte| touched ^ byte));
+        for (at, &place) in places.iter().enumerate() {
+            let (key, version) = (view_of(&place).0.picked_key(place.id), &versions[at]);
+            match (values[at], version.slot()) {
+                (None, Some(slot)) if !self.keys_only => {
+                    let (run, offset) = (self.runs.len(), out.push_blank(key, version));
+                    self.lacking
+                        .entry(place.shard)
+                        .or_default()
+                        .add(slot, Blank { place, run, offset });
+                }
+                (value, _) => out.push(key, version, value),
+            }
+        }
+    }
+
+    /// Afterwards only the values that have moved meanwhile are lacking.
+    async fn fill(&mut self, ask: &EncodePairs) -> Result<(), Error> {
+        let (lacking, runs) = (
+            std::mem::take(&mut self.lacking),
+            RefCell::new(&mut self.runs),
+        );
+        let how = Reading {
+            access: self.access,
+            is_bulk: ask.is_heavy,
+            depth: CORE_READS_MAX.div_ceil(lacking.len()),
+            held: ask.held.as_ref(),
+        };
+        let fill = |blank: Blank, value: &[u8]| {
+            runs.borrow_mut()[blank.run].bytes[blank.offset..][..value.len()]
+                .copy_from_slice(value);
+        };
+        let fetch = async |(shard, fetch): (ShardId, Fetch<Blank>)| {
+            let pages = self.shards.own(shard).store.borrow().pages.clone();
+            fetch.run(&pages, how, fill).await
+        };
+        for blank in try_join_all(lacking.into_iter().map(fetch))
+            .await?
+            .into_iter()
+            .flatten()
+        {
+            let Place { shard, id, .. } = blank.place;
+            let slot = self
+                .shards
+                .own(shard)
+                .store
+                .borrow()
+                .index
+                .picked(id, self.rev)?
+                .slot();
+            self.lacking
+                .entry(shard)
+                .or_default()
+                .add(slot.expect("a value stays sealed"), blank);
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Vec<Run> {
+        let values = if self.keys_only {
+            0
+        } else {
+            self.runs.iter().map(Run::len).sum()
+        };
+        counts::add(&self.shards.context.counts.values_read, values as u64);
+        self.runs
+    }
 }

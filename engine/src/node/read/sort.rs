@@ -19,8 +19,13 @@ impl Sorter {
     }
 
     /// Adds pairs, and now and then drops those that cannot be within the limit.
-    pub async fn add<E: Env>(&mut self, steps: &Steps, more: &Run) {
-        more.entries().for_each(|entry| self.run.push_entry(entry));
+    pub async fn add<E: Env>(&mut self, steps: &Steps, more: Vec<Run>) {
+        for (turn, run) in more.into_iter().enumerate() {
+            if turn > 0 {
+                steps.next::<E>().await;
+            }
+            run.entries().for_each(|entry| self.run.push_entry(entry));
+        }
         if self.limit > 0 && self.run.len() / 2 >= self.limit {
             self.run = self.sorted::<E>(steps, false).await;
         }

@@ -42,7 +42,7 @@ pub(crate) fn admit_to_node(context: &CoreContext, bytes: usize) -> Result<(), E
         context.raise_no_space();
         return Err(Error::NoSpace);
     }
-    Ok(())
+    context.index_memory.admit_puts()
 }
 
 /// The error for a write on a full disk. Other members may have space, so `NoLeader` makes the

@@ -44,7 +44,10 @@ impl<E: Env> Shard<E> {
         let space = &self.context.space;
         // Puts would use up a reserve that cannot be put back, before the disk counts as full.
         let is_short = (self.log_is_short() || space.is_free_overstated()) && !space.is_full();
-        let behind = self.is_much(staged) || is_short;
+        // The reserve must hold all that is staged, and the log cannot grow while it is released.
+        let is_stuck =
+            (upkeep.shortage.is_noticed() || space.is_reserve_released()) && !space.is_full();
+        let behind = self.is_much(staged) || is_short || is_stuck;
         if upkeep.behind.replace(behind) != behind {
             if behind && is_short {
                 self.context.ask_checkpoint();

@@ -5,6 +5,7 @@ pub(crate) mod admission;
 pub(crate) mod background;
 pub(crate) mod backpressure;
 pub(crate) mod head;
+mod history;
 pub(crate) mod lane;
 pub(crate) mod large;
 mod lead;
@@ -27,7 +28,7 @@ use crate::group::Group;
 use crate::ids::ShardId;
 use crate::mvcc::PageId;
 use crate::mvcc::hash::keeps_any;
-use crate::mvcc::pages::Pinned;
+use crate::mvcc::pages::{Access, Pinned};
 use crate::node::claims::Footprint;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
@@ -214,9 +215,11 @@ impl<E: Env> Shard<E> {
                 Outcome::now(costs.sum::<ReadCost>())
             }
             ShardRequest::LeaseKeys(LeaseKeys(lease)) => {
-                Outcome::now(self.store.borrow().attached_keys(*lease))
+                Outcome::now(self.store.borrow().index.attached_keys(*lease))
             }
-            ShardRequest::AttachedLeases(_) => Outcome::now(self.store.borrow().attached_leases()),
+            ShardRequest::AttachedLeases(_) => {
+                Outcome::now(self.store.borrow().index.attached_leases())
+            }
             ShardRequest::OpenDump(OpenDump(id)) => {
                 Outcome::now(self.open_dump(*id).map_err(refused)?)
             }
@@ -297,19 +300,17 @@ impl<E: Env> Shard<E> {
             return Err(refuse(Error::LeaseNotFound));
         }
         let previous = self.context.watchers.interest_of_any() == Interest::Previous;
-        let mut missing = Vec::new();
         let before = store
             .index
             .newest(&request.key)
             .filter(|version| !version.is_delete());
+        let before = before.as_deref();
         let wants = request.prev_kv || request.ignore_value;
         let value = match before {
-            Some(version) if wants || previous => store.value(version, &mut missing),
-            _ => Bytes::new(),
+            Some(version) if wants || previous => store.value(version, Access::Once),
+            _ => Ok(Bytes::new()),
         };
-        if !missing.is_empty() {
-            return Err(Stop::Missing(missing));
-        }
+        let value = value.map_err(|page| Stop::Missing(vec![page]))?;
         if before.is_none() && (request.ignore_value || request.ignore_lease) {
             return Err(refuse(Error::KeyNotFound));
         }

@@ -3,8 +3,8 @@
 use crate::env::{Disk, Env};
 use crate::error::{Class, Error};
 use crate::limits::READ_TURN_KEYS;
-use crate::mvcc::pages::{Pages, Pinned};
-use crate::mvcc::read::{Extent, Run, Sort, share};
+use crate::mvcc::pages::{Access, Pages, Pinned};
+use crate::mvcc::read::{ENTRY_BYTES, Extent, Run, Sort, share};
 use crate::mvcc::{PageId, Value};
 use crate::node::message::{MeasureReads, ShardRun};
 use crate::node::request::RangeRequest;
@@ -25,8 +25,11 @@ pub(crate) fn get<E: Env>(
         return Err(Stop::Refused(0, Error::Compacted));
     }
     let (version, mut run) = (store.index.at(key, at), Run::default());
-    if let Some(version) = version.filter(|it| !request.count_only && request.filter().admits(it)) {
-        let view = store.pages.view();
+    if let Some(version) = version
+        .as_ref()
+        .filter(|it| !request.count_only && request.filter().admits(it))
+    {
+        let view = store.pages.view(Access::Get);
         let value = match &version.value {
             _ if request.keys_only => None,
             Value::Deleted => None,
@@ -36,7 +39,9 @@ pub(crate) fn get<E: Env>(
                     .ok_or_else(|| Stop::Missing(vec![slot.page]))?,
             ),
         };
-        run.push(key, version, value);
+        run.bytes
+            .reserve_exact(ENTRY_BYTES + key.len() + value.map_or(0, <[u8]>::len));
+        run.push([key, &[]], version, value);
     }
     let count = i64::from(version.is_some());
     Ok(ShardRun { run, count })

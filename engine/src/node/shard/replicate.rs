@@ -346,7 +346,7 @@ impl<E: Env> Shard<E> {
     pub(crate) fn drop_void(&self, settled: i64) {
         self.head.borrow_mut().clear();
         self.large.borrow_mut().clear();
-        self.store.borrow_mut().drop_above(settled);
+        self.store.borrow_mut().index.drop_above(settled);
         self.upkeep.clamp(settled);
         self.account();
     }

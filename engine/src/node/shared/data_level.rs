@@ -29,12 +29,13 @@ impl DataLevel {
     }
 
     /// Resets the level once the checkpoint is committed. `level` is what the entries it does not
-    /// cover need; raises since `begin_checkpoint` are preserved.
-    pub(crate) fn end_checkpoint(&self, level: u16) {
+    /// cover need; raises since `begin_checkpoint` are preserved. Returns whether the level fell.
+    pub(crate) fn end_checkpoint(&self, level: u16) -> bool {
         let later = || self.later.load(SeqCst);
-        self.level.store(later().max(level), SeqCst);
+        let before = self.level.swap(later().max(level), SeqCst);
         // Restore a concurrent raise that the store above may have overwritten.
         self.level.fetch_max(later(), SeqCst);
+        self.get() < before
     }
 }
 

@@ -3,6 +3,7 @@
 
 pub mod alarms;
 pub mod data_level;
+pub mod index_memory;
 mod multicast;
 pub(crate) mod rounds;
 pub mod status;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use self::alarms::ActiveAlarms;
 use self::data_level::DataLevel;
+use self::index_memory::IndexMemory;
 use self::status::MemberStatus;
 use self::vitals::Vitals;
 use self::watchers::Watchers;
@@ -21,6 +23,7 @@ use crate::auth::SharedAuth;
 use crate::lease::Deadlines;
 use crate::limits::UNSETTLED_MAX;
 use crate::mvcc::directories::Directories;
+use crate::node::budget::Timetable;
 use crate::node::order::Order;
 use crate::node::shared::writes::SharedWrites;
 use crate::node::space::DiskSpace;
@@ -31,6 +34,8 @@ pub struct Shared {
     pub order: Arc<Order>,
     pub status: Arc<MemberStatus>,
     pub space: Arc<DiskSpace>,
+    pub index_memory: Arc<IndexMemory>,
+    pub timetable: Arc<Timetable>,
     pub alarms: Arc<ActiveAlarms>,
     pub data_level: Arc<DataLevel>,
     pub watchers: Arc<Watchers>,
@@ -53,6 +58,8 @@ impl Shared {
             order: Arc::new(Order::with_window(cores, window)),
             status: Arc::default(),
             space: Arc::new(DiskSpace::new(cores, quota_bytes)),
+            index_memory: Arc::default(),
+            timetable: Arc::default(),
             alarms: Arc::default(),
             data_level: Arc::default(),
             watchers: Arc::new(Watchers::new(cores)),

@@ -22,6 +22,9 @@ pub(super) const LEFT_BYTES: u64 = 64 << 10;
 /// Reserved for the checkpoint of a store that is still small.
 const FIRST_CHECKPOINT_BYTES: u64 = 32 << 20;
 
+/// No writes between two checks fill this much free space.
+const AMPLE_BYTES: u64 = 4 << 30;
+
 /// The reserve file.
 pub(crate) struct Reserve<D: Disk> {
     disk: D,
@@ -32,6 +35,9 @@ pub(crate) struct Reserve<D: Disk> {
     left: Cell<u64>,
     /// The count of log stalls at the last refill.
     stalls: Cell<u64>,
+    /// The store's size when the free space was last asked for, and whether that was ample.
+    used: Cell<u64>,
+    is_ample: Cell<bool>,
     /// The last refill hit a disk error.
     is_faulty: Cell<bool>,
 }
@@ -44,6 +50,8 @@ impl<D: Disk> Reserve<D> {
             held: Cell::new(None),
             left: Cell::new(LEFT_BYTES),
             stalls: Cell::new(0),
+            used: Cell::new(0),
+            is_ample: Cell::new(false),
             is_faulty: Cell::new(false),
         }
     }
@@ -65,8 +73,18 @@ impl<D: Disk> Reserve<D> {
     pub async fn refill(&self, limits: &Limits) -> Option<bool> {
         let space = &self.space;
         let unwritten = space.unwritten_bytes();
-        // Keep a minimum, because data may be staged between two checks. It grows with the store.
-        let least = (2 * space.used_bytes()).max(FIRST_CHECKPOINT_BYTES);
+        // Keep a minimum, because data may be staged between two checks. It grows with the store,
+        // once writes could fill the disk.
+        let used = space.used_bytes();
+        if self.used.replace(used) != used {
+            self.is_ample.set(
+                self.disk
+                    .free_bytes("")
+                    .await
+                    .is_ok_and(|free| free > AMPLE_BYTES),
+            );
+        }
+        let least = if self.is_ample.get() { 0 } else { 2 * used }.max(FIRST_CHECKPOINT_BYTES);
         let least = least.min(limits.reserve_checkpoint_bytes);
         let checkpoint = (unwritten + unwritten / 4).max(least);
         let wanted = checkpoint + limits.reserve_bytes;

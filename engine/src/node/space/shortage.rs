@@ -26,6 +26,11 @@ impl SpaceShortage {
         self.is_full.get()
     }
 
+    /// Whether it is not yet known if a checkpoint ends this shortage.
+    pub fn is_undecided(&self) -> bool {
+        self.is_noticed() && !self.is_full()
+    }
+
     /// Records the result of a space check. `is_ready` is whether the node has caught up.
     pub fn record(&self, space: &DiskSpace, has_room: bool, is_ready: bool) -> Verdict {
         let turns = space.checkpoint_turns.load(SeqCst);

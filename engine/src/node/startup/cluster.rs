@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::env::Disk;
 use crate::error::Error;
-use crate::format::checkpoint::Manifest;
 use crate::format::effects;
+use crate::format::manifest::Manifest;
 use crate::group::codec;
 use crate::group::recovered::GroupLog;
 use crate::group::types::{Entry, LogId, Members, Membership, Payload, Peer};
@@ -110,7 +110,7 @@ impl Cluster {
             })
         });
         // A downgrade in the log does not make an earlier checkpoint readable.
-        let of_checkpoint = manifest.map(|_| self.first.level());
+        let of_checkpoint = manifest.map(|it| it.level().max(self.first.level()));
         self.level = levels
             .chain(of_checkpoint)
             .fold(self.membership.logged.level(), u16::max);

@@ -23,23 +23,21 @@ use thiserror::Error as ThisError;
 
 use crate::env::{Clock, Disk, Entropy, Env, Mail, Peers};
 use crate::error::Error;
-use crate::format::checkpoint::Manifest;
 use crate::format::fault::{Fault, join};
+use crate::format::manifest::Manifest;
 use crate::format::superblock::{self, Superblock};
 use crate::group::codec::position;
 use crate::group::recovered::GroupLog;
 use crate::group::types::LogId;
 use crate::ids::{CoreId, GroupId, LaneId, ShardId};
 use crate::mvcc::{checkpoint, pages};
-use crate::node::install;
-use crate::node::markers;
 use crate::node::message::{Message, PeerMessage};
 pub use crate::node::options::NodeOptions;
 use crate::node::options::WAL_DIR;
-use crate::node::route;
 use crate::node::shared::Shared;
 use crate::node::space::capacity::DiskCapacity;
 use crate::node::startup::cluster::Cluster;
+use crate::node::{install, markers, route};
 use crate::wal::{self, LaneImage, LaneTail};
 
 /// Why a node did not start.
@@ -181,7 +179,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
         begins?;
     }
     check_checkpoint(disk, manifest.as_deref(), &logs).await?;
-    checkpoint::remove_others(disk, manifest.as_ref().map(|m| m.generation)).await?;
+    checkpoint::remove_others(disk, manifest.as_ref().map_or(&[], |it| &it.shards)).await?;
     let mut cluster = Cluster::recover(disk, &logs, manifest.as_deref(), options).await?;
     cluster.check_level(&logs, manifest.as_deref(), options)?;
     let is_from_term_0 = |log: &GroupLog| log.last().is_none_or(|last| last.term == 0);

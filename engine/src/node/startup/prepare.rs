@@ -6,17 +6,15 @@ use std::sync::Arc;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::format::checkpoint::Manifest;
 use crate::format::identity::Identity;
+use crate::format::manifest::Manifest;
 use crate::format::superblock::Superblock;
 use crate::group::codec::{self, position};
 use crate::group::recovered::GroupLog;
 use crate::group::types::{LogId, Members, Peer};
 use crate::group::{Group, Start};
 use crate::ids::{CoreId, LaneId, ShardId};
-use crate::limits::{
-    NODE_STAGED_BYTES, PAGE_HANDLES_MAX, PAGE_HANDLES_NODE, SEAL_BYTES, STAGED_BYTES_MIN,
-};
+use crate::limits::{NODE_STAGED_BYTES, STAGED_BYTES_MIN, buffer_bytes};
 use crate::mvcc::directories::Listing;
 use crate::mvcc::pages::PageOptions;
 use crate::node::checkpoints::CheckpointState;
@@ -95,7 +93,7 @@ pub async fn prepare<E: Env>(
     }
     let shards = Rc::new(Shards::new(context, shards));
     let (about, limits) = (about(&superblock, options), options.limits.clone());
-    let checkpoints = CheckpointState::new(manifest.map(|manifest| manifest.generation), foreign);
+    let checkpoints = CheckpointState::new(manifest, foreign);
     let participant = Rc::new(Participant::new(&shards));
     let local = LocalMember::new(participant.clone(), about.clone(), limits.clone());
     Ok(Rc::new(Core::new(CoreParts {
@@ -203,6 +201,10 @@ fn context<E: Env>(
             .order
             .set_epoch(manifest.map_or(0, |m| m.epoch));
         outside.shared.data_level.raise(cluster.level);
+        outside
+            .shared
+            .index_memory
+            .set_limit(options.limits.index_bytes_max);
         if !cluster.is_joining {
             outside.shared.status.set_recovered();
         }
@@ -258,17 +260,13 @@ async fn load<E: Env>(
     let share = options.page_cache_bytes / u64::from(superblock.shards.max(1));
     page_options.cache_bytes = usize::try_from(share).unwrap_or(usize::MAX);
     let unread = page_options.unread_bytes / usize::from(superblock.shards.max(1));
-    page_options.unread_bytes = unread.max(SEAL_BYTES);
+    page_options.unread_bytes = unread.max(buffer_bytes(superblock.shards));
     page_options.file_bytes = options.limits.page_file_bytes;
-    let handles = PAGE_HANDLES_NODE / usize::from(superblock.shards.max(1));
-    page_options.handles_max = handles.clamp(1, PAGE_HANDLES_MAX);
+    let handles = options.limits.page_handles_max / usize::from(superblock.shards.max(1));
+    page_options.handles_max = handles;
     let pause = async || yield_now::<E>().await;
-    let (index, pages, attached) = stored_index::load(disk, page_options, manifest, pause).await?;
-    let mut store = Store::new(index, pages, context.writes.clone());
-    for (key, lease) in attached {
-        store.attach(&key, lease);
-    }
-    Ok(store)
+    let (index, pages) = stored_index::load(disk, page_options, manifest, pause).await?;
+    Ok(Store::new(index, pages, context.writes.clone()))
 }
 
 async fn open_group<E: Env>(
@@ -301,6 +299,7 @@ async fn open_group<E: Env>(
         members,
         decreed,
         unapplied_bytes_max: staged_max,
+        cache_bytes: buffer_bytes(shard.context.shards),
         apply_step_bytes: options.limits.apply_step_bytes,
         seed: shard.context.entropy.next_u64(),
         owner: Rc::new(GroupOwner(Rc::downgrade(shard))),

@@ -13,18 +13,19 @@ use futures::future::{join, join_all};
 
 use crate::auth::Accounts;
 use crate::env::Disk;
-use crate::format::checkpoint::{GroupImage, IndexHead, LogEnd, LogPosition, Manifest, ShardImage};
+use crate::format::checkpoint::IndexHead;
 use crate::format::effects::Meta;
 use crate::format::fault::Fault;
 use crate::format::frame::{ALIGN, HEAD_BYTES};
+use crate::format::manifest::{GroupImage, LogEnd, LogPosition, Manifest, ShardImage};
 use crate::format::superblock::{self, Superblock};
 use crate::group::codec::{self, position};
 use crate::group::types::{Members, Vote};
 use crate::ids::{GroupId, LaneId, LeaseId, Revision, ShardId};
-use crate::limits::{BLOCK_BYTES, STEP_KEYS};
+use crate::limits::BLOCK_BYTES;
 use crate::mvcc::checkpoint::{self, IndexWriter};
 use crate::mvcc::pages::{PageOptions, Pages, SealRecord};
-use crate::mvcc::{Index, Key, Value, Version};
+use crate::mvcc::{Index, Key, Saver, Value, Version};
 use crate::node::markers::{self, RESTORING};
 use crate::node::options::WAL_DIR;
 use crate::node::route::shard_of;
@@ -218,8 +219,10 @@ impl<D: Disk> Restore<D> {
         self.seal().await?;
         let mut images = Vec::new();
         for shard in 0..self.superblock.shards {
-            let part = &self.shards[usize::from(shard)];
+            let part = &mut self.shards[usize::from(shard)];
             let head = IndexHead {
+                // The other members may run the previous release.
+                version: 1,
                 identity: self.superblock.identity(),
                 shard: ShardId(shard),
                 generation: GENERATION,
@@ -324,7 +327,7 @@ impl<D: Disk> Part<D> {
         for record in &pending {
             if let Some(put) = &record.put {
                 records.push(SealRecord {
-                    key: Key::from(&record.key[..]),
+                    key: Key::from_slice(&record.key),
                     revision: record.revision,
                     create_revision: put.create_revision,
                     version: put.version,
@@ -339,13 +342,7 @@ impl<D: Disk> Part<D> {
         }
         let mut slots = slots.into_iter();
         for record in pending {
-            let mut version = Version {
-                revision: record.revision,
-                create_revision: 0,
-                version: 0,
-                lease: 0,
-                value: Value::Deleted,
-            };
+            let mut version = Version::tombstone(record.revision);
             if let Some(put) = &record.put {
                 version.create_revision = put.create_revision;
                 version.version = put.version;
@@ -358,35 +355,18 @@ impl<D: Disk> Part<D> {
     }
 
     pub(super) async fn write_index(
-        &self,
+        &mut self,
         disk: &D,
         head: IndexHead,
     ) -> Result<ShardImage, BootError> {
-        let settled = head.settled;
-        let mut writer = IndexWriter::create(disk, head).await?;
-        let mut after: Option<Key> = None;
-        loop {
-            let mut failed = Ok(());
-            let mut take = |key: &Key, versions: &[Version]| {
-                if failed.is_ok() {
-                    failed = writer.push(key, versions);
-                }
-            };
-            after = self
-                .index
-                .dump_step(after.as_ref(), settled, STEP_KEYS, &mut take);
-            failed?;
+        let mut saver = Saver::begin(&mut self.index, head.settled, false);
+        let mut writer = IndexWriter::begin(disk, head, ShardImage::default()).await?;
+        while writer.push_step(&mut saver, &self.index)? {
             writer.write_out().await?;
-            if after.is_none() {
-                break;
-            }
         }
-        let summary = writer.finish(&self.pages.files()).await?;
-        Ok(ShardImage {
-            index_bytes: summary.bytes,
-            index_checksum: summary.checksum,
-            next_file: self.pages.next_file(),
-        })
+        Ok(writer
+            .finish(&self.pages.files(), self.pages.next_file())
+            .await?)
     }
 }
 

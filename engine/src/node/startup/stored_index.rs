@@ -1,57 +1,40 @@
 //! Loads a shard's index from a checkpoint and opens its pages.
 
 use crate::env::Disk;
-use crate::format::checkpoint::{IndexHead, Manifest};
-use crate::mvcc::checkpoint::IndexReader;
-use crate::mvcc::pages::{PageOptions, Pages};
-use crate::mvcc::{Builder, Index, Key};
+use crate::format::manifest::Manifest;
+use crate::limits::READ_TURN_KEYS;
+use crate::mvcc::checkpoint::{CheckpointError, IndexReader};
+use crate::mvcc::pages::{PageOptions, Pages, Referenced};
+use crate::mvcc::{Builder, Index};
 use crate::node::startup::BootError;
 
-/// Returns the index and pages of `options.shard`, and the keys that have a lease. Calls `pause`
-/// between chunks.
+/// Returns the index and pages of `options.shard`. Calls `pause` between steps.
 pub(super) async fn load<D: Disk>(
     disk: &D,
     options: PageOptions,
     manifest: Option<&Manifest>,
     pause: impl AsyncFn(),
-) -> Result<(Index, Pages<D>, Vec<(Key, i64)>), BootError> {
+) -> Result<(Index, Pages<D>), BootError> {
     let image = manifest.and_then(|it| it.shards.get(usize::from(options.shard.0)));
     let (Some(manifest), Some(image)) = (manifest, image) else {
         let pages = Pages::open(disk.clone(), options, 1, &[]).await?;
-        return Ok((Index::new(), pages, Vec::new()));
+        return Ok((Index::new(), pages));
     };
-    let head = IndexHead {
-        identity: options.identity,
-        shard: options.shard,
-        generation: manifest.generation,
-        settled: manifest.settled,
-    };
-    let mut reader = IndexReader::open(disk, head, *image).await?;
-    let mut builder = Builder::new(0);
-    let mut attached = Vec::new();
-    loop {
-        let mut failed = Ok(());
-        let more = reader
-            .step(&mut |key, versions| {
-                if let Some(last) = versions.last()
-                    && last.lease != 0
-                {
-                    attached.push((key.clone(), last.lease));
-                }
-                if failed.is_ok() {
-                    failed = builder.push(key, versions);
-                }
-            })
-            .await?;
-        failed?;
-        if !more {
-            break;
+    let mut reader = IndexReader::open(disk, options.identity, options.shard, image).await?;
+    let mut builder = Builder::new(manifest.settled, manifest.compacted);
+    let (mut referenced, mut keys) = (Referenced::default(), 0_usize);
+    while let Some((key, versions)) = reader.next().await? {
+        builder.push(key, versions, |slot| referenced.add(slot))?;
+        keys += 1;
+        if keys.is_multiple_of(READ_TURN_KEYS) {
+            pause().await;
         }
-        pause().await;
     }
-    let files = reader.footer().map_or(&[][..], |footer| &footer.files);
-    let pages = Pages::open(disk.clone(), options, image.next_file, files).await?;
-    let (index, dropped) = builder.finish()?;
-    dropped.iter().for_each(|slot| pages.dead(slot));
-    Ok((index, pages, attached))
+    if let Some(file) = referenced.any_besides(reader.files()) {
+        return Err(CheckpointError::NoFile(file).into());
+    }
+    let index = builder.finish()?;
+    let pages = Pages::open(disk.clone(), options, image.next_file, reader.files()).await?;
+    pages.set_referenced(referenced);
+    Ok((index, pages))
 }

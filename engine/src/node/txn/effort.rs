@@ -9,9 +9,10 @@ use crate::env::Disk;
 use crate::error::{Error, check_response_size};
 use crate::ids::Revision;
 use crate::limits::{
-    CHANGE_KEYS_MAX, CHANGE_PREVIOUS_BYTES, CHANGE_TURN_KEYS, PAGE_BYTES, PAGE_READS_MAX,
+    CHANGE_KEYS_MAX, CHANGE_PREVIOUS_BYTES, CHANGE_TURN_KEYS, HELD_PAGES_BYTES, PAGE_BYTES,
+    PAGE_READS_MAX,
 };
-use crate::mvcc::pages::Pinned;
+use crate::mvcc::pages::{Access, Pinned};
 use crate::mvcc::{Index, Key, PageId, Version};
 use crate::node::cost::ReadCost;
 use crate::node::store::Store;
@@ -72,12 +73,19 @@ impl Effort {
     /// Returns a version's value. If its page is not in memory, records it as missing and returns
     /// empty bytes.
     pub fn value<D: Disk>(&mut self, store: &Store<D>, version: &Version) -> Bytes {
-        let mut missing = Vec::new();
-        let value = store.value(version, &mut missing);
-        for page in missing {
+        self.value_for(Access::List, store, version)
+    }
+
+    pub fn value_for<D: Disk>(
+        &mut self,
+        access: Access,
+        store: &Store<D>,
+        version: &Version,
+    ) -> Bytes {
+        store.value(version, access).unwrap_or_else(|page| {
             self.note(page, version);
-        }
-        value
+            Bytes::new()
+        })
     }
 
     /// Records `page` as missing. Returns true if it was not already.
@@ -193,8 +201,8 @@ fn page_bytes(version: &Version) -> u64 {
 pub struct Attempts {
     /// Pages read by the operations, pinned so that later attempts cannot evict them.
     read: Vec<Pinned>,
-    /// Pages for the next round of compares. Earlier ones are unpinned because `seen` caches their
-    /// results.
+    /// Pages for the next round of compares that have loaded many. Those of the round before are
+    /// unpinned because `seen` caches their results.
     compared: Option<Pinned>,
     is_comparing: bool,
     /// Bytes that were loaded for compares.
@@ -206,7 +214,7 @@ pub struct Attempts {
 impl Attempts {
     /// Pins the pages that the last attempt was missing.
     pub fn hold(&mut self, pages: Option<Pinned>) {
-        match self.is_comparing {
+        match self.is_comparing && self.compared_bytes > HELD_PAGES_BYTES as u64 {
             true => self.compared = pages,
             false => self.read.extend(pages),
         }
@@ -247,9 +255,9 @@ pub struct Seen {
 
 impl Seen {
     /// Whether `version` is known to satisfy the compare.
-    pub fn holds(&self, key: &Key, version: &Version) -> bool {
+    pub fn holds(&self, key: &[u8], version: &Version) -> bool {
         let mut seen = self.holds.iter();
-        seen.any(|(last, newest)| key <= last && version.revision <= *newest)
+        seen.any(|(last, newest)| *key <= **last && version.revision <= *newest)
     }
 
     /// Whether a version known to fail is still its key's newest.
@@ -268,7 +276,7 @@ impl Seen {
     }
 
     /// Records that `version` fails the compare.
-    pub fn note_fails(&mut self, key: &Key, version: &Version) {
-        self.fails = Some((key.clone(), version.revision));
+    pub fn note_fails(&mut self, key: &[u8], version: &Version) {
+        self.fails = Some((Key::from_slice(key), version.revision));
     }
 }

@@ -4,6 +4,7 @@
 
 mod ranges;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -15,8 +16,9 @@ use crate::event::KeyValue;
 use crate::format::effects::{Change, Put};
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
-use crate::mvcc::Version;
+use crate::mvcc::pages::Access;
 use crate::mvcc::read::Filter;
+use crate::mvcc::{Key, Version};
 use crate::node::cost::ReadCost;
 use crate::node::request::{Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest};
 use crate::node::route;
@@ -179,14 +181,14 @@ impl<'a, D: Disk> Evaluation<'a, D> {
             return Ok(Verdict::Fails);
         }
         let mut verdict = Verdict::Absent;
-        let (mut last, mut noted, mut absent) = (None, Vec::new(), Vec::new());
+        let (mut last, mut noted) = (None, Vec::new());
         let mut is_whole = true;
         let keys = effort.keys_left();
         let looked = index.scan_upto(&compare.range, HEAD, keys, |key, version| {
             verdict = Verdict::Holds;
             if !seen.holds(key, version) {
-                let value = store.value(version, &mut absent);
-                if let Some(page) = absent.pop() {
+                let value = store.value(version, Access::List);
+                if let Err(page) = value {
                     is_whole = false;
                     if !effort.may_load(version, most) {
                         return ControlFlow::Break(());
@@ -194,19 +196,22 @@ impl<'a, D: Disk> Evaluation<'a, D> {
                     if effort.note(page, version) {
                         noted.push(page);
                     }
-                } else if !satisfies(compare, &pair(Bytes::new(), version, value)) {
+                } else if !satisfies(
+                    compare,
+                    &pair(Bytes::new(), version, value.unwrap_or_default()),
+                ) {
                     verdict = Verdict::Fails;
                     seen.note_fails(key, version);
                     return ControlFlow::Break(());
                 }
             }
             if is_whole {
-                last = Some(key);
+                last = Some(Key::from_slice(key));
             }
             ControlFlow::Continue(())
         });
         if let Some(last) = last {
-            seen.note_holds(last, index.newest_change());
+            seen.note_holds(&last, index.newest_change());
         }
         if verdict == Verdict::Fails {
             effort.forget(&noted);
@@ -220,26 +225,30 @@ impl<'a, D: Disk> Evaluation<'a, D> {
     /// # Errors
     /// Pages are missing, a permit is needed, too many keys were scanned, or an operation is
     /// rejected.
-    pub fn plan(mut self, ops: &[FlatOp]) -> Result<Plan, Stop> {
-        let mut plan = self.empty_plan();
-        for (number, op) in ops.iter().enumerate() {
+    pub fn plan(mut self, ops: &[FlatOp], owners: &[Option<ShardId>]) -> Result<Plan, Stop> {
+        let (mut plan, shard) = (self.empty_plan(), self.shard);
+        // Only the owning shard checks a put, so that errors keep etcd's precedence.
+        let own = ops
+            .iter()
+            .enumerate()
+            .filter(|(at, _)| owners[*at].is_none_or(|it| it == shard));
+        for (number, op) in own.clone() {
             if let FlatOp::Put(put) = op {
                 self.check_put(number, put)?;
             }
         }
-        for (number, op) in ops.iter().enumerate() {
+        for (number, op) in own {
             match op {
-                FlatOp::Range(request) if self.concerns(&request.range) => {
+                FlatOp::Range(request) => {
                     let part = self.range(request, &mut plan)?;
                     plan.parts.push((number, part));
                 }
-                FlatOp::Put(request) if self.owns(&request.key) => {
+                FlatOp::Put(request) => {
                     self.put(number, request, &mut plan)?;
                 }
-                FlatOp::Delete(request) if self.concerns(&request.range) => {
+                FlatOp::Delete(request) => {
                     self.delete(number, request, &mut plan)?;
                 }
-                FlatOp::Range(_) | FlatOp::Put(_) | FlatOp::Delete(_) => {}
             }
         }
         plan.response_cost = self.effort.response_cost();
@@ -249,7 +258,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
     /// Plans the deletion of a lease's keys, in key order, as one operation.
     pub fn plan_revoke(mut self, lease: i64) -> Result<Plan, Stop> {
         let mut plan = self.empty_plan();
-        for key in self.store.attached_keys(lease) {
+        for key in self.store.index.attached_keys(lease) {
             self.note_previous(&key);
             let change = Change {
                 sub: 0,
@@ -267,7 +276,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         let own = pairs[pairs.partition_point(|it| it.0 < self.shard)..].iter();
         for (_, key, revision) in own.take_while(|it| it.0 == self.shard) {
             let version = self.store.index.at(key, *revision);
-            let version = version.ok_or(Stop::Refused(usize::MAX, Error::Compacted))?;
+            let version = &version.ok_or(Stop::Refused(usize::MAX, Error::Compacted))?;
             self.effort.charge(0, version.value_len());
             plan.values.push(self.effort.value(self.store, version));
         }
@@ -283,23 +292,15 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         }
     }
 
-    fn owns(&self, key: &[u8]) -> bool {
-        route::shard_of(key, self.shards) == self.shard
-    }
-
     fn concerns(&self, range: &KeyRange) -> bool {
         match range {
-            KeyRange::One(key) => self.owns(key),
+            KeyRange::One(key) => route::shard_of(key, self.shards) == self.shard,
             KeyRange::Span(..) | KeyRange::From(_) => true,
         }
     }
 
     /// etcd's precheck of a put, against the state before the transaction.
     fn check_put(&self, number: usize, put: &PutRequest) -> Result<(), Stop> {
-        // Only the owning shard checks the put, so that errors keep etcd's precedence.
-        if !self.owns(&put.key) {
-            return Ok(());
-        }
         if !self.store.admit_lease(put.lease, self.shard) {
             return Err(Stop::Refused(number, Error::LeaseNotFound));
         }
@@ -310,7 +311,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         Ok(())
     }
 
-    fn live(&self, key: &[u8]) -> Option<&'a Version> {
+    fn live(&self, key: &[u8]) -> Option<Cow<'a, Version>> {
         self.store
             .index
             .newest(key)
@@ -320,10 +321,10 @@ impl<'a, D: Disk> Evaluation<'a, D> {
     /// Requests the page of a key's current value if watchers need previous values.
     fn note_previous(&mut self, key: &[u8]) {
         if self.previous
-            && let Some(version) = self.live(key)
+            && let Some(version) = &self.live(key)
             && self.effort.loads_previous(version)
         {
-            self.effort.value(self.store, version);
+            self.effort.value_for(Access::Once, self.store, version);
         }
     }
 
@@ -332,7 +333,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         if let Some(own) = self.own.get(key) {
             return own.as_ref().map(|put| own_pair(key, put));
         }
-        let version = self.live(key)?;
+        let version = &self.live(key)?;
         let value = if with_value {
             self.effort.value(self.store, version)
         } else {

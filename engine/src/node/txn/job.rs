@@ -1,11 +1,14 @@
 //! The steps in which shards evaluate a write, and how an attempt can end short of a result.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use crate::error::Error;
 use crate::ids::ShardId;
+use crate::keys::KeyRange;
 use crate::node::cost::ReadCost;
 use crate::node::request::Compare;
+use crate::node::route::shard_of;
 use crate::node::txn::evaluate::Verdict;
 use crate::node::txn::program::{FlatOp, Plan};
 
@@ -14,6 +17,22 @@ use crate::node::txn::program::{FlatOp, Plan};
 pub struct Job {
     pub work: Work,
     pub terms: Terms,
+    /// The shard of each operation on one key, so that not every shard hashes every key.
+    pub owners: Owners,
+}
+
+pub type Owners = SmallVec<[Option<ShardId>; 4]>;
+
+fn owners(ops: &[FlatOp], shards: u16) -> Owners {
+    let one = |range: &KeyRange| {
+        matches!(range, KeyRange::One(_)).then(|| shard_of(range.start(), shards))
+    };
+    let owner = |op: &FlatOp| match op {
+        FlatOp::Put(put) => Some(shard_of(&put.key, shards)),
+        FlatOp::Range(read) => one(&read.range),
+        FlatOp::Delete(delete) => one(&delete.range),
+    };
+    ops.iter().map(owner).collect()
 }
 
 #[derive(Debug)]
@@ -68,6 +87,16 @@ impl From<Error> for Halt {
 }
 
 impl Job {
+    pub fn new(work: Work, terms: Terms, shards: u16) -> Self {
+        let mut job = Self {
+            work,
+            terms,
+            owners: Owners::new(),
+        };
+        job.owners = owners(job.program().1, shards);
+        job
+    }
+
     /// The compares and operations of a [`Work::Plan`].
     pub fn program(&self) -> (&[Compare], &[FlatOp]) {
         match &self.work {

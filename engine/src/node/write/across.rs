@@ -67,13 +67,11 @@ impl<'a, E: Env> Claimed<'a, E> {
 
     /// Plans a write of the node's own, which has no compares and asks for no permit.
     pub async fn plan(&self, work: Work, budget: ReadCost) -> Result<Vec<Plan>, Error> {
-        let job = Arc::new(Job {
-            work,
-            terms: Terms {
-                budget,
-                ..Terms::default()
-            },
-        });
+        let terms = Terms {
+            budget,
+            ..Terms::default()
+        };
+        let job = Arc::new(Job::new(work, terms, self.own.shards.context.shards));
         match self.step(&job).await {
             Ok(found) => plans_of(&self.own.shards.context, job.program().1, found),
             Err(Halt::Failed(error)) => Err(error),

@@ -7,14 +7,16 @@ use futures::future::try_join_all;
 use crate::env::Env;
 use crate::error::Error;
 use crate::ids::ShardId;
+use crate::keys::KeyRange;
 use crate::mvcc::PageId;
 use crate::node::counts;
 use crate::node::shard::Shard;
 use crate::node::shards::Shards;
 use crate::node::shared::watchers::Interest;
 use crate::node::txn::effort::{Attempts, Stop};
-use crate::node::txn::evaluate::{Evaluation, Verdict};
+use crate::node::txn::evaluate::{Evaluation, HEAD, Verdict};
 use crate::node::txn::job::{Evaluated, Halt, Job, Work};
+use crate::node::txn::program::FlatOp;
 
 pub(super) struct Evaluator<'a, E: Env> {
     shards: &'a Shards<E>,
@@ -91,7 +93,11 @@ fn evaluate<E: Env>(
         });
     }
     let plan = match &job.work {
-        Work::Plan(_, ops) => evaluation().deferring_values(terms.defers_values).plan(ops),
+        Work::Plan(_, ops) => admit_deletes(shard, ops).and_then(|()| {
+            evaluation()
+                .deferring_values(terms.defers_values)
+                .plan(ops, &job.owners)
+        }),
         Work::Values(pairs) => evaluation().values(pairs),
         Work::Revoke(lease) => evaluation().plan_revoke(*lease),
     };
@@ -105,4 +111,25 @@ fn evaluate<E: Env>(
         Err(_) => None,
     };
     Ok(Evaluated { verdicts, plan })
+}
+
+/// Refuses deletes that could exhaust the memory, before their plan does.
+fn admit_deletes<E: Env>(shard: &Shard<E>, ops: &[FlatOp]) -> Result<(), Stop> {
+    let (context, index, mut keys) = (&shard.context, &shard.store.borrow().index, 0);
+    for (number, op) in ops.iter().enumerate() {
+        let FlatOp::Delete(delete) = op else { continue };
+        if !matches!(delete.range, KeyRange::One(_)) {
+            keys = index
+                .stats()
+                .live_keys
+                .min(keys + index.count(&delete.range, HEAD));
+        }
+        // The other shards have about as many.
+        let all = keys.saturating_sub(1) * u64::from(context.shards);
+        let admitted = context
+            .index_memory
+            .admit_deletes(all, index.mean_key_bytes());
+        admitted.map_err(|error| Stop::Refused(number, error))?;
+    }
+    Ok(())
 }

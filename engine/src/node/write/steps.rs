@@ -40,12 +40,7 @@ impl<'a> Prepared<'a> {
         txn: &'a RunTxn,
         mut step: impl AsyncFnMut(&Arc<Job>) -> Result<Vec<Evaluated>, Halt>,
     ) -> Result<Self, Halt> {
-        let job_of = |work| {
-            Arc::new(Job {
-                work,
-                terms: txn.terms,
-            })
-        };
+        let job_of = |work| Arc::new(Job::new(work, txn.terms, context.shards));
         let (mut branch, ops) = program::decide(&txn.request, std::iter::repeat(true));
         let mut job = job_of(Work::Plan(program::compares(&txn.request), ops));
         let mut found = step(&job).await?;

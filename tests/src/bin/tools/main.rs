@@ -3,7 +3,6 @@
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod differ;
-mod scale;
 mod sim;
 mod sim_cluster;
 mod snapshot_bars;
@@ -27,8 +26,6 @@ type Failure = Box<dyn std::error::Error>;
 enum Tool {
     /// Sends the same random steps to etcd and to Stoa and compares all answers
     Differ(differ::Args),
-    /// Measures memory use and restart time with many watchers and keys
-    Scale(scale::Args),
     /// Runs whole nodes in the simulator, with crashes
     Sim(sim::Args),
     /// Runs whole clusters in the simulator, with crashes, partitions, lost disks and membership
@@ -41,7 +38,6 @@ enum Tool {
 fn main() -> ExitCode {
     let (name, done) = match Tool::parse() {
         Tool::Differ(args) => ("differ", differ::run(args)),
-        Tool::Scale(args) => ("scale", scale::run(&args).map(|()| true)),
         Tool::Sim(args) => ("sim", Ok(sim::run(&args))),
         Tool::SimCluster(args) => ("sim_cluster", Ok(sim_cluster::run(&args))),
         Tool::SnapshotBars(args) => ("snapshot_bars", snapshot_bars::run(&args).map(|()| true)),

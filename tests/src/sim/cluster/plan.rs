@@ -48,7 +48,7 @@ pub struct ClusterPlan {
     pub learners: bool,
     /// Inject process pauses and disk failures.
     pub hosts_fail: bool,
-    /// Upgrade and downgrade members between this release and the next.
+    /// Upgrade and downgrade members between the previous release and this one.
     pub releases: bool,
     /// Give each host its own clock offset and inject forward jumps.
     pub clocks_jump: bool,

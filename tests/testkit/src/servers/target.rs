@@ -20,7 +20,7 @@ use crate::hosts::Hosts;
 use crate::process::{self, Process};
 use crate::proxy::Proxy;
 use crate::target_dir::target_dir;
-use crate::throttle::Throttle;
+use crate::throttle::{Throttle, in_cgroup};
 use crate::{node, peer, seccomp};
 
 /// How often a start checks for cancellation.
@@ -57,6 +57,8 @@ pub struct Launch {
     pub program: Option<PathBuf>,
     /// Limits the server's disk writes.
     pub throttle: Option<Arc<Throttle>>,
+    /// The directory of a cgroup to run in.
+    pub cgroup: Option<PathBuf>,
     /// Runs each cluster member on its own host.
     pub hosts: Option<Arc<Hosts>>,
     /// One-way latency to add between members.
@@ -80,6 +82,7 @@ impl Default for Launch {
             dir: disk_dir(),
             program: None,
             throttle: None,
+            cgroup: None,
             hosts: None,
             peer_delay: None,
             peers_secured: false,
@@ -213,6 +216,16 @@ impl Target {
     }
 
     /// Whether the server was started and has not since been stopped or killed through this handle.
+    /// Takes effect at its next start.
+    pub fn set_program(&mut self, program: PathBuf) {
+        self.program = program;
+    }
+
+    /// Runs it in the cgroup with this directory from its next start on.
+    pub fn confine(&mut self, group: &Path) {
+        self.launch.cgroup = Some(group.to_owned());
+    }
+
     pub fn is_running(&self) -> bool {
         self.process.is_some()
     }
@@ -223,7 +236,10 @@ impl Target {
         let mut command = match (&self.launch.throttle, &self.launch.hosts) {
             (Some(throttle), _) => throttle.command(&self.program),
             (None, Some(hosts)) => hosts.command(self.host(), &self.program),
-            (None, None) => Command::new(&self.program),
+            (None, None) => match &self.launch.cgroup {
+                Some(group) => in_cgroup(group, &self.program),
+                None => Command::new(&self.program),
+            },
         };
         if self.launch.is_bound {
             bind(&mut command);

@@ -3,14 +3,13 @@
 //!
 //! Uses `blkio.throttle.write_iops_device` with cgroup v1 and `io.max` with v2.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 /// How long to wait for the cgroup to empty before leaking it.
 const LEAVE_LIMIT: Duration = Duration::from_secs(5);
@@ -96,11 +95,7 @@ impl Throttle {
 
     /// Returns a command that runs `program` in the cgroup.
     pub fn command(&self, program: &Path) -> Command {
-        let mut command = Command::new("sh");
-        // The shell joins the cgroup and execs the program.
-        command.args(["-c", "echo $$ > \"$0\" && exec \"$@\""]);
-        command.arg(self.group.join("cgroup.procs")).arg(program);
-        command
+        in_cgroup(&self.group, program)
     }
 }
 
@@ -133,6 +128,15 @@ fn device(dir: &Path) -> io::Result<String> {
         false => place.join("dev"),
     };
     Ok(fs::read_to_string(disk)?.trim().to_owned())
+}
+
+/// A command that runs `program` in the cgroup with the directory `group`.
+pub(crate) fn in_cgroup(group: &Path, program: &Path) -> Command {
+    let mut command = Command::new("sh");
+    // The shell joins the cgroup and execs the program.
+    command.args(["-c", "echo $$ > \"$0\" && exec \"$@\""]);
+    command.arg(group.join("cgroup.procs")).arg(program);
+    command
 }
 
 /// Returns the controller's root, the cgroup version and a guard if we mounted it.

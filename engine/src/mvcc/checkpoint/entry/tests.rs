@@ -29,16 +29,31 @@ fn versions() -> Vec<Version> {
     vec![version(10, Value::Sealed(slot)), deleted]
 }
 
+fn encode(out: &mut Vec<u8>, suffix: &[u8], all: &[Version], more: bool) -> Result<(), Revision> {
+    let (shared, versions) = (3, all.len() as u64);
+    put_entry(
+        out,
+        &Entry {
+            shared,
+            suffix,
+            versions,
+            more,
+        },
+        2,
+    );
+    all.iter().try_for_each(|version| put_version(out, version))
+}
+
 /// Decodes entries as the reader does and re-encodes them. `None` if decoding fails.
 fn read(mut bytes: &[u8]) -> Option<Vec<u8>> {
     let mut again = Vec::new();
     while !bytes.is_empty() {
-        let entry = take_entry(&mut bytes)?;
+        let entry = take_entry(&mut bytes, 2)?;
         let mut versions = Vec::new();
         for _ in 0..entry.versions {
             versions.push(take_version(&mut bytes)?);
         }
-        encode(&mut again, entry.key, &versions, entry.more).unwrap();
+        encode(&mut again, entry.suffix, &versions, entry.more).unwrap();
     }
     Some(again)
 }

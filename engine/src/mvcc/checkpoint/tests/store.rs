@@ -7,13 +7,14 @@ use std::rc::Rc;
 
 use crate::env::Disk;
 use crate::env::memory::MemoryDisk;
-use crate::format::checkpoint::{IndexHead, Manifest, ShardImage};
+use crate::format::checkpoint::IndexHead;
 use crate::format::document;
 use crate::format::identity::Identity;
+use crate::format::manifest::{Manifest, ShardImage};
 use crate::format::superblock::{self, Superblock};
 use crate::ids::{Revision, ShardId};
 use crate::mvcc::checkpoint::{
-    DIR, IndexReader, IndexWriter, commit, load_manifest, remove_others,
+    DIR, IndexReader, IndexWriter, commit, load_manifest, remove_others, suits_delta,
 };
 use crate::mvcc::pages::{PageOptions, Pages, SealRecord};
 use crate::mvcc::version::{Key, PageSlot, Value, Version};
@@ -48,6 +49,8 @@ struct Store {
     index: BTreeMap<Key, (i64, PageSlot)>,
     revision: i64,
     generation: u64,
+    /// Of the last checkpoint.
+    image: ShardImage,
 }
 
 impl Store {
@@ -67,7 +70,7 @@ impl Store {
         }
         let options = PageOptions::new(SHARD, identity());
         let found = load_manifest(&disk, identity()).await.map_err(text)?;
-        let removed = remove_others(&disk, found.as_ref().map(|m| m.generation)).await;
+        let removed = remove_others(&disk, found.as_ref().map_or(&[], |it| &it.shards)).await;
         removed.map_err(text)?;
         let Some(manifest) = found else {
             let pages = Pages::open(disk.clone(), options, 0, &[])
@@ -79,21 +82,19 @@ impl Store {
                 index: BTreeMap::new(),
                 revision: 1,
                 generation: 0,
+                image: ShardImage::default(),
             });
         };
-        let image = manifest.shards[0];
-        let mut reader = IndexReader::open(&disk, head(&manifest), image)
+        let image = manifest.shards[0].clone();
+        let mut reader = IndexReader::open(&disk, identity(), SHARD, &image)
             .await
             .map_err(text)?;
         let mut index = BTreeMap::new();
-        let mut take = |key, versions: Vec<Version>| {
-            let Value::Sealed(slot) = versions[0].value else {
-                panic!("not sealed")
-            };
-            index.insert(key, (versions[0].revision.main, slot));
-        };
-        while reader.step(&mut take).await.map_err(text)? {}
-        let files = &reader.footer().expect("read to its end").files;
+        while let Some((key, versions)) = reader.next().await.map_err(text)? {
+            let last = versions.last().unwrap();
+            index.insert(key.into(), (last.main(), last.unpack().slot().unwrap()));
+        }
+        let files = reader.files();
         let pages = Pages::open(disk.clone(), options, image.next_file, files);
         let pages = pages.await.map_err(text)?;
         let Manifest {
@@ -107,6 +108,7 @@ impl Store {
             index,
             revision: settled,
             generation,
+            image,
         })
     }
 
@@ -137,19 +139,22 @@ impl Store {
             settled: self.revision,
             ..Manifest::default()
         };
-        let mut writer = IndexWriter::create(&self.disk, head(&manifest))
-            .await
-            .map_err(text)?;
+        // The first has the old format, the second converts it, and the next is a delta.
+        let before = Some(self.image.clone()).filter(|it| suits_delta(it, self.index.len() as u64));
+        let mut writer =
+            IndexWriter::begin(&self.disk, head(&manifest), before.unwrap_or_default())
+                .await
+                .map_err(text)?;
         for (key, (main, slot)) in &self.index {
-            writer.push(key, &[version(*main, *slot)]).map_err(text)?;
+            writer.push(key, &version(*main, *slot)).map_err(text)?;
             writer.write_out().await.map_err(text)?;
         }
-        let summary = writer.finish(&self.pages.files()).await.map_err(text)?;
-        manifest.shards = vec![ShardImage {
-            index_bytes: summary.bytes,
-            index_checksum: summary.checksum,
-            next_file: self.pages.next_file(),
-        }];
+        let files = self.pages.files_of(self.generation);
+        self.image = writer
+            .finish(&files, self.pages.next_file())
+            .await
+            .map_err(text)?;
+        manifest.shards = vec![self.image.clone()];
         Ok(manifest)
     }
 
@@ -214,6 +219,7 @@ impl Store {
 
 fn head(manifest: &Manifest) -> IndexHead {
     IndexHead {
+        version: manifest.generation.min(2) as u16,
         identity: identity(),
         shard: SHARD,
         generation: manifest.generation,

@@ -1,83 +1,41 @@
-//! Tests that the builder rejects corrupt input and drops unswept versions.
+//! Tests that the builder rejects corrupt input, and builds trees of any size.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::mvcc::PageId;
+use crate::ids::Revision;
+use crate::mvcc::Version;
 
-fn version(main: i64) -> Version {
-    let page = PageId {
-        file: 0,
-        block: main as u32,
-    };
-    let value = Value::Sealed(PageSlot {
-        page,
-        slot: 0,
-        len: 1,
-    });
-    Version {
-        revision: Revision::new(main, 0),
-        create_revision: 2,
-        version: 1,
-        lease: 0,
-        value,
-    }
-}
-
-fn key(name: &str) -> Key {
-    Key::from(name.as_bytes())
+fn push(builder: &mut Builder, key: &str, revisions: &[i64]) -> Result<(), Error> {
+    let version = |main: &i64| Version::tombstone(Revision::new(*main, 0)).into();
+    builder.push(
+        key.as_bytes(),
+        &Vec::from_iter(revisions.iter().map(version)),
+        |_| {},
+    )
 }
 
 #[test]
 fn builder_rejects_invalid_input() {
-    let mut builder = Builder::new(0);
-    builder.push(key("b"), vec![version(3)]).unwrap();
-    let error = builder.push(key("a"), vec![version(4)]).unwrap_err();
+    let mut builder = Builder::new(9, 0);
+    push(&mut builder, "b", &[3]).unwrap();
+    let error = push(&mut builder, "a", &[4]).unwrap_err();
     assert!(
         error.to_string().contains("keys out of order at key a"),
         "{error}"
     );
-    builder.push(key("c"), vec![]).unwrap_err();
-    builder
-        .push(key("c"), vec![version(5), version(4)])
-        .unwrap_err();
-    builder.push(key("c"), vec![version(3)]).unwrap();
+    push(&mut builder, "c", &[]).unwrap_err();
+    push(&mut builder, "c", &[5, 4]).unwrap_err();
+    push(&mut builder, "c", &[3]).unwrap();
     let error = builder.finish().unwrap_err();
     assert!(error.to_string().contains("duplicate revision"), "{error}");
 }
 
 #[test]
-fn builder_drops_compacted_versions() {
-    let mut builder = Builder::new(5);
-    builder
-        .push(key("a"), vec![version(2), version(3), version(7)])
-        .unwrap();
-    let mut gone = version(4);
-    gone.value = Value::Deleted;
-    builder.push(key("b"), vec![version(1), gone]).unwrap();
-    let (index, dropped) = builder.finish().unwrap();
-    assert_eq!(
-        dropped
-            .iter()
-            .map(|slot| slot.page.block)
-            .collect::<Vec<_>>(),
-        [2, 1]
-    );
-    index.check().unwrap();
-    assert!(index.is_swept());
-    assert_eq!(index.stats().keys, 1);
-    assert_eq!(index.stats().versions, 2);
-}
-
-#[test]
 fn built_trees_are_valid_at_every_size() {
     for count in (0..600).chain([3135, 3136, 3137, 10_000]) {
-        let mut builder = Builder::new(0);
-        for n in 0..count {
-            builder
-                .push(key(&format!("{n:08}")), vec![version(n + 2)])
-                .unwrap();
-        }
-        let (index, _) = builder.finish().unwrap();
+        let mut builder = Builder::new(20_000, 0);
+        (0..count).for_each(|n| push(&mut builder, &format!("{n:08}"), &[n + 2]).unwrap());
+        let index = builder.finish().unwrap();
         index.check().unwrap();
         assert_eq!(index.stats().keys, count as u64);
     }

@@ -1,17 +1,23 @@
 //! An index and its model under the same random changes.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
-use rand::{RngExt, SeedableRng};
+use rand::prelude::*;
 
 use super::model::Model;
-use super::*;
-use crate::mvcc::PageId;
+use super::unsealed;
+use crate::ids::Revision;
+use crate::keys::KeyRange;
+use crate::mvcc::index::{Builder, ChangeSearch, Counter, Index, Saver};
+use crate::mvcc::packed::Packed;
+use crate::mvcc::{PageId, PageSlot, Value, Version};
 
 pub struct World {
+    /// What the sections of an index file would add up to, and the revision of the last.
+    file: BTreeMap<Vec<u8>, BTreeMap<Revision, Version>>,
+    saved: i64,
     rng: StdRng,
     pool: Vec<Vec<u8>>,
     index: Index,
@@ -25,7 +31,7 @@ pub struct World {
 impl World {
     pub fn new(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
-        let pool = (0..rng.random_range(1..3000))
+        let pool = (0..rng.random_range(1..[30, 300, 3000][seed as usize % 3]))
             .map(|_| random_key(&mut rng))
             .collect();
         let model = Model {
@@ -34,6 +40,8 @@ impl World {
         };
         let index = Index::new();
         Self {
+            file: BTreeMap::new(),
+            saved: 0,
             rng,
             pool,
             index,
@@ -85,9 +93,7 @@ impl World {
         }
     }
 
-    pub fn seal(&mut self) {
-        let upto = self.random_rev();
-        let most = self.rng.random_range(0..100);
+    pub fn seal(&mut self, upto: i64, most: usize) {
         let unsealed = unsealed(&self.index, upto, most);
         let mut want: Vec<_> = self
             .model
@@ -105,7 +111,7 @@ impl World {
                     .eq(want.into_iter().take(unsealed.len()))
             );
         }
-        for (at, (unsealed, key, version)) in unsealed.into_iter().enumerate() {
+        for (unsealed, key, version) in unsealed {
             let page = PageId {
                 file: 1,
                 block: self.next_slot,
@@ -113,18 +119,12 @@ impl World {
             let slot = PageSlot {
                 page,
                 slot: 0,
-                len: 1,
+                len: version.value_len() as u32,
             };
             let place = Value::Sealed(slot);
             self.next_slot += 1;
-            // Alternate between lookup by handle and by key, since the shard uses both.
-            if at % 2 == 0 {
-                assert!(self.index.mark_sealed(unsealed, slot));
-                self.index.prune_staged();
-            } else {
-                let former = self.index.relocate(&key, version.revision, place.clone());
-                assert_eq!(former, Some(version.value));
-            }
+            assert!(self.index.mark_sealed(unsealed, slot));
+            self.index.prune_staged();
             assert!(!self.index.mark_sealed(unsealed, slot), "it is sealed");
             let versions = self.model.keys.get_mut(&key[..]);
             let same =
@@ -163,31 +163,82 @@ impl World {
     }
 
     pub fn drop_above(&mut self) {
-        let rev = self.random_rev().max(self.model.rev - 20);
+        let rev = self.random_rev().max(self.model.rev - 20).max(self.saved);
         // Sealing never goes beyond the settled revision, so what is dropped is staged.
         self.model.drop_above(rev);
         self.index.drop_above(rev);
     }
 
-    /// Exports the index in small steps and rebuilds it from the output.
-    pub fn reload(&mut self) {
-        let mut builder = Builder::new(self.model.compacted);
-        let mut after = None;
-        loop {
-            let keys = self.rng.random_range(1..400);
-            after = self
-                .index
-                .dump_step(after.as_ref(), i64::MAX, keys, &mut |key, versions| {
-                    builder.push(key.clone(), versions.to_vec()).unwrap();
-                });
-            if after.is_none() {
-                break;
+    /// Moves a value to another page.
+    fn relocate(&mut self) {
+        let key = self.key();
+        let version = self
+            .model
+            .keys
+            .get_mut(&key)
+            .and_then(|it| it.choose_mut(&mut self.rng));
+        if let Some(Version {
+            revision,
+            value: Value::Sealed(slot),
+            ..
+        }) = version
+        {
+            let former = *slot;
+            slot.page.file += 1;
+            assert_eq!(
+                self.index.relocate(&key, Revision::new(1, 0), *slot),
+                *slot,
+                "no such version"
+            );
+            assert_eq!(self.index.relocate(&key, *revision, *slot), former);
+        }
+    }
+
+    /// Writes a checkpoint in small steps, between which a busy index changes.
+    fn save(&mut self, upto: i64, is_busy: bool) {
+        self.seal(upto, usize::MAX);
+        let mut saver = Saver::begin(&mut self.index, upto, self.rng.random_bool(0.9));
+        let mut section = Vec::new();
+        while saver.step(&self.index, self.rng.random_range(1..40), &mut |key, it| {
+            section.push((key.to_vec(), it.clone()))
+        }) {
+            if is_busy {
+                self.txn();
+                self.relocate();
             }
         }
-        let (index, dropped) = builder.finish().unwrap();
-        self.index = index;
-        self.dropped.extend(dropped);
-        self.sweep(1);
+        assert!(section.is_sorted_by(|a, b| (&a.0, a.1.revision) < (&b.0, b.1.revision)));
+        self.file.retain(|_, _| saver.is_delta());
+        for (key, version) in section {
+            assert!(version.revision.main <= upto);
+            let versions = self.file.entry(key).or_default();
+            versions.split_off(&version.revision);
+            versions.insert(version.revision, version);
+        }
+        self.saved = upto;
+    }
+
+    /// Writes a checkpoint and starts from it.
+    pub fn reload(&mut self) {
+        self.save(self.model.rev, false);
+        let (mut builder, mut kept) = (Builder::new(self.saved, self.model.compacted), Vec::new());
+        for (key, versions) in &self.file {
+            let versions: Vec<_> = versions.values().cloned().map(Packed::from).collect();
+            builder
+                .push(key, &versions, |slot| kept.push(*slot))
+                .unwrap();
+        }
+        assert!(
+            self.model
+                .keys
+                .values()
+                .flatten()
+                .filter_map(Version::slot)
+                .eq(kept)
+        );
+        (self.index, self.dropped, self.to_drop) =
+            (builder.finish().unwrap(), Vec::new(), Vec::new());
+        self.check();
     }
 
     pub fn range(&mut self) -> KeyRange {
@@ -226,44 +277,54 @@ impl World {
         assert!(self.index.count_at_most(&range) >= want.len() as u64);
         let mut found = Vec::new();
         self.index.scan_upto(&range, rev, u64::MAX, |key, version| {
-            found.push((&key[..], version));
+            found.push((key.to_vec(), version.clone()));
             ControlFlow::Continue(())
         });
-        assert_eq!(found, want, "{range:?} at {rev}");
+        assert!(
+            found.iter().map(|(key, it)| (&key[..], it)).eq(want),
+            "{range:?} at {rev}"
+        );
         for _ in 0..10 {
             let key = self.key();
-            assert_eq!(self.index.at(&key, rev), self.model.at(&key, rev));
+            assert_eq!(
+                self.index.at(&key, rev).as_deref(),
+                self.model.at(&key, rev)
+            );
             let newest = self
                 .model
                 .keys
                 .get(&key)
                 .and_then(|versions| versions.last());
             if self.index.is_swept() {
-                assert_eq!(self.index.newest(&key), newest);
+                assert_eq!(self.index.newest(&key).as_deref(), newest);
             }
             let before = (rev > self.model.compacted).then(|| self.model.at(&key, rev - 1));
-            assert_eq!(self.index.previous(&key, rev), before.flatten());
+            assert_eq!(self.index.previous(&key, rev).as_deref(), before.flatten());
         }
     }
 
     pub fn compare_changes(&mut self) {
         let from = Revision::new(self.random_rev(), self.rng.random_range(0..3));
         let to = self.random_rev().max(from.main);
+        let range = self.range();
         let want = self.model.changes();
         let want: Vec<_> = want
             .into_iter()
-            .filter(|(at, _)| *at >= from && at.main <= to)
+            .filter(|(at, key)| *at >= from && at.main <= to && range.contains(key))
+            .map(|(at, key)| (at, key.to_vec()))
             .collect();
         let limit = self.rng.random_range(1..50);
         let mut found = Vec::new();
         let mut next = Some(from);
         while let Some(from) = next {
-            let before = found.len();
-            next = self.index.changes(from, to, limit, |key, version| {
-                assert_eq!(self.index.version_of(key, version.revision), Some(version));
-                found.push((version.revision, &key[..]));
-            });
-            assert!(next.is_none() || found.len() == before + limit);
+            let mut search = ChangeSearch::new(&range, from, to, limit);
+            while !search.step(&self.index) {}
+            found.extend(
+                search
+                    .changes(&self.index)
+                    .map(|(key, it)| (it.revision, key.to_vec())),
+            );
+            next = search.rest();
         }
         if self.index.is_swept() {
             assert_eq!(found, want, "from {from:?} to {to}");
@@ -277,6 +338,9 @@ impl World {
 
     pub fn check(&mut self) {
         self.index.check().unwrap();
+        let all = self.model.scan(&KeyRange::From(Bytes::new()), i64::MAX);
+        let leased = all.iter().filter(|it| it.1.lease == 1).map(|it| it.0);
+        assert_eq!(self.index.attached_keys(1), Vec::from_iter(leased));
         if self.index.is_swept() {
             let stats = self.index.stats();
             let model = &self.model.keys;
@@ -292,8 +356,16 @@ impl World {
 
     pub fn step(&mut self) {
         match self.rng.random_range(0..100) {
-            0..60 => self.txn(),
-            60..66 => self.seal(),
+            0..55 => self.txn(),
+            55..59 => self.relocate(),
+            59 => {
+                let upto = self.random_rev().max(self.saved);
+                self.save(upto, true);
+            }
+            60..66 => {
+                let (upto, most) = (self.random_rev(), self.rng.random_range(0..100));
+                self.seal(upto, most);
+            }
             66..68 => self.compact(),
             68..80 => {
                 let changes = self.rng.random_range(0..300);

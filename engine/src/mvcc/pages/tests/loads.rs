@@ -54,7 +54,7 @@ fn cancelled_load_does_not_block_others() {
     assert!(second.as_mut().poll(&mut context).is_pending());
     drop(first);
     let pinned = disk.run(second).unwrap().unwrap();
-    assert_eq!(again.peek(&slot).unwrap(), record(2, 10).value);
+    assert_eq!(again.peek(&slot, Access::Get).unwrap(), record(2, 10).value);
     drop(pinned);
     // If all waiters cancel, the next load starts a new read.
     let third = reopen(&disk, &pages);
@@ -75,7 +75,11 @@ fn invalid_page_slot_is_an_error() {
     };
     let error = disk.run(pages.load(behind)).unwrap().err().unwrap();
     assert_eq!(error.class(), Class::Fatal);
-    assert!(pages.peek(&PageSlot { len: 11, ..slot }).is_none());
+    assert!(
+        pages
+            .peek(&PageSlot { len: 11, ..slot }, Access::Get)
+            .is_none()
+    );
     let error = disk.run(pages.load(slot.page)).unwrap().err().unwrap();
     assert!(
         error

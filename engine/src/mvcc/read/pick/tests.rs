@@ -51,11 +51,9 @@ fn pick(indexes: &[Index], search: &Search) -> Picks {
     picks
 }
 
-fn keys(indexes: &[Index], picks: Picks, rev: i64) -> Vec<String> {
-    let key = |it: Place| indexes[usize::from(it.shard.0)].picked(it.id, rev);
-    let keys = picks
-        .into_order()
-        .map(|place| key(place).unwrap().0.to_vec());
+fn keys(indexes: &[Index], picks: Picks) -> Vec<String> {
+    let key = |it: Place| indexes[usize::from(it.shard.0)].picked_key(it.id);
+    let keys = picks.in_order().map(|(_, place)| key(place).concat());
     keys.map(|key| String::from_utf8(key).unwrap()).collect()
 }
 
@@ -88,7 +86,7 @@ fn order_matches_a_full_sort() {
                 );
                 assert_eq!(picks.count, 5000);
                 assert!(picks.has_first(quota));
-                assert_eq!(keys(&indexes, picks, 10_000)[..len], want[..len]);
+                assert_eq!(keys(&indexes, picks)[..len], want[..len]);
             }
         }
     }
@@ -142,7 +140,7 @@ fn later_writes_are_not_seen() {
     );
     assert_eq!(picker.step(&indexes[0], &mut 99, &mut picks), Ok(true));
     let want: Vec<_> = (0..20).map(|n| format!("k{n:04}")).collect();
-    assert_eq!(keys(&indexes, picks, 21), want);
+    assert_eq!(keys(&indexes, picks), want);
 }
 
 #[test]

@@ -42,6 +42,7 @@ fn writes_only_intact_records<R: Rewriter>(good: &[u8], rewriter: impl Fn() -> R
 #[test]
 fn index_copy_writes_only_intact_records() {
     let head = IndexHead {
+        version: 2,
         identity: sender(),
         shard: ShardId(3),
         generation: 4,

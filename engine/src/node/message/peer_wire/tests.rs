@@ -85,6 +85,7 @@ fn samples() -> Vec<PeerMessage> {
     let mut all: Vec<PeerMessage> = log_samples().into_iter().map(log).collect();
     all.extend([
         PeerMessage::AskMembers,
+        PeerMessage::LacksMemory,
         PeerMessage::AskAdmission { run: 4 },
         PeerMessage::Admission {
             run: 4,

@@ -5,44 +5,42 @@ use std::rc::Rc;
 
 use crate::env::Env;
 use crate::error::{Class, Error};
-use crate::format::checkpoint::{GroupImage, IndexHead, LogPosition, ShardImage};
+use crate::format::checkpoint::IndexHead;
+use crate::format::manifest::{GroupImage, LogPosition, ShardImage};
 use crate::group::types::{LogId, Members};
 use crate::group::{Group, codec};
-use crate::limits::STEP_KEYS;
-use crate::mvcc::Key;
-use crate::mvcc::checkpoint::{CheckpointError, IndexWriter};
+use crate::mvcc::Saver;
+use crate::mvcc::checkpoint::{IndexWriter, suits_delta};
 use crate::mvcc::pages::PageError;
-use crate::node::message::{LaneSurvey, LogNeed, Restate, ShardPart, SurveyLane};
+use crate::node::message::{LaneSurvey, LogNeed, Restate, ShardPart, SurveyLane, WriteCheckpoint};
+use crate::node::pacer::Pacer;
 use crate::node::shard::Shard;
-use crate::node::task::yield_now;
 
 impl<E: Env> Shard<E> {
-    /// Writes this shard's index as of `settled`.
+    /// Writes this shard's index, or what has changed in it.
     ///
     /// # Errors
     /// The disk is full (the previous checkpoint stays current) or has failed (the node stops).
     pub(crate) async fn checkpoint(
         self: &Rc<Self>,
-        generation: u64,
-        settled: i64,
-        epoch: u64,
+        write: &WriteCheckpoint,
     ) -> Result<ShardPart, Error> {
+        let WriteCheckpoint {
+            generation,
+            settled,
+            epoch,
+            ..
+        } = *write;
         self.upkeep.begun.set(generation);
         let last = self.upkeep.covered(settled, epoch);
         let group = self.group().ok_or(Error::Stopped)?;
         group.flush_commits();
         let members = group.members_at(last);
         let encode = |members: &Members| codec::put_checkpointed(self.id.group(), members);
-        if let Err(error) = self.seal_all(settled).await {
-            return Err(self.page_error(&error));
-        }
-        let shard = self
-            .write_index(generation, settled)
-            .await
-            .map_err(|error| match error.class() {
-                Class::Fatal => Error::from(error),
-                _ => Error::NoSpace,
-            })?;
+        self.upkeep.reclaimer.set_saving(true);
+        let written = self.write_index(write).await;
+        self.upkeep.reclaimer.set_saving(false);
+        let shard = written?;
         let position = |at: LogId| LogPosition {
             term: at.term,
             node: 0,
@@ -61,44 +59,51 @@ impl<E: Env> Shard<E> {
         })
     }
 
-    async fn write_index(
-        &self,
-        generation: u64,
-        settled: i64,
-    ) -> Result<ShardImage, CheckpointError> {
-        let pages = self.store.borrow().pages.clone();
+    async fn write_index(&self, write: &WriteCheckpoint) -> Result<ShardImage, Error> {
         let head = IndexHead {
+            version: write.version,
             identity: self.identity,
             shard: self.id,
-            generation,
-            settled,
+            generation: write.generation,
+            settled: write.settled,
         };
-        let mut writer = IndexWriter::create(&self.disk, head).await?;
-        let mut after: Option<Key> = None;
-        loop {
-            let mut failed = Ok(());
-            after = {
-                let store = self.store.borrow();
-                store
-                    .index
-                    .dump_step(after.as_ref(), settled, STEP_KEYS, &mut |key, versions| {
-                        if failed.is_ok() {
-                            failed = writer.push(key, versions);
-                        }
-                    })
-            };
-            failed?;
-            writer.write_out().await?;
-            if after.is_none() {
-                break;
+        let versions = self.store.borrow().index.stats().versions;
+        let last = write
+            .last
+            .as_ref()
+            .map(|shards| &shards[usize::from(self.id.0)]);
+        let last = last.filter(|last| suits_delta(last, versions));
+        let mut saver = Saver::begin(
+            &mut self.store.borrow_mut().index,
+            head.settled,
+            last.is_some(),
+        );
+        let before = last
+            .filter(|_| saver.is_delta())
+            .cloned()
+            .unwrap_or_default();
+        // The saver begins first, since a compaction meanwhile would rule out a delta.
+        self.seal_all(head.settled)
+            .await
+            .map_err(|error| self.page_error(&error))?;
+        let written = async {
+            let mut writer = IndexWriter::begin(&self.disk, head, before).await?;
+            let mut pacer = Pacer::new(&self.context);
+            while writer.push_step(&mut saver, &self.store.borrow().index)? {
+                writer.write_out().await?;
+                let is_late = self.context.space.log_bytes() >= write.urgent_log_bytes;
+                pacer
+                    .rest::<E>(is_late || self.upkeep.reclaimer.is_urgent(self))
+                    .await;
             }
-            yield_now::<E>().await;
-        }
-        let summary = writer.finish(&pages.files()).await?;
-        Ok(ShardImage {
-            index_bytes: summary.bytes,
-            index_checksum: summary.checksum,
-            next_file: pages.next_file(),
+            let pages = self.store.borrow().pages.clone();
+            writer
+                .finish(&pages.files_of(head.generation), pages.next_file())
+                .await
+        };
+        written.await.map_err(|error| match error.class() {
+            Class::Fatal => Error::from(error),
+            _ => Error::NoSpace,
         })
     }
 

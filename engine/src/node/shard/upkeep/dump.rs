@@ -4,16 +4,19 @@
 //! Compactions still commit and take effect; only the removal of versions is deferred. A dump
 //! contains the history left by the last compaction before it.
 
-use std::cell::RefCell;
 use std::rc::Rc;
+
+use futures::lock::Mutex;
 
 use crate::env::Env;
 use crate::error::Error;
 use crate::limits::{DUMPS_MAX, STEP_KEYS};
 use crate::mvcc::Key;
 use crate::mvcc::dump::{DumpBatch, DumpWalk};
+use crate::mvcc::pages::Scan;
 use crate::node::message::GatherDump;
-use crate::node::shard::{Shard, read};
+use crate::node::pacer::Pacer;
+use crate::node::shard::Shard;
 
 impl<E: Env> Shard<E> {
     /// Suspends sweeping until the dump is closed and returns the compaction revision. Opening and
@@ -26,17 +29,20 @@ impl<E: Env> Shard<E> {
         if dumps.len() >= DUMPS_MAX {
             return Err(Error::TooManyRequests);
         }
-        dumps.insert(id, Rc::new(RefCell::new(DumpWalk::new(0, 0))));
+        dumps.insert(
+            id,
+            Rc::new(Mutex::new((DumpWalk::new(0, 0), Scan::default()))),
+        );
         Ok(self.store.borrow().index.compacted())
     }
 
     /// Closes a dump. Sweeping resumes once none is open.
     pub(crate) fn close_dump(&self, id: u64) {
         self.upkeep.dumps.borrow_mut().remove(&id);
-        self.upkeep.wake();
+        self.upkeep.reclaimer.wake();
     }
 
-    fn dump_walk(&self, id: u64) -> Result<Rc<RefCell<DumpWalk>>, Error> {
+    fn dump_walk(&self, id: u64) -> Result<Rc<Mutex<(DumpWalk, Scan)>>, Error> {
         let walk = self.upkeep.dumps.borrow().get(&id).cloned();
         walk.ok_or(Error::Stopped)
     }
@@ -48,7 +54,7 @@ impl<E: Env> Shard<E> {
     pub(crate) async fn gather_dump(&self, gather: GatherDump) -> Result<(), Error> {
         let walk = self.dump_walk(gather.id);
         let gathered = self.gather(gather.at, gather.compacted).await;
-        *walk?.borrow_mut() = gathered;
+        walk?.lock().await.0 = gathered;
         Ok(())
     }
 
@@ -56,8 +62,8 @@ impl<E: Env> Shard<E> {
     ///
     /// # Errors
     /// There is no such dump.
-    pub(crate) fn rewind_dump(&self, id: u64) -> Result<(), Error> {
-        self.dump_walk(id)?.borrow_mut().rewind();
+    pub(crate) async fn rewind_dump(&self, id: u64) -> Result<(), Error> {
+        self.dump_walk(id)?.lock().await.0.rewind();
         Ok(())
     }
 
@@ -67,40 +73,26 @@ impl<E: Env> Shard<E> {
     /// There is no such dump, or pages cannot be read.
     pub(crate) async fn read_dump(&self, id: u64, values: bool) -> Result<DumpBatch, Error> {
         let walk = self.dump_walk(id)?;
-        self.dump_step(&walk, values).await
+        let ((walk, scan), pages) = (&mut *walk.lock().await, self.store.borrow().pages.clone());
+        loop {
+            let (mut missing, mut fetch) = (Vec::new(), |slot: &_| scan.peek(slot));
+            let batch = walk.step(&self.store.borrow().index, values, &mut fetch, &mut missing)?;
+            match batch {
+                Some(batch) => return Ok(batch),
+                None => scan.load(&pages, &missing).await?,
+            }
+        }
     }
 
     async fn gather(&self, at: i64, compacted: i64) -> DumpWalk {
         let mut walk = DumpWalk::new(at, compacted);
-        let mut after: Option<Key> = None;
+        let (mut after, mut pacer) = (None::<Key>, Pacer::new(&self.context));
         loop {
             after = walk.gather(&self.store.borrow().index, after.as_deref(), STEP_KEYS);
             if after.is_none() {
                 return walk;
             }
-            self.context.steps.next::<E>().await;
-        }
-    }
-
-    async fn dump_step(&self, walk: &RefCell<DumpWalk>, values: bool) -> Result<DumpBatch, Error> {
-        // Pin loaded pages so that a retry cannot evict them.
-        let mut held = Vec::new();
-        loop {
-            let mut missing = Vec::new();
-            let batch = {
-                let store = self.store.borrow();
-                let view = store.pages.view();
-                let mut fetch = |slot: &_| view.peek(slot);
-                let mut walk = walk.borrow_mut();
-                walk.step(&store.index, values, &mut fetch, &mut missing)?
-            };
-            match batch {
-                Some(batch) => return Ok(batch),
-                None => {
-                    let pages = self.store.borrow().pages.clone();
-                    held.extend(read::load(&pages, &missing).await?);
-                }
-            }
+            pacer.rest::<E>(false).await;
         }
     }
 }

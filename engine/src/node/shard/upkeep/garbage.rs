@@ -2,15 +2,14 @@
 //! bounds the rest.
 
 use bytes::Bytes;
-use futures::channel::oneshot;
 
 use crate::env::Env;
-use crate::error::Error;
 use crate::format::fault::Fault;
 use crate::format::page::record_bytes;
-use crate::limits::{PAGE_BYTES, WRITE_BYTES};
+use crate::limits::{PAGE_BYTES, STEP_KEYS, WRITE_BYTES};
 use crate::mvcc::pages::{PageError, Pages, SealRecord};
 use crate::mvcc::{PageSlot, Value};
+use crate::node::pacer::Pacer;
 use crate::node::shard::Shard;
 use crate::node::space::check_room_for_pages;
 use crate::node::task::yield_now;
@@ -22,54 +21,46 @@ const SLACK_FILES: u64 = 4;
 /// Near the quota, garbage may be 1/N of the live data. Otherwise it may be as much again.
 const TIGHT_PARTS: u64 = 4;
 
-/// Record bytes that a rewrite seals at a time. Their index entries are updated without yielding.
-const BATCH_BYTES: usize = 4 * PAGE_BYTES;
+/// Record bytes that a rewrite seals at a time.
+const BATCH_BYTES: usize = 8 * PAGE_BYTES;
 
-impl<E: Env> Shard<E> {
-    /// Rewrites fragmented page files now. The next checkpoint frees the space.
-    ///
-    /// # Errors
-    /// The disk has no space for the rewrite, or the node stopped.
-    pub(crate) async fn defragment(&self) -> Result<(), Error> {
-        let (sender, receiver) = oneshot::channel();
-        self.upkeep.defragment_waiters.borrow_mut().push(sender);
-        self.upkeep.rewrite_wanted.set(true);
-        self.upkeep.wake();
-        receiver.await.map_err(|_| Error::Stopped)?
-    }
+pub(super) struct Collector<'a, E: Env>(pub &'a Shard<E>);
 
-    /// Rewrites one page file, if any has enough garbage.
-    pub(super) async fn rewrite_step(&self) -> Result<(), PageError> {
-        let is_asked = !self.upkeep.defragment_waiters.borrow().is_empty();
-        let force = is_asked || self.has_excess_garbage();
-        let pages = self.store.borrow().pages.clone();
+impl<E: Env> Collector<'_, E> {
+    /// Rewrites one page file, if any has enough garbage, and returns whether one had.
+    pub(super) async fn step(&self, pacer: &mut Pacer<'_>) -> Result<bool, PageError> {
+        let pages = self.0.store.borrow().pages.clone();
+        // A seal in progress has pages that the index does not name yet.
+        let sealing = self.0.upkeep.sealing.lock().await;
+        let force = self.0.upkeep.reclaimer.is_defragmenting() || self.has_excess_garbage();
         if force {
             pages.rotate_garbage().await;
         }
         let Some(work) = pages.garbage(force) else {
-            self.rewrite_ended(&Ok(()));
-            return Ok(());
+            return Ok(false);
         };
+        drop(sealing);
         let is_damaged = work.live > 0 && {
             self.check_rewrite_room(work.live).await?;
-            self.rewrite_file(&pages, work.file).await?
+            self.rewrite_file(&pages, work.file, pacer).await?
         };
         if !(is_damaged && pages.keep_damaged(work.file)) {
-            pages.retire(work.file, self.upkeep.begun.get());
+            pages.retire(work.file, self.0.upkeep.begun.get());
         }
-        self.account();
-        Ok(())
+        self.0.account();
+        Ok(true)
     }
 
     /// Whether even the open file and files that are mostly live should be rewritten.
     fn has_excess_garbage(&self) -> bool {
-        let store = self.store.borrow();
+        let store = self.0.store.borrow();
         let (pages, index) = (store.pages.stats(), store.index.stats());
         let live = index.record_bytes.saturating_sub(index.staged_bytes);
         let garbage = (pages.allocated_bytes - pages.retired_bytes).saturating_sub(live);
         let slack = SLACK_FILES * store.pages.file_bytes();
-        let slack = slack.min(self.context.space.slack_bytes()) / u64::from(self.context.shards);
-        let allowed = match self.context.space.is_near_quota() {
+        let slack =
+            slack.min(self.0.context.space.slack_bytes()) / u64::from(self.0.context.shards);
+        let allowed = match self.0.context.space.is_near_quota() {
             true => live / TIGHT_PARTS,
             false => live,
         };
@@ -79,17 +70,22 @@ impl<E: Env> Shard<E> {
     /// A rewrite must leave space for the checkpoint that deletes the old file. The reserve covers
     /// that, except while it is released.
     pub(super) async fn check_rewrite_room(&self, live: u64) -> Result<(), PageError> {
-        let space = &self.context.space;
+        let space = &self.0.context.space;
         let beside = match space.is_reserve_released() {
             true => space.unwritten_bytes() + WRITE_BYTES as u64,
             false => 0,
         };
-        Ok(check_room_for_pages(&self.disk, live + beside).await?)
+        Ok(check_room_for_pages(&self.0.disk, live + beside).await?)
     }
 
     /// Reseals a file's live records. Returns true if a page is damaged; such pages stay in place
     /// so that readers get an error.
-    async fn rewrite_file(&self, pages: &Pages<E::Disk>, file: u32) -> Result<bool, PageError> {
+    async fn rewrite_file(
+        &self,
+        pages: &Pages<E::Disk>,
+        file: u32,
+        pacer: &mut Pacer<'_>,
+    ) -> Result<bool, PageError> {
         let mut is_damaged = false;
         // Each seal ends with a padded page and a sync, so the survivors of many pages share one.
         let (mut batch, mut batch_bytes) = (Vec::new(), 0);
@@ -118,48 +114,43 @@ impl<E: Env> Shard<E> {
                 self.rewrite(std::mem::take(&mut batch)).await?;
                 batch_bytes = 0;
             }
-            yield_now::<E>().await;
+            pacer
+                .rest::<E>(self.0.upkeep.reclaimer.is_urgent(self.0))
+                .await;
         }
         Ok(is_damaged)
-    }
-
-    pub(super) fn rewrite_ended(&self, how: &Result<(), Error>) {
-        self.upkeep.rewrite_wanted.set(false);
-        for waiter in self.upkeep.defragment_waiters.borrow_mut().drain(..) {
-            let _ = waiter.send(how.clone());
-        }
     }
 
     pub(super) async fn rewrite(
         &self,
         records: Vec<(PageSlot, SealRecord)>,
     ) -> Result<(), PageError> {
-        let _only = self.upkeep.sealing.lock().await;
+        let _only = self.0.upkeep.sealing.lock().await;
         let mut live = records;
-        live.retain(|(slot, record)| self.names(slot, record));
         if live.is_empty() {
             return Ok(());
         }
         // A page holds its records in revision order.
         live.sort_unstable_by_key(|(_, record)| record.revision);
-        let pages = self.store.borrow().pages.clone();
+        let pages = self.0.store.borrow().pages.clone();
         let slots = pages
             .seal(live.iter().map(|(_, record)| record.clone()).collect())
             .await?;
-        let mut store = self.store.borrow_mut();
-        for ((_, record), slot) in live.iter().zip(slots) {
-            let sealed = Value::Sealed(slot);
-            match store.index.relocate(&record.key, record.revision, sealed) {
-                Some(Value::Sealed(former)) => pages.dead(&former),
-                Some(_) => {}
-                None => pages.dead(&slot),
+        for (done, ((_, record), slot)) in live.iter().zip(slots).enumerate() {
+            if done % STEP_KEYS == STEP_KEYS - 1 {
+                yield_now::<E>().await;
             }
+            pages.dead(&self.0.store.borrow_mut().index.relocate(
+                &record.key,
+                record.revision,
+                slot,
+            ));
         }
         Ok(())
     }
 
     fn names(&self, slot: &PageSlot, record: &SealRecord) -> bool {
-        let store = self.store.borrow();
+        let store = self.0.store.borrow();
         let version = store.index.version_of(&record.key, record.revision);
         version.is_some_and(|version| version.value == Value::Sealed(*slot))
     }

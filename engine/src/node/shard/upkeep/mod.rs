@@ -4,6 +4,7 @@
 pub(crate) mod checkpoint;
 mod dump;
 mod garbage;
+pub(crate) mod reclaim;
 mod repair;
 pub(crate) mod sealing;
 pub(crate) mod state;
@@ -11,15 +12,11 @@ pub(crate) mod verify;
 
 use std::rc::Rc;
 
-use futures::channel::oneshot;
-
 use crate::env::Env;
 use crate::error::{Class, Error};
-use crate::limits::STEP_KEYS;
-use crate::mvcc::PageSlot;
 use crate::mvcc::pages::PageError;
-use crate::node::counts::{self, Sample};
 use crate::node::shard::Shard;
+use crate::node::shared::index_memory::charged_bytes;
 use crate::node::space::Sizes;
 use crate::node::task::yield_now;
 
@@ -32,7 +29,7 @@ const EMPTY_BYTES: u64 = 16 << 10;
 impl<E: Env> Shard<E> {
     /// Wakes the background task if enough is staged to seal. Called after staging.
     pub(crate) fn note_staged(&self) {
-        let staged = self.store.borrow().index.stats().staged_bytes;
+        let staged = self.store.borrow().index.staged_memory_bytes();
         if staged > self.upkeep.seal_bytes.get() {
             self.upkeep.wake();
         }
@@ -40,9 +37,13 @@ impl<E: Env> Shard<E> {
     }
 
     /// Retries what ran out of space. Also wakes a shard under backpressure: its staged data may
-    /// have settled, and nothing else signals that.
+    /// have settled, and nothing else signals that. Fits the cache beside the indexes.
     pub(crate) fn retry_upkeep(&self) {
         let upkeep = &self.upkeep;
+        self.store
+            .borrow()
+            .pages
+            .poll_cache(self.context.index_memory.cache_percent());
         if upkeep.shortage.is_noticed() || upkeep.has_backpressure() {
             upkeep.wake();
         }
@@ -69,9 +70,13 @@ impl<E: Env> Shard<E> {
         };
         let before = self.upkeep.sizes.replace(size);
         self.context.space.publish(self.context.core, before, size);
+        let memory = charged_bytes(&store.index);
+        self.context
+            .index_memory
+            .publish(self.upkeep.index_memory.replace(memory), memory);
     }
 
-    /// Background task that seals, sweeps and rewrites on demand. Returns if the disk fails.
+    /// Background task that seals on demand. Returns if the disk fails.
     pub async fn maintain(self: Rc<Self>) {
         loop {
             let worked = match self.work().await {
@@ -97,73 +102,25 @@ impl<E: Env> Shard<E> {
     async fn work(&self) -> Result<bool, PageError> {
         let mut worked = false;
         self.recheck_free_space().await?;
-        if self.store.borrow().index.stats().staged_bytes > self.upkeep.seal_bytes.get() {
+        let (staged, shortage) = (
+            self.store.borrow().index.staged_memory_bytes(),
+            &self.upkeep.shortage,
+        );
+        // Writes wait until a shortage ends or counts as a full disk, however little is staged.
+        if staged > self.upkeep.seal_bytes.get() || shortage.is_undecided() {
             worked |= match self.seal_some(self.context.order.settled()).await {
                 Err(error) if error.class() != Class::Fatal => {
                     self.record_space_check(false);
                     false
                 }
-                sealed => sealed?,
-            };
-        }
-        if self.upkeep.sweep_wanted.get() && self.upkeep.dumps.borrow().is_empty() {
-            self.sweep_step();
-            worked = true;
-        } else if self.upkeep.rewrite_wanted.get() {
-            worked |= match self.rewrite_step().await {
-                Err(error) if error.class() != Class::Fatal => {
-                    self.rewrite_ended(&Err(Error::NoSpace));
+                Ok(false) if shortage.is_undecided() => {
+                    self.record_space_check(true);
                     false
                 }
-                rewritten => rewritten.map(|()| true)?,
+                sealed => sealed?,
             };
         }
         yield_now::<E>().await;
         Ok(worked)
-    }
-
-    /// Starts removing the history below `revision`. With `wait`, returns only once the sweep has
-    /// finished.
-    ///
-    /// # Errors
-    /// The node stopped.
-    pub(crate) async fn compact(&self, revision: i64, wait: bool) -> Result<(), Error> {
-        self.store.borrow_mut().index.compact_begin(revision);
-        self.upkeep.sweep_wanted.set(true);
-        self.upkeep.wake();
-        if !wait {
-            return Ok(());
-        }
-        let (sender, receiver) = oneshot::channel();
-        self.upkeep.compact_waiters.borrow_mut().push(sender);
-        receiver.await.map_err(|_| Error::Stopped)
-    }
-
-    fn sweep_step(&self) {
-        let (counts, clock) = (&self.context.counts, &*self.context.clock);
-        let step_ns = clock.now_ns();
-        let sweep_ns = self.upkeep.sweep_began_ns.get().unwrap_or(step_ns);
-        let mut dropped: Vec<PageSlot> = Vec::new();
-        let done = {
-            let mut store = self.store.borrow_mut();
-            let before = store.index.stats().versions;
-            let done = store.index.compact_step(STEP_KEYS, &mut dropped);
-            counts.time(Sample::IndexSweepStep, clock, step_ns);
-            let gone = before.saturating_sub(store.index.stats().versions);
-            counts::add(&counts.compacted, gone);
-            dropped.iter().for_each(|slot| store.pages.dead(slot));
-            done
-        };
-        counts.time(Sample::SweepStep, clock, step_ns);
-        self.upkeep.sweep_began_ns.set((!done).then_some(sweep_ns));
-        if done {
-            counts.time(Sample::Sweep, clock, sweep_ns);
-            self.upkeep.sweep_wanted.set(false);
-            self.upkeep.rewrite_wanted.set(true);
-            for waiter in self.upkeep.compact_waiters.borrow_mut().drain(..) {
-                let _ = waiter.send(());
-            }
-        }
-        self.account();
     }
 }

@@ -4,6 +4,7 @@
 //! the other members and sealed into new pages. The rest of the file follows, and a checkpoint
 //! removes it. Nothing is overwritten, so after a crash the damage is merely found again.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,13 +13,14 @@ use bytes::Bytes;
 use futures::channel::oneshot;
 use futures::future::join_all;
 
+use super::garbage::Collector;
 use crate::env::Env;
 use crate::env::raft_runtime::within;
 use crate::error::Error;
 use crate::limits::{REQUEST_BYTES_MAX, STEP_KEYS, WRITE_BYTES};
 use crate::mvcc::by_page::ByPage;
-use crate::mvcc::pages::SealRecord;
-use crate::mvcc::{Key, PageId, PageSlot, Value, Version};
+use crate::mvcc::pages::{Scan, SealRecord};
+use crate::mvcc::{Key, PageId, PageSlot, Version};
 use crate::node::message::{MakeCheckpoint, PeerMessage, RepairMessage, Values, VersionName};
 use crate::node::shard::Shard;
 
@@ -81,11 +83,8 @@ impl<E: Env> Shard<E> {
 
     /// Moves the versions of the chosen pages to new ones. Returns the files in which some remain.
     async fn move_out(&self, is_chosen: impl Fn(PageId) -> bool) -> Result<BTreeSet<u32>, Error> {
-        let slot_of = |version: &Version| match version.value {
-            Value::Sealed(slot) if is_chosen(slot.page) => Some(slot),
-            _ => None,
-        };
-        let wants = |version: &Version, _: Option<&Version>| slot_of(version).is_some();
+        let slot_of = |version: &Version| version.slot().filter(|slot| is_chosen(slot.page));
+        let wants = |version: &Version, _| slot_of(version).is_some();
         let mut versions = ByPage::default();
         while versions.gather(&self.store.borrow().index, STEP_KEYS, wants) {
             self.context.steps.next::<E>().await;
@@ -110,10 +109,10 @@ impl<E: Env> Shard<E> {
     async fn reseal(&self, batch: Vec<Moving>) -> Result<Vec<u32>, Error> {
         self.context.steps.next::<E>().await;
         self.context.check_running()?;
-        let mut scan = self.store.borrow().pages.scan();
+        let (pages, mut scan) = (self.store.borrow().pages.clone(), Scan::default());
         let (mut records, mut lost, mut stuck) = (Vec::new(), Vec::new(), Vec::new());
         for moving in batch {
-            match scan.value(&moving.2).await {
+            match scan.value(&pages, &moving.2).await {
                 // The copy lets go of the page.
                 Ok(value) => records.push(record(moving, Bytes::copy_from_slice(&value))),
                 Err(_) => lost.push(moving),
@@ -132,8 +131,8 @@ impl<E: Env> Shard<E> {
         }
         let bytes = records.iter().map(|(slot, _)| u64::from(slot.len)).sum();
         let written = async {
-            self.check_rewrite_room(bytes).await?;
-            self.rewrite(records).await
+            Collector(self).check_rewrite_room(bytes).await?;
+            Collector(self).rewrite(records).await
         };
         written.await.map_err(|error| self.page_error(&error))?;
         Ok(stuck)
@@ -175,12 +174,13 @@ impl<E: Env> Shard<E> {
     }
 
     async fn send_values(self: Rc<Self>, to: u64, token: u64, names: Vec<VersionName>) {
-        let mut scan = self.store.borrow().pages.scan();
+        let mut scan = Scan::default();
         let (mut values, mut bytes) = (Vec::new(), 0);
         for (key, revision) in names {
             // An unsettled version may be void, and have the name of a valid one.
             let is_settled = revision.main <= self.context.order.settled();
-            let version = (self.store.borrow().index.version_of(&key, revision)).cloned();
+            let version =
+                (self.store.borrow().index.version_of(&key, revision)).map(Cow::into_owned);
             let value = match version.filter(|it| is_settled && !it.is_delete()) {
                 Some(it) => self.scan_value(&mut scan, &key, &it).await.ok().flatten(),
                 None => None,

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use crate::env::{Disk, Env};
 use crate::error::Class;
-use crate::format::page::{PAGE_CAPACITY_BYTES, Record, record_bytes};
+use crate::format::page::{Record, is_full, record_bytes};
 use crate::limits::STEP_KEYS;
 use crate::mvcc::pages::{PageError, Source};
 use crate::mvcc::{Key, PageSlot, Unsealed, Value, Version};
@@ -42,19 +42,20 @@ impl<D: Disk> Source for Staged<'_, D> {
         store
             .index
             .unsealed(after, self.upto, |place, key, version| {
-                let record = record(key, version);
-                let more = record_bytes(record.key.len(), record.value.len());
-                if !records.is_empty() && bytes + more > PAGE_CAPACITY_BYTES {
+                let more = record_bytes(key.len(), version.value_len());
+                if is_full(bytes, more) {
                     return ControlFlow::Break(());
                 }
                 bytes += more;
-                records.push(record);
+                records.push((key, version));
                 self.taken.push(place);
                 ControlFlow::Continue(())
             });
         self.left = self.left.saturating_sub(bytes);
         if !records.is_empty() {
-            make(&records);
+            make(&Vec::from_iter(
+                records.iter().map(|(key, it)| record(key, it)),
+            ));
         }
     }
 }

@@ -11,19 +11,22 @@ use crate::env::signal::Notify;
 use crate::error::Error;
 use crate::group::types::LogId;
 use crate::mvcc::dump::DumpWalk;
+use crate::mvcc::pages::Scan;
 use crate::node::message::Values;
+use crate::node::shard::upkeep::reclaim::Reclaimer;
 use crate::node::space::Sizes;
 use crate::node::space::shortage::SpaceShortage;
 use crate::wal::Lsn;
 
 /// Dumps that are open on one shard, by their ids.
-pub(crate) type Dumps = RefCell<BTreeMap<u64, Rc<RefCell<DumpWalk>>>>;
+pub(crate) type Dumps = RefCell<BTreeMap<u64, Rc<Mutex<(DumpWalk, Scan)>>>>;
 
 /// State of the background work on one shard.
 #[derive(Default)]
 pub struct Upkeep {
     /// As last published.
     pub(super) sizes: Cell<Sizes>,
+    pub(super) index_memory: Cell<u64>,
     /// Entries applied since the last checkpoint, the epoch then, and the last revision in each.
     logged: RefCell<VecDeque<(LogId, u64, Option<i64>)>>,
     /// The newest entry that a checkpoint may cover.
@@ -36,22 +39,17 @@ pub struct Upkeep {
     covered_before: RefCell<VecDeque<(Lsn, LogId)>>,
     /// Serializes sealing.
     pub(crate) sealing: Mutex<()>,
-    /// Wakes the background task.
+    /// Wakes the task that seals.
     pub(crate) wanted: Notify,
-    pub(crate) compact_waiters: RefCell<Vec<oneshot::Sender<()>>>,
-    pub(crate) defragment_waiters: RefCell<Vec<oneshot::Sender<Result<(), Error>>>>,
+    pub(crate) reclaimer: Reclaimer,
     /// Generation of the last checkpoint started.
     pub(crate) begun: Cell<u64>,
-    /// Staged value bytes that trigger sealing.
+    /// The memory of staged versions that triggers sealing.
     pub(crate) seal_bytes: Cell<u64>,
     /// Staged value bytes that trigger backpressure.
     pub(crate) staged_bytes_max: Cell<u64>,
     /// Open dumps. Sweeping is suspended while there are any.
     pub(crate) dumps: Dumps,
-    pub(crate) sweep_wanted: Cell<bool>,
-    /// When the running sweep took its first step.
-    pub(crate) sweep_began_ns: Cell<Option<u64>>,
-    pub(crate) rewrite_wanted: Cell<bool>,
     /// Backpressure is active and has been published to the order.
     pub(crate) behind: Cell<bool>,
     /// Committed entries are deferred until less data is staged.
@@ -131,7 +129,7 @@ impl Upkeep {
         self.failed.borrow().clone()
     }
 
-    /// Wakes the background task.
+    /// Wakes the task that seals.
     pub fn wake(&self) {
         self.wanted.notify();
     }

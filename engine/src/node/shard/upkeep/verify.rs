@@ -8,12 +8,14 @@ use bytes::Bytes;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::limits::{BLOCK_BYTES, PAGE_BYTES, STEP_KEYS};
+use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_RUN_BYTES, STEP_KEYS};
 use crate::mvcc::by_page::ByPage;
 use crate::mvcc::pages::{PageError, Scan};
+use crate::mvcc::version::first_slots;
 use crate::mvcc::{PageId, Value, Version, hash};
 use crate::node::counts;
 use crate::node::message::{Digest, DigestShard};
+use crate::node::pacer::Pacer;
 use crate::node::shard::Shard;
 
 /// Bytes per second of a paced digest.
@@ -29,6 +31,7 @@ impl<E: Env> Shard<E> {
     /// The node stopped.
     pub(crate) async fn scrub(&self, rate: NonZeroU64) -> Result<(), Error> {
         let pages = self.store.borrow().pages.clone();
+        let pacer = &mut Pacer::new(&self.context);
         for image in pages.files() {
             let (file, mut block) = (image.number, 0);
             while block < image.blocks {
@@ -43,8 +46,8 @@ impl<E: Env> Shard<E> {
                 let bytes = (next - block) as usize * BLOCK_BYTES;
                 counts::add(&self.context.counts.checks.scrubbed_bytes, bytes as u64);
                 // The first read has the usual size. A larger page is then read again.
-                let again = if bytes > PAGE_BYTES { bytes } else { 0 };
-                self.rest(PAGE_BYTES + again, Some(rate)).await?;
+                let again = if bytes > PAGE_RUN_BYTES { bytes } else { 0 };
+                self.rest(pacer, PAGE_RUN_BYTES + again, Some(rate)).await?;
                 block = next;
             }
         }
@@ -58,33 +61,44 @@ impl<E: Env> Shard<E> {
     pub(crate) async fn digest(&self, ask: DigestShard) -> Result<Digest, Error> {
         let (since, at) = (ask.since, ask.revision);
         let rate = ask.is_paced.then_some(DIGEST_RATE);
-        let wants = |it: &Version, next: Option<&Version>| match it.revision.main <= since {
-            true => !it.is_delete() && next.is_none_or(|next| next.revision.main > since),
+        let wants = |it: &Version, next: Option<i64>| match it.revision.main <= since {
+            true => !it.is_delete() && next.is_none_or(|next| next > since),
             false => it.revision.main <= at,
         };
-        let mut versions = ByPage::default();
+        let (mut versions, pacer) = (ByPage::default(), &mut Pacer::new(&self.context));
         while versions.gather(&self.store.borrow().index, STEP_KEYS, wants) {
-            self.rest(PAGE_BYTES, rate).await?;
+            self.rest(pacer, PAGE_BYTES, rate).await?;
         }
-        let mut scan = self.store.borrow().pages.scan();
+        let (pages, mut scan) = (self.store.borrow().pages.clone(), Scan::default());
         let (mut keys, mut history, mut bytes, mut scratch) = (0_u64, 0_u64, 0, Vec::new());
-        while let Some(taken) = { versions.take(&self.store.borrow().index, STEP_KEYS / 4) } {
+        while let Some(taken) = { versions.take(&self.store.borrow().index, STEP_KEYS / 2) } {
             if self.context.order.oldest_readable() > at {
                 return Err(Error::Compacted);
             }
-            for (key, version) in taken {
-                let Some(value) = self.scan_value(&mut scan, &key, &version).await? else {
+            for (place, (key, version)) in taken.iter().enumerate() {
+                if version
+                    .slot()
+                    .is_some_and(|slot| scan.peek(&slot).is_none())
+                {
+                    let ahead = first_slots(
+                        taken[place..].iter().filter_map(|it| it.1.slot()),
+                        PAGE_RUN_BYTES,
+                    );
+                    // A damaged page counts only if the index still names it.
+                    let _ = scan.load(&pages, &Vec::from_iter(ahead)).await;
+                }
+                let Some(value) = self.scan_value(&mut scan, key, version).await? else {
                     continue;
                 };
-                let term = hash::summand(&mut scratch, &key, &version, &value);
+                let term = hash::summand(&mut scratch, key, version, &value);
                 history = history.wrapping_add(term);
-                let live = (self.store.borrow().index.at(&key, at)).map(|it| it.revision);
+                let live = (self.store.borrow().index.at(key, at)).map(|it| it.revision);
                 if live == Some(version.revision) {
                     keys = keys.wrapping_add(term);
                 }
                 bytes += VERSION_COST_BYTES + scratch.len();
-                if bytes >= PAGE_BYTES || scan.read_bytes > PAGE_BYTES {
-                    self.rest(bytes.max(scan.read_bytes), rate).await?;
+                if bytes >= PAGE_RUN_BYTES || scan.read_bytes > PAGE_RUN_BYTES {
+                    self.rest(pacer, bytes.max(scan.read_bytes), rate).await?;
                     (bytes, scan.read_bytes) = (0, 0);
                 }
             }
@@ -103,16 +117,16 @@ impl<E: Env> Shard<E> {
     /// The value of a version, wherever it has moved. `None` if the version is gone.
     pub(super) async fn scan_value(
         &self,
-        scan: &mut Scan<E::Disk>,
+        scan: &mut Scan,
         key: &[u8],
         version: &Version,
     ) -> Result<Option<Bytes>, PageError> {
-        let mut place = version.value.clone();
+        let (pages, mut place) = (self.store.borrow().pages.clone(), version.value.clone());
         loop {
             let error = match &place {
                 Value::Deleted => return Ok(Some(Bytes::new())),
                 Value::Staged(value) => return Ok(Some(value.clone())),
-                Value::Sealed(slot) => match scan.value(slot).await {
+                Value::Sealed(slot) => match scan.value(&pages, slot).await {
                     Ok(value) => return Ok(Some(value)),
                     Err(error) => error,
                 },
@@ -126,10 +140,19 @@ impl<E: Env> Shard<E> {
     }
 
     /// Waits for as long as `bytes` take at `rate`, or without one, for the next turn.
-    async fn rest(&self, bytes: usize, rate: Option<NonZeroU64>) -> Result<(), Error> {
+    async fn rest(
+        &self,
+        pacer: &mut Pacer<'_>,
+        bytes: usize,
+        rate: Option<NonZeroU64>,
+    ) -> Result<(), Error> {
         match rate {
-            Some(rate) => E::sleep(Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate)).await,
-            None => self.context.steps.next::<E>().await,
+            Some(rate) => {
+                pacer
+                    .rest_at_least::<E>(Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate))
+                    .await
+            }
+            None => pacer.rest::<E>(true).await,
         }
         self.context.check_running()
     }

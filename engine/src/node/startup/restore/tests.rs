@@ -96,18 +96,17 @@ fn records_are_indexed_in_their_shard() {
         );
         let mut found = Vec::new();
         for (shard, image) in (0..).map(ShardId).zip(&manifest.shards) {
-            let head = IndexHead {
-                identity,
-                shard,
-                generation: manifest.generation,
-                settled: manifest.settled,
-            };
-            let mut reader = IndexReader::open(&disk, head, *image).await.unwrap();
-            let mut take = |key: Key, versions: Vec<Version>| {
-                assert_eq!(shard_of(&key, SHARDS), shard);
-                found.extend(versions.into_iter().map(|v| (v.revision, key.clone(), v)));
-            };
-            while reader.step(&mut take).await.unwrap() {}
+            let mut reader = IndexReader::open(&disk, identity, shard, image)
+                .await
+                .unwrap();
+            while let Some((key, versions)) = reader.next().await.unwrap() {
+                assert_eq!(shard_of(key, SHARDS), shard);
+                found.extend(
+                    versions
+                        .iter()
+                        .map(|v| (v.revision(), key.to_vec(), v.unpack().into_owned())),
+                );
+            }
         }
         found.sort_by_key(|(revision, ..)| *revision);
         assert_eq!(found.len(), records.len());

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
-use crate::format::checkpoint::LogEnd;
 use crate::format::fault::{Fault, IoContext, join};
 use crate::format::frame::{self, FrameHead, HEAD_BYTES};
 use crate::format::identity::Identity;
+use crate::format::manifest::LogEnd;
 use crate::format::segment::{Found, HEADER_BYTES, Header};
 use crate::format::v1::{self, Frames};
 use crate::ids::LaneId;

@@ -13,16 +13,15 @@ mod replay;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rkyv::rancor;
-
 use self::replay::Replayed;
 use super::restore::{Part, RestorePut, RestoreRecord, begin_log};
 use super::{BootError, check_checkpoint, check_wal_is_there, stored_index};
 use crate::auth::Accounts;
 use crate::env::{Disk, DiskFile, OpenMode};
-use crate::format::checkpoint::{GroupImage, IndexHead, LogPosition, Manifest, ShardImage};
+use crate::format::checkpoint::IndexHead;
 use crate::format::effects::{Change, change_bytes};
 use crate::format::fault::Fault;
+use crate::format::manifest::{GroupImage, LogPosition, Manifest, ShardImage};
 use crate::format::superblock::Superblock;
 use crate::format::{document, v1};
 use crate::group::codec::{self, position};
@@ -62,8 +61,7 @@ pub async fn upgrade<D: Disk>(
         None => {
             tracing::info!(from = v1::VERSION, "upgrading the data directory's format");
             let manifest = write_checkpoint(disk, superblock, own).await?;
-            let payload = rkyv::to_bytes::<rancor::Error>(&manifest)
-                .expect("writing to memory does not fail");
+            let payload = manifest.to_version_2();
             let (dir, image) = (checkpoint::DIR, PENDING.encode(&payload));
             sync_checkpoint_dir(disk).await?;
             document::replace(disk, dir, "MANIFEST", PENDING_TEMP, &image).await?;
@@ -72,7 +70,7 @@ pub async fn upgrade<D: Disk>(
     };
     check_wal_is_there(disk).await?;
     log::remove(disk, superblock.identity()).await?;
-    checkpoint::remove_others(disk, Some(manifest.generation)).await?;
+    checkpoint::remove_others(disk, &manifest.shards).await?;
     let covered = manifest.groups.iter().map(|it| it.last.unwrap_or_default());
     manifest.lanes = vec![begin_log(disk, superblock, covered, 0).await?];
     checkpoint::commit(disk, &manifest).await?;
@@ -97,9 +95,7 @@ async fn pending<D: Disk>(disk: &D) -> Result<Option<Manifest>, Fault> {
     document::remove_leftover(disk, checkpoint::DIR, PENDING_TEMP).await?;
     sync_checkpoint_dir(disk).await?;
     let image = document::read(disk, &path).await?.unwrap_or_default();
-    let manifest = rkyv::from_bytes::<Manifest, rancor::Error>(&PENDING.decode(&path, &image)?);
-    let bad = |error: rancor::Error| Fault::corrupt(&path, 0, error.to_string());
-    manifest.map(Some).map_err(bad)
+    Manifest::from_version_2(&path, &PENDING.decode(&path, &image)?).map(Some)
 }
 
 async fn sync_checkpoint_dir<D: Disk>(disk: &D) -> Result<(), Fault> {
@@ -146,16 +142,17 @@ async fn write_checkpoint<D: Disk>(
         lanes: Vec::new(),
         meta: state.encode(),
     };
-    checkpoint::remove_others(disk, old.map(|old| old.generation)).await?;
+    checkpoint::remove_others(disk, old.map_or(&[], |old| &old.shards)).await?;
     let mut parts = Vec::new();
     for shard in (0..superblock.shards).map(ShardId) {
         let options = PageOptions::new(shard, superblock.identity());
-        let (index, pages, _) = stored_index::load(disk, options, old, async || {}).await?;
+        let (index, pages) = stored_index::load(disk, options, old, async || {}).await?;
         parts.push(Part::new(index, pages));
     }
     check_space(disk, old, &replayed).await?;
     for (shard, (part, changes)) in parts.into_iter().zip(replayed.changes).enumerate() {
         let head = IndexHead {
+            version: 1,
             identity: superblock.identity(),
             shard: ShardId(shard as u16),
             generation: manifest.generation,
@@ -233,7 +230,7 @@ async fn check_space<D: Disk>(
 ) -> Result<(), Fault> {
     let indexes = old.iter().flat_map(|old| &old.shards);
     let changes = replayed.changes.iter().flatten();
-    let needed = indexes.map(|shard| shard.index_bytes).sum::<u64>()
+    let needed = indexes.map(ShardImage::index_bytes).sum::<u64>()
         + changes.map(|(_, it)| change_bytes(it) as u64).sum::<u64>();
     check_room_for_upgrade(disk, needed).await
 }

@@ -13,10 +13,8 @@ use crate::keys::KeyRange;
 use crate::mvcc::read::Filter;
 use crate::mvcc::{Key, Version};
 use crate::node::request::{RangeRequest, ReadStrategy, SortTarget};
-use crate::node::store::Store;
-use crate::node::store::pair;
-use crate::node::txn::effort::Effort;
-use crate::node::txn::effort::Stop;
+use crate::node::store::{Store, pair};
+use crate::node::txn::effort::{Effort, Stop};
 use crate::node::txn::program::Plan;
 use crate::node::txn::range_reply::{PENDING, Part};
 
@@ -76,7 +74,7 @@ impl<D: Disk> Evaluation<'_, D> {
                 self.store
                     .index
                     .at(&kv.key, at)
-                    .map_or(0, Version::value_len)
+                    .map_or(0, |it| it.value_len())
             };
             let unread = (0..kvs.len())
                 .filter(|at| kvs[*at].mod_revision != PENDING && stored(&kvs[*at]) > 0);
@@ -101,12 +99,17 @@ impl<D: Disk> Evaluation<'_, D> {
         let sees_own = at == HEAD && !self.own.is_empty();
         let (store, own, effort) = (self.store, &self.own, &mut self.effort);
         let (index, filter) = (&store.index, request.filter());
-        let mut best: Vec<(R, i64, &Key, &Version)> = Vec::new();
+        let mut best: Vec<(R, i64, Key, Version)> = Vec::new();
         let mut place = 0;
         let left = effort.keys_left();
         let looked = index.scan_upto(&request.range, at, left, |key, version| {
-            if filter.admits(version) && !(sees_own && own.contains_key(&**key)) {
-                best.push((rank(store, effort, place, version), place, key, version));
+            if filter.admits(version) && !(sees_own && own.contains_key(key)) {
+                best.push((
+                    rank(store, effort, place, version),
+                    place,
+                    Key::from_slice(key),
+                    version.clone(),
+                ));
                 place += 1;
             }
             if best.len() >= full {
@@ -119,7 +122,7 @@ impl<D: Disk> Evaluation<'_, D> {
         best.truncate(keep);
         best.sort_unstable_by_key(|found| found.1);
         let mut found = Vec::with_capacity(best.len());
-        for (_, _, key, version) in best {
+        for (_, _, key, version) in &best {
             found.push(read(store, effort, key, version, with_value));
             if !tell(effort, version, key, with_value) {
                 break;
@@ -164,7 +167,7 @@ impl<D: Disk> Evaluation<'_, D> {
         let sees_own = at == HEAD && !own.is_empty();
         let left = effort.keys_left();
         let looked = store.index.scan_upto(range, at, left, |key, version| {
-            if !filter.admits(version) || sees_own && own.contains_key(&**key) {
+            if !filter.admits(version) || sees_own && own.contains_key(key) {
                 return ControlFlow::Continue(());
             }
             found.push(read(store, effort, key, version, with_value));
@@ -214,7 +217,7 @@ impl<D: Disk> Evaluation<'_, D> {
 fn read<D: Disk>(
     store: &Store<D>,
     effort: &mut Effort,
-    key: &Key,
+    key: &[u8],
     version: &Version,
     with_value: bool,
 ) -> KeyValue {
@@ -226,7 +229,7 @@ fn read<D: Disk>(
 }
 
 /// Charges a stored pair to the response budget, even if its value is not loaded yet.
-fn tell(effort: &mut Effort, version: &Version, key: &Key, with_value: bool) -> bool {
+fn tell(effort: &mut Effort, version: &Version, key: &[u8], with_value: bool) -> bool {
     let value_bytes = if with_value { version.value_len() } else { 0 };
     effort.charge(key.len(), value_bytes)
 }

@@ -10,7 +10,6 @@ use crate::format::identity::Identity;
 use crate::ids::{Revision, ShardId};
 use crate::keys::KeyRange;
 use crate::limits::{CHANGE_KEYS_MAX, CHANGE_PREVIOUS_BYTES, CHANGE_TURN_KEYS, PAGE_BYTES};
-use crate::mvcc::index::Builder;
 use crate::mvcc::pages::{PageOptions, Pages, SealRecord};
 use crate::mvcc::{Index, PageId, Value, Version};
 use crate::node::cost::ReadCost;
@@ -43,7 +42,7 @@ fn cold(keys: i64, value_bytes: usize) -> (MemoryDisk, Store<MemoryDisk>) {
     disk.run(disk.make_dir("pages/0")).unwrap().unwrap();
     let pages = disk.run(Pages::open(disk.clone(), options(), 1, &[]));
     let pages = pages.unwrap().unwrap();
-    let mut builder = Builder::new(0);
+    let mut index = Index::new();
     for n in 0..keys {
         let record = SealRecord {
             key: format!("k{n:06}").into_bytes().into(),
@@ -58,14 +57,14 @@ fn cold(keys: i64, value_bytes: usize) -> (MemoryDisk, Store<MemoryDisk>) {
             revision: record.revision,
             create_revision: record.create_revision,
             version: 1,
-            lease: 0,
+            lease: 7,
             value: Value::Sealed(slots.unwrap()[0]),
         };
-        builder.push(record.key, vec![version]).unwrap();
+        index.stage(&record.key, version);
     }
     let (next, files) = (pages.next_file(), pages.files());
     let pages = disk.run(Pages::open(disk.clone(), options(), next, &files));
-    let (index, _) = builder.finish().unwrap();
+
     (
         disk,
         Store::new(index, pages.unwrap().unwrap(), SharedWrites::new(1).into()),
@@ -207,10 +206,7 @@ fn missing(stop: Stop) -> Vec<PageId> {
 #[test]
 fn prev_kv_preload_is_bounded_by_bytes() {
     const VALUE_BYTES: usize = 1 << 20;
-    let (_, mut store) = cold(40, VALUE_BYTES);
-    for n in 0..40 {
-        store.attach(format!("k{n:06}").as_bytes(), 7);
-    }
+    let (_, store) = cold(40, VALUE_BYTES);
     let delete = FlatOp::Delete(DeleteRequest {
         range: all(),
         prev_kv: false,
@@ -218,7 +214,7 @@ fn prev_kv_preload_is_bounded_by_bytes() {
     });
     let evaluation = || Evaluation::new(&store, ShardId(0), 1, true, ReadCost::TURN);
     let most = CHANGE_PREVIOUS_BYTES / VALUE_BYTES;
-    let deleted = evaluation().plan(&[delete]).unwrap_err();
+    let deleted = evaluation().plan(&[delete], &[None; 256]).unwrap_err();
     assert_eq!(missing(deleted).len(), most);
     let revoked = evaluation().plan_revoke(7).unwrap_err();
     assert_eq!(missing(revoked).len(), most);
@@ -243,7 +239,7 @@ fn historical_range_charges_keys_once() {
         ..RangeRequest::all(all())
     });
     let evaluation = Evaluation::new(&store, ShardId(0), 1, false, ReadCost::from_bytes(1 << 40));
-    let plan = evaluation.plan(&ops).unwrap();
+    let plan = evaluation.plan(&ops, &[None; 256]).unwrap();
     let (_, Part::Range { kvs, count }) = &plan.parts[1] else {
         panic!("{:?}", plan.parts[1]);
     };
@@ -263,7 +259,7 @@ fn limited_historical_range_needs_no_permit() {
         ..RangeRequest::all(all())
     });
     let evaluation = Evaluation::new(&store, ShardId(0), 1, false, ReadCost::TURN);
-    let plan = evaluation.plan(&ops).unwrap();
+    let plan = evaluation.plan(&ops, &[None; 256]).unwrap();
     let (_, Part::Range { kvs, count }) = &plan.parts[1] else {
         panic!("{:?}", plan.parts[1]);
     };

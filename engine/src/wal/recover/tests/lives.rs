@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use testkit::random::Random;
 
 use super::*;
-use crate::format::checkpoint::LogEnd;
+use crate::format::manifest::LogEnd;
 
 /// The expected state, tracked across all crashes of one run.
 struct Promise {

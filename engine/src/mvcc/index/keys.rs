@@ -1,0 +1,160 @@
+//! The sorted keys of one tree node. The prefix that they share is stored once, and their suffixes
+//! follow it in the same buffer. Most comparisons need only a suffix's first bytes, its *head*.
+
+use std::cmp::Ordering;
+
+use crate::mvcc::version::{Key, shared_len};
+
+/// Maximum number of keys in a node.
+pub(super) const CAP: usize = 64;
+
+#[derive(Debug)]
+pub(super) struct Keys {
+    bytes: Vec<u8>,
+    len: usize,
+    /// Unused ones are the greatest number.
+    heads: [u32; CAP],
+    /// The end of the prefix in `bytes`, and then of each suffix.
+    ends: [u32; CAP + 1],
+}
+
+impl Keys {
+    pub fn of(keys: &[Key]) -> Self {
+        let prefix = match keys.first().zip(keys.last()) {
+            Some((first, last)) => &first[..shared_len(first, last)],
+            None => &[],
+        };
+        let suffixes = keys.iter().map(|key| &key[prefix.len()..]);
+        let bytes = prefix.len() + suffixes.clone().map(<[u8]>::len).sum::<usize>();
+        let mut packed = Self {
+            bytes: Vec::with_capacity(bytes),
+            len: keys.len(),
+            heads: [u32::MAX; CAP],
+            ends: [prefix.len() as u32; CAP + 1],
+        };
+        packed.bytes.extend_from_slice(prefix);
+        for (place, suffix) in suffixes.enumerate() {
+            packed.bytes.extend_from_slice(suffix);
+            packed.heads[place] = head(suffix);
+            packed.ends[place + 1] = packed.bytes.len() as u32;
+        }
+        packed
+    }
+
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub fn heap_bytes(&self) -> usize {
+        self.bytes.capacity()
+    }
+
+    /// The size of the keys if they shared nothing.
+    pub fn whole_bytes(&self) -> usize {
+        self.bytes.len() + self.len.saturating_sub(1) * self.prefix().len()
+    }
+
+    #[inline]
+    pub fn prefix(&self) -> &[u8] {
+        &self.bytes[..self.ends[0] as usize]
+    }
+
+    #[inline]
+    pub fn suffix(&self, place: usize) -> &[u8] {
+        &self.bytes[self.ends[place] as usize..self.ends[place + 1] as usize]
+    }
+
+    #[inline]
+    pub fn key(&self, place: usize) -> Key {
+        joined([self.prefix(), self.suffix(place)])
+    }
+
+    pub fn to_vec(&self) -> Vec<Key> {
+        (0..self.len).map(|place| self.key(place)).collect()
+    }
+
+    /// The position of `key` (`Ok`) or its insertion point (`Err`).
+    pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
+        let Some(suffix) = key.strip_prefix(self.prefix()) else {
+            return Err(if key < self.prefix() { 0 } else { self.len });
+        };
+        // The node is usually not in the CPU cache, and these loads are independent, unlike those
+        // of a binary search.
+        let wanted = head(suffix);
+        let (mut below, mut above) = (0_u32, 0_u32);
+        for head in &self.heads {
+            below += u32::from(*head < wanted);
+            above += u32::from(*head > wanted);
+        }
+        let (mut low, mut high) = (below as usize, self.len.min(CAP - above as usize));
+        while low < high {
+            let middle = low.midpoint(high);
+            match self.suffix(middle).cmp(suffix) {
+                Ordering::Less => low = middle + 1,
+                Ordering::Greater => high = middle,
+                Ordering::Equal => return Ok(middle),
+            }
+        }
+        Err(low)
+    }
+
+    pub fn insert(&mut self, place: usize, key: &[u8]) {
+        assert!(self.len < CAP, "a full node is split first");
+        let Some(suffix) = key.strip_prefix(self.prefix()).filter(|_| self.len > 0) else {
+            let mut keys = self.to_vec();
+            keys.insert(place, Key::from_slice(key));
+            return *self = Self::of(&keys);
+        };
+        let (at, end, more) = (self.ends[place] as usize, self.bytes.len(), suffix.len());
+        if end + more > self.bytes.capacity() {
+            self.bytes.reserve_exact(more + end / 4);
+        }
+        self.bytes.extend_from_slice(suffix);
+        self.bytes.copy_within(at..end, at + more);
+        self.bytes[at..at + more].copy_from_slice(suffix);
+        self.heads.copy_within(place..self.len, place + 1);
+        self.heads[place] = head(suffix);
+        self.ends.copy_within(place..=self.len, place + 1);
+        self.len += 1;
+        for end in &mut self.ends[place + 1..=self.len] {
+            *end += more as u32;
+        }
+    }
+
+    pub fn remove(&mut self, place: usize) {
+        let (from, to) = (self.ends[place], self.ends[place + 1]);
+        self.bytes.drain(from as usize..to as usize);
+        if self.bytes.capacity() > 2 * self.bytes.len() {
+            self.bytes.shrink_to_fit();
+        }
+        self.heads.copy_within(place + 1..self.len, place);
+        self.ends.copy_within(place + 1..=self.len, place);
+        self.len -= 1;
+        self.heads[self.len] = u32::MAX;
+        for end in &mut self.ends[place..=self.len] {
+            *end -= to - from;
+        }
+    }
+}
+
+#[inline]
+pub(super) fn joined([prefix, suffix]: [&[u8]; 2]) -> Key {
+    let (mut inline, len) = ([0; _], prefix.len() + suffix.len());
+    let Some(key) = <[u8]>::get_mut(&mut inline, ..len) else {
+        return Key::from_vec([prefix, suffix].concat());
+    };
+    key[..prefix.len()].copy_from_slice(prefix);
+    key[prefix.len()..].copy_from_slice(suffix);
+    Key::from_buf_and_len(inline, len)
+}
+
+/// The first four bytes, zero-padded. Unequal heads sort like their suffixes.
+fn head(suffix: &[u8]) -> u32 {
+    let padded = || std::array::from_fn(|at| suffix.get(at).copied().unwrap_or(0));
+    u32::from_be_bytes(suffix.first_chunk().copied().unwrap_or_else(padded))
+}
+
+/// The shortest key above `left` and not above `right`.
+pub(super) fn separator(left: &[u8], right: &[u8]) -> Key {
+    Key::from_slice(&right[..=shared_len(left, right)])
+}

@@ -1,0 +1,136 @@
+//! Gets the values that a response lacks. They are gathered first and then read by page, so that
+//! each page is loaded once and none has to stay in memory.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::read::Reader;
+use super::{Access, PageError, Pages};
+use crate::env::Disk;
+use crate::format::page::Page;
+use crate::ids::ShardId;
+use crate::mvcc::version::{PageId, PageSlot};
+
+/// Values of one shard, each with a `T` that says where it goes.
+pub struct Fetch<T> {
+    wanted: BTreeMap<PageId, Vec<(PageSlot, T)>>,
+}
+
+/// How to read them.
+#[derive(Clone, Copy)]
+pub struct Reading<'a> {
+    pub access: Access,
+    /// Part of a large list. A page of which it takes most is cached only if that keeps happening.
+    pub is_bulk: bool,
+    /// Reads at once.
+    pub depth: usize,
+    pub held: Option<&'a HeldPages>,
+}
+
+impl<T> Default for Fetch<T> {
+    fn default() -> Self {
+        Self {
+            wanted: BTreeMap::new(),
+        }
+    }
+}
+
+impl<T> Fetch<T> {
+    pub fn add(&mut self, slot: PageSlot, target: T) {
+        self.wanted
+            .entry(slot.page)
+            .or_default()
+            .push((slot, target));
+    }
+
+    /// Passes each value to `take`. Returns the targets of those that have moved to another file.
+    ///
+    /// # Errors
+    /// A page is damaged.
+    pub async fn run<D: Disk>(
+        mut self,
+        pages: &Pages<D>,
+        how: Reading<'_>,
+        mut take: impl FnMut(T, &[u8]),
+    ) -> Result<Vec<T>, PageError> {
+        let (inner, mut ids) = (&pages.inner, Vec::from_iter(self.wanted.keys().copied()));
+        let (shard, mut moved, mut failure) = (inner.options.shard, Vec::new(), None);
+        let mut deliver = |id, page: &Result<Page, PageError>| {
+            let wanted = self.wanted.remove(&id).unwrap_or_default();
+            let count = wanted.len();
+            for (slot, target) in wanted {
+                match page
+                    .as_ref()
+                    .map_err(Clone::clone)
+                    .and_then(|it| pages.value_in(it, &slot))
+                {
+                    Ok(value) => take(target, value),
+                    Err(PageError::Gone { .. }) => moved.push(target),
+                    Err(error) => failure = Some(error),
+                }
+            }
+            count
+        };
+        if let Some(held) = how.held {
+            ids.retain(|id| {
+                held.get(shard, *id)
+                    .map(|page| deliver(*id, &Ok(page)))
+                    .is_none()
+            });
+        }
+        inner.reads.update(|reads| reads + ids.len() as u64);
+        let mut loaded = |id, page| {
+            let count = deliver(id, &page);
+            let (Ok(page), mut cache) = (page, inner.cache.borrow_mut()) else {
+                return;
+            };
+            let is_spent = how.is_bulk && 2 * count > page.records() as usize;
+            if !is_spent || cache.is_listed_often(id) {
+                cache.insert(id, page.detached(), how.access);
+            }
+            how.held.inspect(|held| held.add(shard, id, &page));
+        };
+        Reader(inner).read_each(&ids, how.depth, &mut loaded).await;
+        failure.map_or(Ok(moved), Err)
+    }
+}
+
+/// The pages that a response of several reads has loaded so far, on any core.
+#[derive(Clone, Debug)]
+pub struct HeldPages(Arc<Mutex<Held>>);
+
+#[derive(Debug)]
+struct Held {
+    pages: BTreeMap<(ShardId, PageId), Page>,
+    room: usize,
+}
+
+impl HeldPages {
+    /// Keeps up to `room` bytes.
+    pub fn new(room: usize) -> Self {
+        let pages = BTreeMap::new();
+        Self(Arc::new(Mutex::new(Held { pages, room })))
+    }
+
+    /// Keeps up to `bytes` more.
+    pub fn widen(&self, bytes: u64) {
+        let mut held = self.lock();
+        held.room = held.room.saturating_add(bytes as usize);
+    }
+
+    fn get(&self, shard: ShardId, id: PageId) -> Option<Page> {
+        self.lock().pages.get(&(shard, id)).cloned()
+    }
+
+    fn add(&self, shard: ShardId, id: PageId, page: &Page) {
+        let mut held = self.lock();
+        if let Some(room) = held.room.checked_sub(page.image().len()) {
+            held.room = room;
+            held.pages.insert((shard, id), page.detached());
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Held> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,180 @@
+//! Reads and verifies pages, past the cache. Neighbours share one read, and several reads overlap.
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+
+use super::{Inner, PageError};
+use crate::env::{Disk, DiskFile};
+use crate::format::fault::{Fault, IoContext};
+use crate::format::page::{Page, PageHead};
+use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_RUN_BYTES};
+use crate::mvcc::version::PageId;
+
+const PAGE_BLOCKS: u32 = (PAGE_BYTES / BLOCK_BYTES) as u32;
+const RUN_BLOCKS: u32 = (PAGE_RUN_BYTES / BLOCK_BYTES) as u32;
+/// To read across this many unwanted blocks costs less than another read.
+const GAP_BLOCKS: u32 = 2;
+
+/// Consecutive blocks of a file, as they were read.
+struct Blocks<F> {
+    file: F,
+    path: String,
+    first: u32,
+    bytes: Bytes,
+}
+
+impl<F> Blocks<F> {
+    fn from(&self, page: PageId) -> Bytes {
+        let at = (page.block - self.first) as usize * BLOCK_BYTES;
+        self.bytes.slice(at.min(self.bytes.len())..)
+    }
+}
+
+pub(super) struct Reader<'a, D: Disk>(pub &'a Inner<D>);
+
+impl<D: Disk> Reader<'_, D> {
+    /// Reads one page into a buffer of its own, and records it as damaged if that fails.
+    pub(super) async fn read(&self, id: PageId) -> Result<Page, PageError> {
+        let file = self.0.handle(id).await?;
+        let blocks = self.read_blocks(file, id, self.end_of(id)).await;
+        let blocks = blocks.map_err(|fault| self.note_damage(id, fault))?;
+        let page = self.page_in(&blocks, id).await?;
+        Ok(if page.image().len() < blocks.bytes.len() {
+            page.detached()
+        } else {
+            page
+        })
+    }
+
+    /// Reads the ascending `pages` with up to `depth` reads at once, and passes them to `take` in
+    /// any order. They may share buffers.
+    pub(super) async fn read_each(
+        &self,
+        mut pages: &[PageId],
+        depth: usize,
+        take: &mut dyn FnMut(PageId, Result<Page, PageError>),
+    ) {
+        let runs = std::iter::from_fn(|| {
+            let first = *pages.first()?;
+            let is_near = |pair: &&[PageId]| {
+                pair[1].file == first.file
+                    && pair[1].block < first.block + RUN_BLOCKS
+                    && pair[1].block <= self.end_of(pair[0]) + GAP_BLOCKS
+            };
+            pages.split_off(..=pages.windows(2).take_while(is_near).count())
+        });
+        let mut reads = stream::iter(runs)
+            .map(|run| self.read_run(run))
+            .buffer_unordered(depth);
+        while let Some(read) = reads.next().await {
+            read.into_iter().for_each(|(id, page)| take(id, page));
+        }
+    }
+
+    /// Reads the page `first`, and the sound ones after it that fit the same read. Returns the
+    /// block that follows them too.
+    pub(super) async fn read_onward(
+        &self,
+        first: PageId,
+    ) -> Result<(Vec<(PageId, Page)>, u32), PageError> {
+        let end = self.0.blocks(first.file).min(first.block + RUN_BLOCKS);
+        let blocks = self
+            .read_blocks(self.0.handle(first).await?, first, end)
+            .await
+            .ok();
+        let mut next = Some(match &blocks {
+            Some(blocks) => self.page_in(blocks, first).await?,
+            None => self.read(first).await?,
+        });
+        let (mut pages, mut id) = (Vec::new(), first);
+        while let Some(page) = next {
+            let len = (page.image().len() / BLOCK_BYTES) as u32;
+            pages.push((id, page));
+            id.block += len;
+            next = blocks.as_ref().and_then(|blocks| {
+                let (mut image, place) = (blocks.from(id), self.0.place(id));
+                image.truncate(PageHead::read(&image, &blocks.path, &place).ok()?.bytes);
+                Page::new(image, &blocks.path, &place).ok()
+            });
+        }
+        Ok((pages, id.block))
+    }
+
+    async fn read_run(&self, run: &[PageId]) -> Vec<(PageId, Result<Page, PageError>)> {
+        let blocks = match self.0.handle(run[0]).await {
+            Ok(file) => {
+                self.read_blocks(file, run[0], self.end_of(run[run.len() - 1]))
+                    .await
+            }
+            Err(error) => return run.iter().map(|id| (*id, Err(error.clone()))).collect(),
+        };
+        let mut pages = Vec::with_capacity(run.len());
+        for &id in run {
+            let page = match &blocks {
+                Ok(blocks) => self.page_in(blocks, id).await,
+                Err(fault) if run.len() == 1 => Err(self.note_damage(id, fault.clone())),
+                // One bad sector must not fail its neighbours.
+                Err(_) => Box::pin(self.read(id)).await,
+            };
+            pages.push((id, page));
+        }
+        pages
+    }
+
+    /// A block at or before which the page ends, unless it is a large one.
+    fn end_of(&self, page: PageId) -> u32 {
+        let (files, most) = (self.0.files.borrow(), page.block + PAGE_BLOCKS);
+        let Some(file) = files.get(&page.file) else {
+            return most;
+        };
+        let is_end = |block: &u32| *block == file.image.blocks || file.starts.has(*block);
+        (page.block + 1..most).find(is_end).unwrap_or(most)
+    }
+
+    async fn read_blocks(
+        &self,
+        file: D::File,
+        first: PageId,
+        end: u32,
+    ) -> Result<Blocks<D::File>, Fault> {
+        let (path, len) = (
+            self.0.path(first.file),
+            (end - first.block) as usize * BLOCK_BYTES,
+        );
+        let bytes = file
+            .read(self.0.place(first).offset(), len)
+            .await
+            .io_context("read", &path)?;
+        Ok(Blocks {
+            file,
+            path,
+            first: first.block,
+            bytes,
+        })
+    }
+
+    async fn page_in(&self, blocks: &Blocks<D::File>, id: PageId) -> Result<Page, PageError> {
+        let (path, place, mut image) = (&blocks.path, self.0.place(id), blocks.from(id));
+        let page = async {
+            let len = PageHead::read(&image, path, &place)?.bytes;
+            if len > image.len() {
+                image = blocks
+                    .file
+                    .read(place.offset(), len)
+                    .await
+                    .io_context("read", path)?;
+            }
+            image.truncate(len);
+            Page::new(image, path, &place)
+        };
+        page.await.map_err(|fault| self.note_damage(id, fault))
+    }
+
+    fn note_damage(&self, id: PageId, fault: Fault) -> PageError {
+        if !self.0.files.borrow().contains_key(&id.file) {
+            return PageError::Gone { file: id.file };
+        }
+        self.0.damage.note(id, &fault);
+        fault.into()
+    }
+}

@@ -1,0 +1,156 @@
+//! Reads a shard's past events for watchers that are behind.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::Shard;
+use crate::env::{Disk, Env};
+use crate::error::Error;
+use crate::event::{Event, KeyValue, Previous};
+use crate::ids::Revision;
+use crate::limits::{PAGE_READS_MAX, READ_TURN_KEYS};
+use crate::mvcc::index::ChangeSearch;
+use crate::mvcc::pages::{Access, Fetch, Reading};
+use crate::mvcc::{Value, Version};
+use crate::node::counts;
+use crate::node::message::{History, PastEvents};
+use crate::node::store::{Store, pair};
+
+/// Reads events in whole revisions, stopping after the revision that reaches a limit in `wanted`.
+pub(super) async fn read<E: Env>(shard: &Shard<E>, wanted: &History) -> Result<PastEvents, Error> {
+    let pages = shard.store.borrow().pages.clone();
+    let how = Reading {
+        access: Access::Once,
+        is_bulk: false,
+        depth: PAGE_READS_MAX,
+        held: Some(&wanted.held),
+    };
+    loop {
+        let Past {
+            mut events,
+            lacking,
+            end,
+            ..
+        } = find(shard, wanted).await?;
+        let fill = |(at, is_previous): Target, value: &[u8]| {
+            let (event, value): (&mut Event, _) = (&mut events[at], Bytes::copy_from_slice(value));
+            match &mut event.prev {
+                Previous::Known(kv) if is_previous => Arc::make_mut(kv).value = value,
+                _ => event.kv.value = value,
+            }
+        };
+        if lacking.run(&pages, how, fill).await?.is_empty() {
+            let through = end.map_or(wanted.through, |end| end - 1);
+            return Ok(PastEvents { events, through });
+        }
+    }
+}
+
+async fn find<E: Env>(shard: &Shard<E>, wanted: &History) -> Result<Past, Error> {
+    let search_from = |from, limit| ChangeSearch::new(&wanted.range, from, wanted.through, limit);
+    // One more shows where the last revision ends.
+    let limit = wanted.revisions_max.min(READ_TURN_KEYS) + 1;
+    let (mut past, mut search) = (
+        Past::default(),
+        search_from(Revision::new(wanted.from, 0), limit),
+    );
+    loop {
+        {
+            let store = shard.store.borrow();
+            if store.index.compacted() > wanted.from {
+                return Err(Error::Compacted);
+            }
+            if search.step(&store.index) {
+                counts::add(&shard.context.counts.history_visited, search.visited);
+
+                let has_room = search
+                    .changes(&store.index)
+                    .all(|(key, it)| past.add(&store, wanted, &key, &it));
+                match search.rest().filter(|_| has_room) {
+                    Some(from) => search = search_from(from, READ_TURN_KEYS),
+                    None => return Ok(past),
+                }
+            }
+        }
+        shard.context.steps.next::<E>().await;
+    }
+}
+
+/// The number of an event, and whether its previous value is meant.
+type Target = (usize, bool);
+
+#[derive(Default)]
+struct Past {
+    events: Vec<Event>,
+    /// The values that are not in memory.
+    lacking: Fetch<Target>,
+    /// Total size of keys and values.
+    bytes: usize,
+    /// Number of revisions with events.
+    revisions: usize,
+    /// The first revision omitted because a limit was reached.
+    end: Option<i64>,
+}
+
+impl Past {
+    /// Adds an event. Returns false if a limit has been reached and it would start a new revision.
+    fn add<D: Disk>(
+        &mut self,
+        store: &Store<D>,
+        wanted: &History,
+        key: &[u8],
+        version: &Version,
+    ) -> bool {
+        let (revision, delete) = (version.revision, version.is_delete());
+        let last = self.events.last().map(|last| last.revision.main);
+        if last != Some(revision.main) {
+            let is_full = self.revisions >= wanted.revisions_max || self.bytes >= wanted.bytes_max;
+            if last.is_some() && is_full {
+                self.end = Some(revision.main);
+                return false;
+            }
+            self.revisions += 1;
+        }
+        self.bytes += key.len();
+        let key = Bytes::copy_from_slice(key);
+        let is_bare = if delete {
+            wanted.no_delete
+        } else {
+            wanted.no_put
+        };
+        let prev = if version.create_revision == revision.main {
+            Previous::Absent
+        } else if !wanted.previous || is_bare {
+            Previous::Unknown
+        } else if let Some(before) = &store.index.previous(&key, revision.main) {
+            Previous::Known(pair(key.clone(), before, self.value(store, before, true)).into())
+        } else {
+            Previous::Absent
+        };
+        let kv = match delete || is_bare {
+            true => KeyValue {
+                key,
+                mod_revision: revision.main,
+                ..KeyValue::default()
+            },
+            false => pair(key, version, self.value(store, version, false)),
+        };
+        self.events.push(Event {
+            revision,
+            kv,
+            delete,
+            prev,
+        });
+        true
+    }
+
+    fn value<D: Disk>(&mut self, store: &Store<D>, version: &Version, is_previous: bool) -> Bytes {
+        self.bytes += version.value_len();
+        let value = store.value(version, Access::Once);
+        if let (Err(_), Value::Sealed(slot)) = (&value, &version.value) {
+            self.lacking.add(*slot, (self.events.len(), is_previous));
+        }
+        value.unwrap_or_default()
+    }
+}
