@@ -5,8 +5,6 @@ pub mod loads;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::value_parser;
@@ -16,7 +14,7 @@ use testkit::target::{Kind, Launch, Target};
 
 use self::loads::Keys;
 use crate::side_by_side::results::Spread;
-use crate::{Failure, markdown};
+use crate::{Failure, disk_bytes, markdown};
 
 /// Measures memory, disk, restarts and uncached reads of a large store, and prints Markdown.
 #[derive(clap::Args)]
@@ -140,16 +138,4 @@ fn measure(args: &Args, kind: Kind) -> Result<Round, Failure> {
 
 fn millis(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
-}
-
-/// The space that `path` and all below it take. The server may remove files meanwhile.
-fn disk_bytes(path: &Path) -> Result<u64, Failure> {
-    let Ok(about) = path.metadata() else {
-        return Ok(0);
-    };
-    let mut bytes = about.blocks() * 512;
-    for entry in path.read_dir().into_iter().flatten() {
-        bytes += disk_bytes(&entry?.path())?;
-    }
-    Ok(bytes)
 }

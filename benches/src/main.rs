@@ -3,18 +3,23 @@
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
 mod fail_over;
+mod growth;
 mod idle;
 mod large_store;
 mod markdown;
 mod migration;
 mod performance;
+mod played;
 mod repeat;
 mod requests;
 mod safeguards;
 mod scaling;
 mod side_by_side;
+mod soak;
 
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -31,12 +36,15 @@ type Failure = Box<dyn std::error::Error>;
 #[command(name = "benches", rename_all = "snake_case")]
 enum Command {
     FailOver(fail_over::Args),
+    Growth(growth::Args),
     Idle(idle::Args),
     LargeStore(large_store::Args),
     Migration(migration::Args),
     Performance(performance::Args),
+    Played(played::Args),
     Safeguards(safeguards::Args),
     Scaling(scaling::Args),
+    Soak(soak::Args),
     SideBySide(Box<side_by_side::args::Args>),
 }
 
@@ -44,12 +52,15 @@ enum Command {
 fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
     match command {
         Command::FailOver(args) => ("fail_over", fail_over::run(&args)),
+        Command::Growth(args) => ("growth", growth::run(&args)),
         Command::Idle(args) => ("idle", idle::run(&args)),
         Command::LargeStore(args) => ("large_store", large_store::run(&args)),
         Command::Migration(args) => ("migration", migration::run(&args)),
         Command::Performance(args) => ("performance", performance::run(&args)),
+        Command::Played(args) => ("played", played::run(&args)),
         Command::Safeguards(args) => ("safeguards", safeguards::run(&args)),
         Command::Scaling(args) => ("scaling", scaling::run(&args)),
+        Command::Soak(args) => ("soak", soak::run(&args)),
         Command::SideBySide(args) => {
             let ended = side_by_side::run(&args);
             ("side_by_side", ended.map_err(Failure::from))
@@ -106,4 +117,16 @@ fn find_etcd() -> Result<Tool, String> {
 fn measured_time(text: &str) -> Result<Duration, String> {
     let time = Some(loadgen::span::parse(text)?).filter(|time| !time.is_zero());
     time.ok_or("must be longer than 0s".to_owned())
+}
+
+/// The space that `path` and all below it take. The server may remove files meanwhile.
+fn disk_bytes(path: &Path) -> Result<u64, Failure> {
+    let Ok(about) = path.metadata() else {
+        return Ok(0);
+    };
+    let mut bytes = about.blocks() * 512;
+    for entry in path.read_dir().into_iter().flatten() {
+        bytes += disk_bytes(&entry?.path())?;
+    }
+    Ok(bytes)
 }

@@ -50,6 +50,7 @@ enum Part {
     Executors,
     Kubernetes,
     LargeStore,
+    Growth,
     ClusterScaling,
     Scaling,
     Runtimes,
@@ -100,6 +101,7 @@ impl Args {
             }
             Part::OneNode => compare(4, &format!("{loads},{more}")),
             Part::Kubernetes => compare(4, "--only kubernetes"),
+            Part::Growth => "growth".to_owned(),
             Part::LargeStore => format!("large_store {}", time(3, 2000)),
             Part::ClusterScaling => {
                 let loads = "--loads put,transaction,mutex,watched-put";

@@ -268,6 +268,7 @@ impl Turn<'_> {
             None => START_TIMEOUT,
         };
         let launch = Launch {
+            cgroup: None,
             dir: self.settings.dir.clone(),
             program: Some(side.program.clone()),
             throttle,

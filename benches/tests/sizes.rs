@@ -1,0 +1,40 @@
+//! Smoke tests of the benchmarks that vary the store's size: each gives its table.
+#![allow(clippy::unwrap_used)]
+
+use std::process::Command;
+
+/// The cells of the table's body.
+fn table(line: &str) -> Vec<Vec<String>> {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_benches"));
+    let output = command.args(line.split(' ')).output().unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{said}");
+    let shown = String::from_utf8_lossy(&output.stdout).replace(',', "");
+    let rows = shown.lines().filter_map(|row| row.strip_prefix('|'));
+    rows.skip(2)
+        .map(|row| row.split('|').map(|it| it.trim().to_owned()).collect())
+        .collect()
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn played_bench_measures_both_servers() {
+    let rows = table("played --nodes 20 --duration 2s");
+    assert_eq!(
+        Vec::from_iter(rows.iter().map(|row| &row[0])),
+        ["stoa", "etcd"]
+    );
+    for figure in rows.iter().flat_map(|row| &row[3..6]) {
+        assert!(figure.parse::<u64>().unwrap() > 0, "{rows:?}");
+    }
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn growth_bench_measures_both_sizes() {
+    let rows = table("growth --keys 5000");
+    assert!(rows.len() > 10, "{rows:?}");
+    for figure in rows.iter().flat_map(|row| &row[1..3]) {
+        assert!(figure.parse::<f64>().unwrap().is_finite(), "{rows:?}");
+    }
+}
