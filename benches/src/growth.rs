@@ -313,7 +313,7 @@ impl Store {
 
     /// Notes the CPU time since the last lap, for each of `units`.
     fn lap(&mut self, label: &'static str, units: u64) -> Result<(), Failure> {
-        let before = std::mem::replace(&mut self.cpu_ns, self.target.process().activity()?.cpu_ns);
+        let before = std::mem::replace(&mut self.cpu_ns, self.target.process().usage()?.cpu_ns);
         self.note(
             label,
             self.cpu_ns.saturating_sub(before) as f64 / 1e3 / units as f64,
