@@ -223,17 +223,20 @@ mod tests {
 
     #[test]
     fn buffer_limits_shrink_in_small_container() {
-        let all = |memory: u64| {
+        let all = |shards: u16, memory: u64| {
             let grpc = call_limits(&config("")).shared_by(1, memory);
             let answers = grpc.core_unread_bytes_max + grpc.core_large_bytes_max;
             let requests = grpc.core_partial_bytes_max + load_max(1, memory, 1 << 20).bytes;
-            let staged = 16 * staged_bytes_max(16, memory);
+            let staged = u64::from(shards) * staged_bytes_max(shards, memory);
             (answers + requests + watch_bytes_max(1, memory)) as u64 + staged
         };
         let small = 256 << 20;
-        assert!(all(small) <= small * 7 / 8, "{}", all(small));
+        for bytes in [all(4, small), all(16, small)] {
+            assert!(bytes <= small * 7 / 8, "{bytes}");
+        }
         // The budgets stop growing on large machines.
-        assert_eq!(all(128 << 30), all(256 << 30));
+        assert_eq!(all(4, 32 << 30), all(4, 64 << 30));
+        assert_eq!(all(16, 128 << 30), all(16, 256 << 30));
         // Ordinary requests still fit when many cores each get a small share.
         let grpc = call_limits(&config("")).shared_by(31, small);
         assert!(grpc.core_partial_bytes_max >= 2 * grpc.message_bytes_max);
