@@ -84,7 +84,7 @@ fn no_import_cycles() {
     let files: Vec<_> = files.filter(|(name, _)| !rules::is_test(name)).collect();
     let circles = imports::circles(&files);
     assert!(circles.is_empty(), "{circles:#?}");
-    for root in ["engine/src/node/", "server/src/"] {
+    for root in ["engine/src/node/", "server/src/", "server/tools/src/"] {
         let circles = imports::folder_circles(&files, root);
         assert!(circles.is_empty(), "{root}: {circles:#?}");
     }
@@ -299,7 +299,7 @@ fn detects_unsafe_without_safety_comment() {
 #[test]
 fn detects_process_exit_outside_fatal() {
     let source = "//! A.\nfn f() {\n    std::process::exit(1)\n}\n";
-    assert_eq!(whats("server/src/main.rs", source).len(), 1);
+    assert_eq!(whats("server/tools/src/main.rs", source).len(), 1);
     assert!(whats("server/src/fatal.rs", source).is_empty());
 }
 

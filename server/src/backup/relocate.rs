@@ -17,7 +17,7 @@ use crate::store_dir;
 use crate::whole_file::sync;
 
 /// The files and directories that a store can contain.
-pub(super) const PARTS: [&str; 8] = [
+pub const PARTS: [&str; 8] = [
     WAL_DIR,
     checkpoint::DIR,
     pages::DIR,

@@ -69,7 +69,7 @@ impl Log {
         if metadata.is_span() {
             return false;
         }
-        let ours = ["server", "engine", "stoa", "tuning"];
+        let ours = ["server", "engine", "stoa", "tools", "tuning"];
         let root = metadata.target().split("::").next().unwrap_or_default();
         if root.starts_with("openraft") {
             return self.level >= Level::DEBUG && *metadata.level() <= Level::WARN;

@@ -1,0 +1,60 @@
+//! Computes HashKV from a backup's records, by the rules in `engine/src/mvcc/hash.rs`.
+
+use std::collections::HashMap;
+
+use crc32c::{crc32c, crc32c_append};
+use engine::format::kv_wire::KvFields;
+use engine::mvcc::hash::{HashFold, HashRecord};
+use server::backup::etcd;
+use server::backup::file::SnapshotFile;
+use server::fatal::Exit;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Hashed {
+    pub revision: i64,
+    pub hash: u32,
+}
+
+/// Verifies `file`, and hashes it at its last revision as if it were compacted at `compacted`,
+/// which must not be below its own compaction revision.
+pub fn of(file: &SnapshotFile, compacted: i64) -> Result<Hashed, Exit> {
+    file.verify()?;
+    // The versions that the compaction left: those still current by key, and the others.
+    let (mut current, mut replaced) = (HashMap::<Box<[u8]>, HashRecord>::new(), Vec::new());
+    let (mut later, mut keys_added, mut last) = (Vec::new(), 0, compacted.max(1));
+    file.records(&mut |key, value| {
+        let read = etcd::read_revision(key).zip(KvFields::read(value));
+        let ((revision, is_delete), fields) = read.ok_or_else(|| file.bad_record(key))?;
+        last = last.max(revision.main);
+        // etcdutl bumps the revision with a record that has no key.
+        if fields.key.is_empty() {
+            return Ok(());
+        }
+        let record = HashRecord {
+            revision,
+            crc: crc32c_append(crc32c(key), value),
+            len: (key.len() + value.len()) as u32,
+        };
+        let before = current.remove(fields.key);
+        if revision.main > compacted {
+            replaced.extend(before);
+            later.push(record);
+            keys_added += i64::from(fields.version == 1) - i64::from(is_delete);
+        } else if !is_delete {
+            current.insert(fields.key.into(), record);
+        }
+        Ok(())
+    })?;
+    let mut earlier = match (current.len() + replaced.len()) as i64 + keys_added {
+        0 => replaced,
+        _ => current.into_values().collect(),
+    };
+    earlier.sort_unstable();
+    let mut fold = HashFold::new(vec![earlier, later]);
+    loop {
+        if let Some(hash) = fold.step(1 << 20) {
+            let revision = last;
+            return Ok(Hashed { revision, hash });
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! The metrics of `stoa backup run`, and the listener that serves them.
+
+use std::io::{self, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+use server::fatal::Exit;
+use server::metrics::page::Page;
+
+use super::directory::{Directory, Entry};
+use super::moment::Moment;
+
+/// Requests that are served at a time, each by a thread.
+const REQUESTS_MAX: usize = 4;
+const REQUEST_BYTES_MAX: usize = 16 << 10;
+const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub struct Metrics {
+    dir: PathBuf,
+    revision: AtomicI64,
+    complete_ms: AtomicU64,
+    failures: AtomicU64,
+}
+
+impl Metrics {
+    pub fn new(dir: &Path) -> Arc<Self> {
+        Arc::new(Self {
+            dir: dir.to_owned(),
+            ..Self::default()
+        })
+    }
+
+    /// All up to `revision` is durable, which includes all that was written before `complete`.
+    pub fn archived(&self, revision: i64, complete: Moment) {
+        self.revision.store(revision, SeqCst);
+        self.complete_ms.fetch_max(complete.0, SeqCst);
+    }
+
+    /// Counts and logs a failure.
+    pub fn failed(&self, error: &Exit) {
+        let error = match error {
+            // The advice is for a server.
+            Exit::NoSpace(what) => format!("no space left for {what}"),
+            Exit::Corruption(what) => what.clone(),
+            other => other.to_string(),
+        };
+        tracing::warn!(error, "backup failed; will retry");
+        self.failures.fetch_add(1, SeqCst);
+    }
+
+    /// Reads the directory, so that a snapshot counts only while it is there.
+    fn page(&self) -> String {
+        let directory = Directory::read(&self.dir).ok();
+        let snapshots = || directory.iter().flat_map(Directory::snapshots);
+        let time = |entry: Option<&Entry>| entry.map_or(0.0, |it| it.time.seconds());
+        let timeline = snapshots().next_back().map_or(0, |it| it.timeline);
+        let mut page = Page::default();
+        page.gauge(
+            "stoa_backup_last_success_timestamp_seconds",
+            "When the newest snapshot was saved and verified, or 0.",
+            time(snapshots().next_back()),
+        );
+        page.gauge(
+            "stoa_backup_window_start_timestamp_seconds",
+            "The earliest moment of the current timeline, or 0.",
+            time(snapshots().find(|it| it.timeline == timeline)),
+        );
+        page.gauge(
+            "stoa_backup_archived_timestamp_seconds",
+            "All changes before this time are durable in the backup; 0 until it has caught up.",
+            Moment(self.complete_ms.load(SeqCst)).seconds(),
+        );
+        page.gauge(
+            "stoa_backup_archived_revision",
+            "The last revision that is durable in the backup.",
+            self.revision.load(SeqCst),
+        );
+        let help = "The current timeline, which rises with each gap.";
+        page.gauge("stoa_backup_timeline", help, timeline);
+        let bytes = directory.as_ref().map_or(0, Directory::bytes);
+        page.gauge("stoa_backup_size_bytes", "Size of the backup.", bytes);
+        page.counter(
+            "stoa_backup_failures_total",
+            "Failed snapshots and interruptions of the archive.",
+            self.failures.load(SeqCst),
+        );
+        page.finish()
+    }
+
+    pub fn serve(self: &Arc<Self>, address: &str) -> Result<(), Exit> {
+        let failed = |error| Exit::of_listener(address, &error, "--listen-metrics");
+        let listener = Arc::new(TcpListener::bind(address).map_err(failed)?);
+        for _ in 0..REQUESTS_MAX {
+            let (metrics, listener) = (self.clone(), listener.clone());
+            let accept = move || {
+                for client in listener.incoming() {
+                    match client {
+                        Ok(client) => drop(metrics.answer(client)),
+                        Err(_) => std::thread::sleep(Duration::from_secs(1)),
+                    }
+                }
+            };
+            runtime::background::start(accept).map_err(failed)?;
+        }
+        let address = listener.local_addr().map_err(failed)?;
+        tracing::info!(%address, "serving metrics");
+        Ok(())
+    }
+
+    fn answer(&self, mut client: TcpStream) -> io::Result<()> {
+        let (began, mut head, mut len) = (Instant::now(), [0; REQUEST_BYTES_MAX], 0);
+        let (status, body) = loop {
+            // A timeout of zero is an error.
+            client.set_read_timeout(Some(REQUEST_TIME_MAX.saturating_sub(began.elapsed())))?;
+            let read = client.read(&mut head[len..])?;
+            len += read;
+            let mut headers = [httparse::EMPTY_HEADER; 100];
+            let mut request = httparse::Request::new(&mut headers);
+            let is_complete = request.parse(&head[..len]).map(|it| it.is_complete());
+            let path = request.path.and_then(|path| path.split('?').next());
+            match (is_complete, request.method.zip(path)) {
+                (Ok(false), _) if read > 0 => {}
+                (Ok(true), Some(("GET", "/metrics"))) => break ("200 OK", self.page()),
+                (Ok(true), _) => break ("404 Not Found", String::new()),
+                _ => break ("400 Bad Request", String::new()),
+            }
+        };
+        let response = format!(
+            "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n\
+             Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
+            body.len()
+        );
+        client.set_write_timeout(Some(REQUEST_TIME_MAX))?;
+        client.write_all(response.as_bytes())
+    }
+}

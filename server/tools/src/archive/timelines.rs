@@ -1,0 +1,81 @@
+//! What became of a backup's timelines, and which of their files expire.
+
+use std::collections::BTreeMap;
+use std::fs::{File, TryLockError};
+use std::time::Duration;
+
+use server::backup::file::SnapshotFile;
+use server::fatal::Exit;
+
+use super::directory::{Directory, Entry, Kind, failed};
+use super::moment::Moment;
+use super::replay::Replay;
+
+/// The timelines that the cluster left for another history, each with its last revision. Their
+/// ends may be the only copy of the real data.
+pub fn replaced(directory: &Directory) -> BTreeMap<u32, i64> {
+    let snapshots = || directory.snapshots();
+    let ends = snapshots().zip(snapshots().skip(1));
+    let ends = ends.filter(|(last, next)| last.timeline != next.timeline);
+    let if_replaced = |(last, next): (&Entry, &Entry)| {
+        let mut replay = Replay::after(directory, last);
+        // The timeline ends where the damage begins.
+        let _ = replay.finish();
+        // Earlier builds made no marks.
+        let is_marked = directory.find(Kind::Replaced, last.timeline).is_some();
+        (is_marked || next.revision < replay.revision).then_some((last.timeline, replay.revision))
+    };
+    ends.filter_map(if_replaced).collect()
+}
+
+/// Why the data of `timeline` cannot be trusted, if so.
+pub fn suspicion(directory: &Directory, timeline: u32) -> Option<String> {
+    let time = directory.find(Kind::Suspect, timeline)?.time;
+    Some(format!(
+        "timeline {timeline} may hold wrong data: at {time} a member was CORRUPT or differed from \
+         the others, and no sound one has confirmed the timeline since"
+    ))
+}
+
+/// Removes what no restore within `retention` needs: all before the newest snapshot that is at
+/// least that old and still intact, except the ends of [`replaced`] timelines.
+pub fn prune(directory: &Directory, retention: Duration) -> Result<(), Exit> {
+    let is_old = |it: &&Entry| Moment::now().since(it.time) >= retention;
+    let old: Vec<_> = directory.snapshots().take_while(is_old).collect();
+    let Some(first) = newest_intact(directory, &old) else {
+        return Ok(());
+    };
+    let mut expired = directory.entries.clone();
+    let needed = directory.segments_after(first);
+    expired.retain(|it| it < first && !needed.contains(it));
+    expired.retain(|it| it.timeline != first.timeline || it.kind <= Kind::Changes);
+    for timeline in replaced(directory).into_keys() {
+        let snapshots = directory.snapshots().filter(|it| it.timeline == timeline);
+        if let Some(last) = newest_intact(directory, &Vec::from_iter(snapshots)) {
+            let needed = directory.segments_after(last);
+            let is_end = |it: &Entry| it >= last || it.kind > Kind::Changes || needed.contains(it);
+            expired.retain(|it| it.timeline != timeline || !is_end(it));
+        }
+    }
+    let readers = File::open(&directory.path).map_err(|error| failed(&directory.path, &error))?;
+    if expired.is_empty() || matches!(readers.try_lock(), Err(TryLockError::WouldBlock)) {
+        return Ok(());
+    }
+    // Snapshots go first, so that an interruption leaves none without its changes and marks.
+    expired.sort_by_key(|it| it.kind);
+    directory.remove(&expired)?;
+    tracing::info!(files = expired.len(), "removed expired backup files");
+    Ok(())
+}
+
+/// The last of `snapshots` that is intact, or else the first.
+fn newest_intact<'a>(directory: &Directory, snapshots: &[&'a Entry]) -> Option<&'a Entry> {
+    let is_intact = |it: &&Entry| {
+        let opened = SnapshotFile::open(&directory.file(it), false, true);
+        opened
+            .inspect_err(|error| tracing::error!(%error, "a snapshot in the backup is damaged"))
+            .is_ok()
+    };
+    let (first, later) = snapshots.split_first()?;
+    later.iter().copied().rfind(is_intact).or(Some(*first))
+}

@@ -1,0 +1,11 @@
+//! The subcommands of `stoa`. They call a cluster as its clients do, and use the server's library
+//! for its files.
+// Only the binary and its tests use this crate, so self-explanatory items need no docs.
+#![allow(missing_docs)]
+
+pub mod archive;
+pub mod cli;
+mod migrate;
+mod remote;
+mod snapshot;
+mod subcommand;

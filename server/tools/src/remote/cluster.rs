@@ -1,0 +1,318 @@
+//! Calls a cluster through one member at a time, and moves on to the next when that one fails.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use client::{Body, Keep, Options, Status, Transport, frame};
+use engine::error::{AuthError, Error};
+use prost::Message;
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use server::fatal::Exit;
+use server::rpc::method::Method;
+
+use super::dial::{dial, within};
+
+/// Longer than a server waits for a leader, so that its own error arrives first.
+const CALL_MAX: Duration = Duration::from_secs(15);
+
+/// For calls that read all data.
+const LONG_CALL_MAX: Duration = Duration::from_secs(1800);
+
+/// Whether the call may succeed later or on another member.
+pub fn is_transient(status: &Status) -> bool {
+    matches!(
+        status.code,
+        Status::UNAVAILABLE
+            | Status::DEADLINE_EXCEEDED
+            | Status::CANCELLED
+            | Status::UNAUTHENTICATED
+    ) || status.message == Error::TooManyRequests.to_string()
+        || status.message == AuthError::OldRevision.to_string()
+        // Older releases of etcd send these without their codes.
+        || status.code == Status::UNKNOWN && status.message.contains("context ")
+        || status.message.ends_with("not supported for learner")
+}
+
+/// A cluster. Calls may be repeated, so they must be idempotent.
+pub struct Remote {
+    options: Options,
+    link: RefCell<Option<Rc<Transport>>>,
+    /// The number of the endpoint to connect to next.
+    next: Cell<usize>,
+    cluster_id: Cell<Option<u64>>,
+    is_locked_out: Cell<bool>,
+}
+
+impl Remote {
+    /// Checks the options. The first call connects.
+    pub fn new(options: Options) -> Result<Rc<Self>, Exit> {
+        options.parsed_endpoints().map_err(Exit::BadConfig)?;
+        options
+            .login()
+            .map_err(|status| Exit::BadConfig(status.message))?;
+        Ok(Rc::new(Self {
+            options,
+            link: RefCell::default(),
+            next: Cell::new(0),
+            cluster_id: Cell::new(None),
+            is_locked_out: Cell::new(false),
+        }))
+    }
+
+    /// The ID of the cluster that answered first. Members of any other are refused.
+    pub fn cluster_id(&self) -> Option<u64> {
+        self.cluster_id.get()
+    }
+
+    /// How often a connection was attempted. While this stays the same, so does the server.
+    pub fn dials(&self) -> usize {
+        self.next.get()
+    }
+
+    /// Whether a call has failed because authentication is on, and this client lacks the root role.
+    pub fn is_locked_out(&self) -> bool {
+        self.is_locked_out.get()
+    }
+
+    /// The exit for a call that failed.
+    pub fn exit(&self, status: &Status) -> Exit {
+        let needs_root = status.message.ends_with("user name is empty")
+            || status.message.ends_with("permission denied");
+        self.is_locked_out.update(|was| was || needs_root);
+        let text = format!("{}: {}", self.options.endpoints.join(","), status.message);
+        match (is_transient(status), needs_root) {
+            (true, _) => Exit::Unavailable(text),
+            (_, true) => Exit::BadConfig(format!(
+                "{text}; give a --user or --cert with the root role"
+            )),
+            _ => Exit::BadConfig(text),
+        }
+    }
+
+    /// Accepts any cluster again.
+    pub fn forget_cluster(&self) {
+        self.cluster_id.take();
+        self.link.take();
+    }
+
+    /// Makes a unary call. Tries every endpoint before it returns a transient error.
+    pub async fn call<A: Message + Default>(
+        &self,
+        method: Method,
+        request: &impl Message,
+    ) -> Result<A, Status> {
+        let mut tries_left = self.options.endpoints.len();
+        loop {
+            let link = self.link().await?;
+            match unary(&link, method, request).await {
+                Err(status) if self.leave_after(&link, &status) && tries_left > 0 => {
+                    tries_left -= 1
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// The cluster's current revision and term, confirmed by a quorum.
+    pub async fn header(&self) -> Result<pb::ResponseHeader, Status> {
+        let read: pb::RangeResponse = self.call(Method::KvRange, &probe(0)).await?;
+        Ok(read.header.unwrap_or_default())
+    }
+
+    pub async fn revision(&self) -> Result<i64, Status> {
+        Ok(self.header().await?.revision)
+    }
+
+    /// Whether the last compaction was at a revision above `revision`, which must be positive.
+    pub async fn is_compacted(&self, revision: i64) -> Result<bool, Status> {
+        match self
+            .call::<pb::RangeResponse>(Method::KvRange, &probe(revision))
+            .await
+        {
+            Err(status) if status.message == Error::Compacted.to_string() => Ok(true),
+            done => done.map(|_| false),
+        }
+    }
+
+    /// The revision of the last compaction, or `known` if that is no later. No cheap call returns
+    /// it, so it is found by bisection. One at revision 1, which deletes nothing, is not seen.
+    pub async fn compacted(&self, mut known: i64) -> Result<i64, Status> {
+        // Repeat, since a compaction during the search spoils it.
+        while self.is_compacted(known.max(1)).await? {
+            let (mut gone, mut kept) = (known.max(1), self.revision().await?);
+            while kept - gone > 1 {
+                let middle = gone.midpoint(kept);
+                match self.is_compacted(middle).await? {
+                    true => gone = middle,
+                    false => kept = middle,
+                }
+            }
+            known = kept;
+        }
+        Ok(known)
+    }
+
+    /// HashKV at `revision`, or at the member's current one if that is 0.
+    pub async fn hash(&self, revision: i64) -> Result<pb::HashKvResponse, Status> {
+        self.call(Method::HashKv, &pb::HashKvRequest { revision })
+            .await
+    }
+
+    /// Acts on an alarm of a member ID, and returns the IDs of the alarms concerned.
+    pub async fn alarm(
+        &self,
+        action: AlarmAction,
+        kind: pb::AlarmType,
+        member_id: u64,
+    ) -> Result<Vec<u64>, Status> {
+        let request = pb::AlarmRequest {
+            action: action.into(),
+            member_id,
+            alarm: kind.into(),
+        };
+        let found: pb::AlarmResponse = self.call(Method::Alarm, &request).await?;
+        Ok(found.alarms.iter().map(|alarm| alarm.member_id).collect())
+    }
+
+    /// The member IDs of all CORRUPT alarms. 0 stands for any member.
+    pub async fn corrupt_members(&self) -> Result<Vec<u64>, Status> {
+        self.alarm(AlarmAction::Get, pb::AlarmType::Corrupt, 0)
+            .await
+    }
+
+    /// The revision of the users and roles, and whether they are enforced. etcd 3.4 does not tell.
+    pub async fn auth_status(&self) -> Result<Option<(u64, bool)>, Status> {
+        let answer: Result<pb::AuthStatusResponse, _> = self
+            .call(Method::AuthStatus, &pb::AuthStatusRequest {})
+            .await;
+        match answer {
+            Err(status) if status.code == Status::UNIMPLEMENTED => Ok(None),
+            answer => answer.map(|it| Some((it.auth_revision.max(1), it.enabled))),
+        }
+    }
+
+    /// The TTL that a lease was granted with, or `None` if it is gone.
+    pub async fn granted_ttl(&self, id: i64) -> Result<Option<i64>, Status> {
+        let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+        let found: pb::LeaseTimeToLiveResponse =
+            self.call(Method::LeaseTimeToLive, &request).await?;
+        Ok(Some(found.granted_ttl).filter(|ttl| *ttl > 0))
+    }
+
+    /// The IDs of all leases, including every one whose grant was acknowledged before this call.
+    pub async fn leases(&self) -> Result<Vec<i64>, Status> {
+        loop {
+            // A member lists what it has applied, so the same one has to catch up first.
+            let link = self.link().await?;
+            self.header().await?;
+            let request = pb::LeaseLeasesRequest {};
+            let found: pb::LeaseLeasesResponse = self.call(Method::LeaseLeases, &request).await?;
+            if self.uses(&link) {
+                return Ok(found.leases.iter().map(|lease| lease.id).collect());
+            }
+        }
+    }
+
+    /// The current connection, or a new one to the first endpoint that answers.
+    pub(super) async fn link(&self) -> Result<Rc<Transport>, Status> {
+        let current = || {
+            self.link
+                .borrow()
+                .clone()
+                .filter(|link| link.broken().is_none())
+        };
+        let mut tries_left = self.options.endpoints.len();
+        loop {
+            if let Some(link) = current() {
+                return Ok(link);
+            }
+            tries_left -= 1;
+            match self.connect(self.next.replace(self.next.get() + 1)).await {
+                Ok(link) => {
+                    // Another call may have connected meanwhile.
+                    let link = current().unwrap_or(link);
+                    self.link.replace(Some(link.clone()));
+                    return Ok(link);
+                }
+                Err(status) if is_transient(&status) && tries_left > 0 => {}
+                Err(status) => return Err(status),
+            }
+        }
+    }
+
+    pub(super) fn uses(&self, link: &Rc<Transport>) -> bool {
+        self.link
+            .borrow()
+            .as_ref()
+            .is_some_and(|it| Rc::ptr_eq(it, link))
+    }
+
+    /// Gives up `link` if another member or a new login may help against `status`.
+    pub(super) fn leave_after(&self, link: &Rc<Transport>, status: &Status) -> bool {
+        // Authentication may have been enabled since the connection was made.
+        let needs_login = self.options.user.is_some() && status.message.ends_with("name is empty");
+        let helps = needs_login || is_transient(status);
+        if helps && self.uses(link) {
+            self.link.take();
+        }
+        helps
+    }
+
+    async fn connect(&self, number: usize) -> Result<Rc<Transport>, Status> {
+        let endpoint = self.options.endpoint(number)?;
+        let link = within(self.options.dial_limit(), dial(&endpoint, &self.options)).await?;
+        if let Some((name, password)) = self.options.login()? {
+            let login = pb::AuthenticateRequest { name, password };
+            match unary::<pb::AuthenticateResponse>(&link, Method::Authenticate, &login).await {
+                Err(status) if status.message == AuthError::NotEnabled.to_string() => {}
+                answer => link.set_token(answer?.token),
+            }
+        }
+        let status: pb::StatusResponse =
+            unary(&link, Method::Status, &pb::StatusRequest {}).await?;
+        let found = status.header.unwrap_or_default().cluster_id;
+        if let Some(expected) = self.cluster_id.get().filter(|id| *id != found) {
+            let text = format!("{endpoint} belongs to cluster {found:x}, not to {expected:x}");
+            return Err(Status::new(Status::FAILED_PRECONDITION, text));
+        }
+        self.cluster_id.set(Some(found));
+        Ok(link)
+    }
+}
+
+/// Starts a call. Only a watch keeps its sending side open.
+pub(super) fn start(
+    link: &Rc<Transport>,
+    method: Method,
+    request: &impl Message,
+    keep: Keep,
+) -> Result<Body, Status> {
+    let path = format!("/{}/{}", method.service(), method.name());
+    let request = frame(&mut BytesMut::new(), request);
+    link.call(&path, request, keep, method != Method::Watch)
+}
+
+async fn unary<A: Message + Default>(
+    link: &Rc<Transport>,
+    method: Method,
+    request: &impl Message,
+) -> Result<A, Status> {
+    let limit = match method {
+        Method::HashKv => LONG_CALL_MAX,
+        _ => CALL_MAX,
+    };
+    within(limit, start(link, method, request, Keep::Whole)?.unary()).await
+}
+
+/// The cheapest linearizable read at `revision`.
+fn probe(revision: i64) -> pb::RangeRequest {
+    pb::RangeRequest {
+        key: Bytes::from_static(b"\0"),
+        count_only: true,
+        revision,
+        ..pb::RangeRequest::default()
+    }
+}

@@ -1,0 +1,25 @@
+//! A client of a running etcd or Stoa cluster, for the subcommands that back it up or migrate it.
+//! It runs on one of the server's executors, inside [`block_on`].
+
+mod changes;
+mod cluster;
+mod dial;
+mod members;
+mod snapshot;
+
+use std::time::Duration;
+
+use runtime::local::Executor;
+use server::fatal::Exit;
+
+pub use self::changes::{Changes, Revision};
+pub use self::cluster::{Remote, is_transient};
+pub use self::members::{Member, Members};
+pub use self::snapshot::{download, save_snapshot};
+
+/// Runs `work` on a new executor. A restore makes its own, so it must not run inside.
+pub fn block_on<T>(work: impl Future<Output = Result<T, Exit>>) -> Result<T, Exit> {
+    let executor = Executor::new(Duration::ZERO);
+    let executor = executor.map_err(|error| Exit::ExecutorsFailed(error.to_string()))?;
+    executor.block_on(work)
+}

@@ -1,0 +1,231 @@
+//! Saves a snapshot from the data directory of a stopped member, without changing it.
+//!
+//! Only a node knows which of its log's entries took effect, so one runs here, without peers or
+//! clients, as under `--force-new-cluster`. Its directory is a temporary one of symbolic links to
+//! the member's files, and a file is copied before it is written.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use engine::env::{Clock, NoPeers};
+use engine::error::Error;
+use engine::format::identity::Identity;
+use engine::format::superblock;
+use engine::group::Timing;
+use engine::group::types::Peer;
+use engine::limits::PAGE_CACHE_BYTES_MIN;
+use engine::node::options::{Limits, WAL_DIR};
+use engine::node::shared::Shared;
+use engine::node::space::reserve;
+use engine::node::startup::prepare::prepare;
+use engine::node::startup::{self, BootError, CoreEnv, NodeOptions};
+use runtime::clock::ThreadEntropy;
+use runtime::disk::DirectDisk;
+use runtime::mailbox::Mailboxes;
+use server::backup::export;
+use server::backup::file::Progress;
+use server::backup::relocate::PARTS;
+use server::config::version;
+use server::fatal::boot::boot_exit;
+use server::fatal::{Exit, lock};
+use server::{Core, store_dir, whole_file};
+
+use crate::remote;
+
+/// Saves the member's data as `path` and returns the file's size.
+pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
+    check_has_store(dir)?;
+    let _lock = lock::share(dir)?;
+    let cannot = |error: io::Error| Exit::cannot_create(path, &error);
+    if path.metadata().is_ok_and(|found| !found.is_file()) {
+        let what = format!("{} is not a regular file", path.display());
+        return Err(Exit::BadConfig(what));
+    }
+    let absolute = std::path::absolute(path).map_err(cannot)?;
+    let parent = absolute.parent().unwrap_or(&absolute);
+    let parent = parent.canonicalize().map_err(cannot)?;
+    let holds_file = |dir: &Path| dir.canonicalize().is_ok_and(|it| parent.starts_with(it));
+    if holds_file(dir) || wal.is_some_and(holds_file) {
+        let what = "is inside the member's directory; save it elsewhere";
+        return Err(Exit::BadConfig(format!("{} {what}", path.display())));
+    }
+    let scratch = tempfile::Builder::new()
+        .prefix(path.file_name().unwrap_or_default())
+        .suffix(".part")
+        .permissions(fs::Permissions::from_mode(0o700))
+        .tempdir_in(&parent)
+        .map_err(cannot)?;
+    let failed = |error| Exit::of_io(&path.display().to_string(), &error);
+    link_store(dir, wal, scratch.path())
+        .map_err(|error| Exit::of_io(&dir.display().to_string(), &error))?;
+    if !scratch.path().join(WAL_DIR).exists() {
+        let what = "holds no write-ahead log; give the member's --wal-dir";
+        return Err(Exit::BadConfig(format!(
+            "{} {what}",
+            wal.unwrap_or(dir).display()
+        )));
+    }
+    let part = scratch.path().join("snapshot");
+    let file = whole_file::create(&part).map_err(failed)?;
+    remote::block_on(async {
+        let disk = DirectDisk::open(scratch.path()).await.map_err(failed)?;
+        let core = start(disk.with_copy_on_write()).await;
+        let core = core.map_err(|error| boot_exit(&error))?;
+        let written = write(&core, &file).await;
+        core.stop().await;
+        written.map_err(|failure| match failure {
+            Failure::Engine(error) => Exit::of_engine(dir, error),
+            Failure::Output(error) => failed(error),
+            Failure::Joining => Exit::BadConfig(format!("{}: {failure}", dir.display())),
+        })
+    })?;
+    fs::rename(part, path).map_err(cannot)?;
+    whole_file::sync(&parent).map_err(failed)?;
+    Ok(file.metadata().map_err(failed)?.len())
+}
+
+fn check_has_store(dir: &Path) -> Result<(), Exit> {
+    let what = match store_dir::has_store(dir) {
+        Ok(true) => return Ok(()),
+        Ok(false) if store_dir::has_etcd_data(dir) => {
+            "holds etcd's data; start etcd or Stoa on it and save from there".to_owned()
+        }
+        Ok(false) => "is not the data directory of a member".to_owned(),
+        Err(error) => format!("cannot be read: {error}"),
+    };
+    Err(Exit::BadConfig(format!("{} {what}", dir.display())))
+}
+
+fn link_store(dir: &Path, wal: Option<&Path>, scratch: &Path) -> io::Result<()> {
+    let store = store_dir::of(dir);
+    // The superblock is the last part to move from the top level.
+    let is_moved = store.join(superblock::NAME).try_exists()?;
+    for part in PARTS.into_iter().filter(|part| *part != reserve::NAME) {
+        let from = match wal {
+            Some(wal) if part == WAL_DIR => wal.join(part),
+            _ if is_moved || store.join(part).exists() => store.join(part),
+            _ => dir.join(part),
+        };
+        if from.try_exists()? {
+            link_tree(&from.canonicalize()?, &scratch.join(part))?;
+        }
+    }
+    Ok(())
+}
+
+fn link_tree(from: &Path, to: &Path) -> io::Result<()> {
+    if !from.is_dir() {
+        return symlink(from, to);
+    }
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let name = entry?.file_name();
+        link_tree(&from.join(&name), &to.join(&name))?;
+    }
+    Ok(())
+}
+
+/// No lease expires by this clock, however long the start takes.
+struct StoppedClock;
+
+impl Clock for StoppedClock {
+    fn now_ns(&self) -> u64 {
+        0
+    }
+}
+
+async fn start(disk: DirectDisk) -> Result<Rc<Core>, BootError> {
+    let options = options();
+    let image = startup::read_node(&disk, &options).await?;
+    let (outbox, mut inbox) = Mailboxes::new(1).remove(0).open();
+    let outside = CoreEnv {
+        disk,
+        shared: Shared::new(1, 0),
+        mail: Rc::new(outbox),
+        peers: Rc::new(NoPeers),
+        clock: Rc::new(StoppedClock),
+        entropy: Rc::new(ThreadEntropy),
+    };
+    let core: Rc<Core> = prepare(image.split(&options).remove(0), outside, &options).await?;
+    core.run();
+    let receiver = core.clone();
+    core.spawn(async move {
+        let mut messages = Vec::new();
+        loop {
+            inbox.receive(&mut messages).await;
+            messages.drain(..).for_each(|it| receiver.receive(it));
+        }
+    });
+    Ok(core)
+}
+
+fn options() -> NodeOptions {
+    NodeOptions {
+        identity: Identity::new(0, 0),
+        peer: Peer {
+            name: "default".to_owned(),
+            level: version::RELEASE.level,
+            ..Peer::default()
+        },
+        others: BTreeMap::new(),
+        learners: BTreeSet::new(),
+        joins_existing: false,
+        is_reduced: true,
+        reduced_term: 0,
+        shards: None,
+        new_shards: 1,
+        cores: 1,
+        lanes: 1,
+        created_by: version::OWN.to_owned(),
+        limits: Limits {
+            quota_bytes: 0,
+            checkpoint_bytes: u64::MAX,
+            reserve_bytes: 0,
+            reserve_checkpoint_bytes: 0,
+            ..Limits::default()
+        },
+        timing: Timing {
+            heartbeat_ms: 100,
+            election_ms: 1000,
+        },
+        ttl_min_s: 1,
+        lane: engine::wal::LaneOptions {
+            segment_bytes: engine::limits::WAL_SEGMENT_BYTES_MIN,
+            spare_segments: 1,
+            ..Default::default()
+        },
+        watch: Default::default(),
+        page_cache_bytes: PAGE_CACHE_BYTES_MIN as u64,
+        batch_delay: Duration::ZERO,
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Engine(#[from] Error),
+    #[error(transparent)]
+    Output(#[from] io::Error),
+    #[error("this member has not caught up since it joined its cluster; use another one")]
+    Joining,
+}
+
+async fn write(core: &Rc<Core>, mut file: &File) -> Result<(), Failure> {
+    if !core.context().status.is_recovered() {
+        return Err(Failure::Joining);
+    }
+    core.cluster.catch_up().await?;
+    let (progress, mut bytes) = (Progress::new("saving", 0), 0);
+    let send = async |blob: Vec<u8>, left| {
+        bytes += blob.len() as u64;
+        progress.set(bytes, bytes + left);
+        file.write_all(&blob).map_err(Failure::Output)
+    };
+    export::run(core, send).await?;
+    Ok(file.sync_all()?)
+}
