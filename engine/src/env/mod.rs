@@ -3,9 +3,11 @@
 
 mod channels;
 pub mod disk;
+#[cfg(any(test, feature = "testing"))]
 pub mod memory;
 pub mod raft_runtime;
 pub mod signal;
+#[cfg(any(test, feature = "testing"))]
 pub mod suite;
 
 use std::future::Future;
@@ -14,6 +16,7 @@ use std::time::Duration;
 use crate::ids::CoreId;
 
 pub use disk::{Disk, DiskFile, OpenMode, none_if_missing, write_zeros};
+#[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryDisk;
 
 /// The engine's runtime dependencies, bundled into one type parameter.

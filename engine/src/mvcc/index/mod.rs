@@ -8,6 +8,7 @@ mod arena;
 mod attachments;
 mod build;
 mod changes;
+#[cfg(any(test, feature = "testing"))]
 mod check;
 mod compact;
 mod count;
