@@ -152,8 +152,9 @@ fn measure(args: &Args, line: &str, part: Part, stop: Stop) -> Result<String, Fa
         compared.stoa.clone_from(&args.stoa);
         let form = match part {
             Part::ThreeNodes => Form::Headline,
-            Part::Shards => Form::ByShards,
-            Part::Executors => Form::Layouts,
+            Part::Shards | Part::Executors => Form::Layouts,
+            Part::Kubernetes | Part::SlowDisks => Form::WithMedian,
+            Part::Runtimes => Form::Runtimes,
             _ => Form::Table,
         };
         return comparison::measure(&compared, form, stop);

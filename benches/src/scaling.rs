@@ -67,7 +67,7 @@ pub struct Args {
     /// The server's --tuning-profile; with the default, all cores share one WAL
     #[arg(long, default_value = "nvme-consumer")]
     profile: String,
-    /// Leaves out the counts of each core
+    /// Leaves out the counts of each core, the chart and the ratios of the timed part
     #[arg(long)]
     brief: bool,
 }

@@ -12,25 +12,33 @@ use crate::side_by_side::run::{Ended, Plan, all};
 use crate::side_by_side::show;
 use crate::side_by_side::workload::{Disk, Figure};
 
-/// The figures given for Stoa itself.
-const OWN: [Figure; 3] = [Figure::Throughput, Figure::P99, Figure::ServerCpu];
+type Column = (&'static str, Figure);
 
-const COMPARED: [Figure; 5] = [
-    Figure::Throughput,
-    Figure::P50,
-    Figure::P99,
-    Figure::ServerCpu,
-    Figure::Memory,
+/// The figures given for Stoa itself.
+const OWN: [Column; 3] = [
+    ("per second", Figure::Throughput),
+    ("p99, us", Figure::P99),
+    ("CPU, us", Figure::ServerCpu),
+];
+
+/// In a closed loop on an even disk, the median latency follows from the rate.
+const COMPARED: [Column; 4] = [
+    ("rate", Figure::Throughput),
+    ("p99", Figure::P99),
+    ("CPU", Figure::ServerCpu),
+    ("memory", Figure::Memory),
 ];
 
 pub enum Form {
     Table,
-    /// The table, the machine and charts.
+    /// The table and the median latency.
+    WithMedian,
+    /// The table, the machine and a chart.
     Headline,
-    /// A column for each layout of executors and shards.
+    /// The CPU of each layout of executors and shards.
     Layouts,
-    /// The same, and a chart of CPU against shards.
-    ByShards,
+    /// The default runtime against the others.
+    Runtimes,
 }
 
 pub fn measure(args: &Args, form: Form, stop: Stop) -> Result<String, Failure> {
@@ -44,57 +52,40 @@ pub fn measure(args: &Args, form: Form, stop: Stop) -> Result<String, Failure> {
         .flat_map(|(disk, _)| ended.results.on(*disk))
         .collect();
     let layout = show::layout(&ended, &plan.sides[STOA].name).unwrap_or_default();
-    let table = || {
-        format!("A member of Stoa ran {layout}.\n\n") + &markdown::table(&table(&plan, &measured))
-    };
+    let ran = |table| format!("Stoa ran {layout}.\n\n{}", markdown::table(&table));
     Ok(match form {
-        Form::Table => table(),
-        Form::Headline => headline(&plan, &measured, table()),
-        Form::Layouts => layouts(&plan, &ended, &measured),
-        Form::ByShards => layouts(&plan, &ended, &measured) + &by_shards(args, &plan, &measured),
+        Form::Table => ran(table(&measured, &[])),
+        Form::WithMedian => ran(table(&measured, &[("p50", Figure::P50)])),
+        Form::Headline => headline(&plan, &measured, ran(table(&measured, &[]))),
+        Form::Layouts => markdown::table(&layouts(&plan, &ended, &measured)),
+        Form::Runtimes => ran(runtimes(&plan, &measured)),
     })
 }
 
 fn headline(plan: &Plan, measured: &[Measured<'_>], table: String) -> String {
     let (servers, host) = (show::names(plan).join(" and "), Run::now(false).machine);
     let about = format!("{servers} on {}; {}.", machine(&host), show::disk(plan));
-    let chart = |title, figure| {
-        let bar = |it: &Measured<'_>| Some((name(it), it.ratio(figure, (STOA, ETCD))?.median));
-        let (label, bars) = ("Stoa / etcd", measured.iter().filter_map(bar).collect());
-        markdown::chart(&Chart { title, label, bars })
-    };
-    let rates = chart("Operations a second: more is better", Figure::Throughput);
-    let costs = chart("CPU for each: less is better", Figure::ServerCpu);
-    [markdown::paragraph(&about), table, rates, costs].concat()
+    let bar =
+        |it: &Measured<'_>| Some((name(it), it.ratio(Figure::Throughput, (STOA, ETCD))?.median));
+    let chart = markdown::chart(&Chart {
+        title: "Operations a second",
+        label: "Stoa / etcd",
+        bars: measured.iter().filter_map(bar).collect(),
+    });
+    [markdown::paragraph(&about), table, chart].concat()
 }
 
-fn layouts(plan: &Plan, ended: &Ended, measured: &[Measured<'_>]) -> String {
-    let mut columns = vec!["load".to_owned(), "Stoa / etcd".to_owned()];
+fn layouts(plan: &Plan, ended: &Ended, measured: &[Measured<'_>]) -> Table {
+    let mut columns = vec!["CPU ratio".to_owned()];
     let names = plan.ratios.iter().map(|(of, _)| &plan.sides[*of].name);
     columns.extend(names.map(|it| show::layout(ended, it).unwrap_or(it.clone())));
-    let mut rows = Vec::new();
-    for load in measured {
-        for (label, figure) in [("CPU", Figure::ServerCpu), ("rate", Figure::Throughput)] {
-            let mut row = vec![name(load), label.to_owned()];
-            let ratios = plan.ratios.iter().map(|pair| load.ratio(figure, *pair));
-            row.extend(ratios.map(markdown::spread));
-            rows.push(row);
-        }
-    }
-    markdown::table(&Table::new("", columns, rows))
-}
-
-/// Bars, since Mermaid gives lines no legend.
-fn by_shards(args: &Args, plan: &Plan, measured: &[Measured<'_>]) -> String {
-    let mut bars = Vec::new();
-    for load in measured {
-        for (shards, pair) in args.shards.iter().zip(&plan.ratios) {
-            let cost = load.ratio(Figure::ServerCpu, *pair);
-            bars.extend(cost.map(|it| (format!("{} on {shards}", name(load)), it.median)));
-        }
-    }
-    let (title, label) = ("CPU for each, by shards: less is better", "Stoa / etcd");
-    markdown::chart(&Chart { title, label, bars })
+    let row = |load: &Measured<'_>| {
+        let cost = |pair: &_| markdown::spread(load.ratio(Figure::ServerCpu, *pair));
+        let mut row = vec![name(load)];
+        row.extend(plan.ratios.iter().map(cost));
+        row
+    };
+    Table::new("", columns, measured.iter().map(row))
 }
 
 fn name(measured: &Measured<'_>) -> String {
@@ -104,26 +95,29 @@ fn name(measured: &Measured<'_>) -> String {
     }
 }
 
-fn table(plan: &Plan, measured: &[Measured<'_>]) -> Table {
+fn table(measured: &[Measured<'_>], more: &[Column]) -> Table {
+    let compared = || COMPARED.iter().chain(more);
+    let row = |load: &Measured<'_>| {
+        let own = |it: Column| load.side(STOA, it.1).map(|it| number::plain(it.median));
+        let mut row = vec![name(load)];
+        row.extend(OWN.map(own).map(Option::unwrap_or_default));
+        row.extend(compared().map(|it| markdown::spread(load.ratio(it.1, (STOA, ETCD)))));
+        row
+    };
+    let figures = OWN.iter().chain(compared()).map(|it| it.0);
+    let columns = ["load"].into_iter().chain(figures);
+    Table::new("", columns, measured.iter().map(row))
+}
+
+fn runtimes(plan: &Plan, measured: &[Measured<'_>]) -> Table {
     let mut rows = Vec::new();
     for load in measured {
-        for (to, side) in plan.sides.iter().enumerate().skip(ETCD) {
-            let own = |figure| load.side(STOA, figure).filter(|_| to == ETCD);
-            let own = OWN.map(|figure| own(figure).map(|it| number::plain(it.median)));
-            let mut row = vec![name(load)];
-            row.extend(own.map(Option::unwrap_or_default));
-            row.push(side.name.clone());
-            row.extend(COMPARED.map(|figure| markdown::spread(load.ratio(figure, (STOA, to)))));
+        for (to, side) in plan.sides.iter().enumerate().skip(ETCD + 1) {
+            let mut row = vec![name(load), side.name.clone()];
+            row.extend(COMPARED.map(|it| markdown::spread(load.ratio(it.1, (STOA, to)))));
             rows.push(row);
         }
     }
-    let columns = [
-        "load",
-        "per second",
-        "p99, us",
-        "CPU each, us",
-        "divided by",
-    ];
-    let ratios = ["rate", "p50", "p99", "CPU", "memory"];
-    Table::new("", columns.into_iter().chain(ratios), rows)
+    let ratios = COMPARED.map(|it| it.0);
+    Table::new("", ["load", "divided by"].into_iter().chain(ratios), rows)
 }

@@ -29,13 +29,12 @@ pub(super) fn markdown(results: &Results, args: &Args) -> String {
         .map_or("as many as executors".to_owned(), |it| it.to_string());
     let mut parts = vec![format!("Members: {}. Shards: {shards}.\n\n", args.nodes)];
     if !results.timed.is_empty() {
-        parts.push("Timed, with ratios to the fewest executors:\n\n".to_owned());
-        parts.push(markdown::table(&timed(results)));
+        parts.push("Timed:\n\n".to_owned());
+        parts.push(markdown::table(&timed(results, args.brief)));
     }
     for (role, counts) in counts() {
         parts.push(markdown::paragraph(&format!(
-            "Counted on {role}, for each operation: instructions of all executors / of the \
-             busiest / messages between them."
+            "Instructions per operation on {role} (on its busiest executor; messages):"
         )));
         parts.push(markdown::table(&counted(counts)));
     }
@@ -44,10 +43,12 @@ pub(super) fn markdown(results: &Results, args: &Args) -> String {
     let projected = Vec::from_iter(loads.into_iter().filter_map(|it| project(results, *it)));
     if !projected.is_empty() {
         parts.push(format!(
-            "**Projected** from the counts of {}, not measured:\n\n",
+            "**Projected** for {}, in multiples of one core's rate:\n\n",
             roles[0]
         ));
         parts.push(markdown::table(&projections(&projected)));
+    }
+    if !projected.is_empty() && !args.brief {
         let bar = |it: &Projected| Some((it.load.name(), it.speed_ups[0]?));
         parts.push(markdown::chart(&Chart {
             title: &format!("Projected rate on {} cores", PROJECTED[0]),
@@ -62,7 +63,9 @@ pub(super) fn markdown(results: &Results, args: &Args) -> String {
     parts.concat()
 }
 
-fn timed(results: &Results) -> Table {
+/// The ratios are to the fewest executors.
+fn timed(results: &Results, brief: bool) -> Table {
+    let figures = if brief { 2 } else { 4 };
     let row = |((load, cores), rounds): (&(Load, u16), &Vec<Timed>)| {
         let fewest = results.timed.range((*load, 0)..).next().map(|it| it.1);
         let own = |figure: fn(&Timed) -> f64| Spread::of(rounds.iter().map(figure));
@@ -71,17 +74,18 @@ fn timed(results: &Results) -> Table {
             Spread::of(pairs.map(|(own, base)| figure(own) / figure(base)))
         };
         let (rate, cpu) = (|it: &Timed| it.per_second, |it: &Timed| it.cpu_us);
-        let cells = [own(rate), ratio(rate), own(cpu), ratio(cpu)].map(markdown::spread);
-        [&[load.name(), cores.to_string()][..], &cells].concat()
+        let cells = [own(rate), own(cpu), ratio(rate), ratio(cpu)].map(markdown::spread);
+        [&[load.name(), cores.to_string()][..], &cells[..figures]].concat()
     };
     let columns = [
         "load",
         "executors",
         "per second",
-        "ratio",
-        "CPU each, us",
-        "ratio",
+        "CPU, us",
+        "rate, to the fewest executors",
+        "CPU, to the same",
     ];
+    let columns = columns.into_iter().take(2 + figures);
     Table::new("", columns, results.timed.iter().map(row))
 }
 
@@ -92,11 +96,12 @@ fn busiest(counted: &Counted) -> f64 {
 fn counted(counts: &ByRun<Counted>) -> Table {
     let cell = |counted: &Counted| {
         let all = number::plain(counted.instructions.iter().sum());
+        let most = number::plain(busiest(counted));
         let messages: f64 = counted.messages.iter().sum();
-        format!(
-            "{all} / {} / {messages:.1}",
-            number::plain(busiest(counted))
-        )
+        match counted.instructions.len() {
+            1 => all,
+            _ => format!("{all} ({most}; {messages:.1})"),
+        }
     };
     let (loads, cores): (BTreeSet<_>, BTreeSet<_>) = counts.keys().copied().unzip();
     let row = |cores: u16| {
@@ -112,8 +117,6 @@ struct Projected {
     load: Load,
     serial_share: Option<f64>,
     speed_ups: [Option<f64>; 2],
-    /// The timed rate of one executor.
-    per_second: Option<f64>,
 }
 
 /// One executor sends no messages, so it is the baseline but no part of the fit. A number of
@@ -125,26 +128,21 @@ fn project(results: &Results, load: Load) -> Option<Projected> {
     let fit = Fit::of(&points);
     let on = |cores| counted(cores).or(fit.map(|fit| fit.busiest(cores)));
     let speed_ups = PROJECTED.map(|cores| Some(counted(1)? / on(cores)?));
-    let rates = results.timed.get(&(load, 1)).into_iter().flatten();
     speed_ups[0].map(|_| Projected {
         load,
         serial_share: fit.map(Fit::serial_share),
         speed_ups,
-        per_second: Spread::of(rates.map(|it| it.per_second)).map(|it| it.median),
     })
 }
 
 fn projections(projected: &[Projected]) -> Table {
     let row = |it: &Projected| {
         let share = it.serial_share.map(|it| format!("{:.1}%", 100.0 * it));
-        let rate = |times: f64| match it.per_second {
-            Some(rate) => format!("{times:.1} ({:.2} million a second)", times * rate / 1e6),
-            None => format!("{times:.1}"),
-        };
+        let rate = |times: f64| format!("{times:.1}");
         let [few, many] = it.speed_ups.map(|times| times.map(rate));
         [Some(it.load.name()), share, few, many].map(|it| it.unwrap_or("–".to_owned()))
     };
-    let rates = PROJECTED.map(|cores| format!("{cores} cores, times the rate of one"));
+    let rates = PROJECTED.map(|cores| format!("{cores} cores"));
     let columns = ["load", "serial share", &rates[0], &rates[1]];
     Table::new("", columns, projected.iter().map(row))
 }
