@@ -33,11 +33,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let rows = few.iter().zip(many).map(|((label, few), (_, many))| {
         [
             vec![(*label).to_owned()],
-            [*few, many, many / few].map(number::short).to_vec(),
+            [*few, many].map(number::short).to_vec(),
         ]
         .concat()
     });
-    let columns = ["CPU in us, unless it says otherwise", "n", "10 n", "ratio"];
+    let columns = ["CPU in us, unless it says otherwise", "n", "10 n"];
     print!("{}", markdown::table(&Table::new("", columns, rows)));
     Ok(())
 }

@@ -4,6 +4,11 @@
 //!
 //! Exits with 0 if the run completed, or was interrupted by ctrl-C with some results, whether or
 //! not the goals were met. Exits with 1 on failure, after reporting any partial results.
+//!
+//! The JSON follows the load generator's, with samples in `disks[].loads[].rounds[]`, medians and
+//! ratios in `figures`, and server starts in `lives`. Several layouts make servers such as
+//! `stoa-2x16` (executors x shards). The first one's ratios are `ratio`, to etcd, and `ratio_to_B`;
+//! the others' are `ratio_of_A_to_B`.
 
 pub mod args;
 mod beside;
