@@ -1,5 +1,19 @@
 //! This node's replica of one shard's Raft group. openraft runs the protocol. This module gives it
 //! a log in the WAL and a network, and passes committed entries to the shard.
+//!
+//! These workarounds hold for openraft 0.10.2. Check them, and the shortcuts in `commits`,
+//! `confirm`, `machine` and `pipeline`, at each update.
+//!
+//! - Its leader never steps down, so ours votes for nobody in the next term.
+//! - After a failed transfer it takes no more writes in that term, so we send the request.
+//! - A transfer overrides only the lease of the leader that asked, so a voter names its own.
+//! - It gives up no vote, heartbeat or closed stream. The first two time out here, and a stream
+//!   ends with the term or the member's removal.
+//! - Its answer to a heartbeat can wait for the disk, so `inbound` answers at once.
+//! - Without a hint it bisects a lagging log, so it gets the end that came with the vote.
+//! - A failed instance only ends its task, so we stop the node.
+//! - It purges nothing that a hung member may need, so the log store does, and that stream fails.
+//! - A log that names no voters cannot be given any, so `takeover` restarts it with them.
 
 mod calls;
 mod client;

@@ -4,6 +4,11 @@
 //! A step is charged the time that it took, whether on a CPU or waiting for the disk. While clients
 //! are active, steps take turns across all cores and leave most of the time free. Work that
 //! somebody waits for, or that has fallen behind, is *urgent* and only yields.
+//!
+//! Sealing and repairs are exempt. A shortage of quota or memory makes sweeps, rewrites,
+//! checkpoints and snapshots urgent. A checkpoint has fallen behind when the log is at twice its
+//! threshold, and a copy when the log held for it exceeds that threshold. Of the checks, only the
+//! initial one is urgent.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,6 +1,9 @@
 //! Reads a range at a settled revision, at the cost of what it returns. The cores that may have its
 //! keys pick candidates from their indexes. The asking core finds the cut among those, and only the
 //! pairs before it are loaded and encoded.
+//!
+//! With a limit, each shard offers its likely share, doubled while that proves too few. A few small
+//! pairs come back with the candidates. Only a sort by value reads all values.
 
 pub(crate) mod own;
 mod sort;

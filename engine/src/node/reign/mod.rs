@@ -1,6 +1,8 @@
 //! All that only a leader has. A [`Reign`] is made when this node wins group 0, and dropped when it
 //! steps down, with its queues, timers and tasks. Its parts only decide and propose; what has
 //! committed is applied by `context/metas.rs`, as on any member.
+//!
+//! A refusal that depends on a pending proposal waits for that proposal's outcome.
 
 mod accounts;
 mod admissions;

@@ -4,6 +4,14 @@
 //!
 //! The quota limits the live data: every version that no compaction has removed. Unlike the size of
 //! the files, that is the same on every member and for any number of shards.
+//!
+//! - The log rejects puts while it still has prepared segments or half a segment. Its last eighth
+//!   is for admitted writes and checkpoints.
+//! - The reserve covers a checkpoint, a segment per lane and half a page file. It is refilled
+//!   before the log may take freed space. A disk quota may not show in the free space, so while it
+//!   cannot be allocated, puts wait and no spare segment is made.
+//! - Each start opens a segment per lane. One that leaves too little for the next start, or finds
+//!   the reserve too small, takes a checkpoint first, so any number of restarts succeed.
 
 pub(crate) mod capacity;
 pub(crate) mod log;
