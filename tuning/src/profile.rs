@@ -1,5 +1,5 @@
-//! A profile's settings, their bounds, and loading. The files under `profiles/` explain each
-//! setting.
+//! A profile's settings, their bounds, and loading. The files under `profiles/` give the reasons
+//! for their values.
 
 use std::path::Path;
 
