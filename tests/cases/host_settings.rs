@@ -8,6 +8,8 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+const DROP_IN: &str = "etc/systemd/system/stoa.service.d/cpus.conf";
+
 fn directory() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
     root.join("tuning/host")
@@ -46,13 +48,62 @@ impl Host {
         host.processors(8);
         let cpu0 = "sys/devices/system/cpu/cpu0/topology/thread_siblings_list";
         host.put(cpu0, "0,4");
-        for (irq, processors) in [(30, "5"), (31, "0"), (32, "0-7")] {
+        host.put(&cpu0.replace("cpu0", "cpu4"), "0,4");
+        for (irq, processors) in [(30, "5"), (31, "4"), (32, "0-7")] {
             host.put(&format!("sys/class/net/eth0/device/msi_irqs/{irq}"), "msix");
             host.put(&format!("proc/irq/{irq}/smp_affinity_list"), processors);
         }
         // An interrupt of a disk, which must not be moved.
         host.put("proc/irq/40/smp_affinity_list", "3");
         host
+    }
+
+    /// 64 CPUs, and a card with 32 queues on the second of two NUMA nodes.
+    fn large(has_smt: bool) -> Host {
+        let host = Host::new();
+        host.put("sys/devices/system/cpu/online", "0-63");
+        for cpu in 0..64 {
+            let siblings = match has_smt {
+                true => format!("{},{}", cpu % 32, cpu % 32 + 32),
+                false => cpu.to_string(),
+            };
+            let file = format!("sys/devices/system/cpu/cpu{cpu}/topology/thread_siblings_list");
+            host.put(&file, &siblings);
+        }
+        host.put("sys/devices/system/node/node1/cpulist", "16-31,48-63");
+        host.put("sys/class/net/eth0/device/numa_node", "1");
+        host.reset_queues();
+        host
+    }
+
+    fn reset_queues(&self) {
+        for irq in 30..62 {
+            self.put(&format!("sys/class/net/eth0/device/msi_irqs/{irq}"), "msix");
+            self.put(&format!("proc/irq/{irq}/smp_affinity_list"), "0-63");
+        }
+    }
+
+    /// The CPUs of each of a large host's queues.
+    fn queues(&self) -> Vec<String> {
+        (30..62)
+            .map(|irq| self.read(&format!("proc/irq/{irq}/smp_affinity_list")))
+            .collect()
+    }
+
+    fn assert_queues_spread_over(&self, cpus: std::ops::Range<u32>) {
+        let wanted: Vec<_> = cpus.cycle().take(32).map(|cpu| cpu.to_string()).collect();
+        assert_eq!(self.queues(), wanted);
+    }
+
+    fn apply(&self, options: &[&str]) {
+        let (code, said) = self.check(&[options, &["--apply", "--yes"]].concat(), "");
+        assert_eq!(code, 0, "{said}");
+    }
+
+    /// Loses the interrupt settings, and runs the boot unit's command.
+    fn reboot(&self) {
+        self.reset_queues();
+        self.apply(&["--live"]);
     }
 
     fn processors(&self, count: usize) {
@@ -141,8 +192,8 @@ fn check_reports_differences_without_changes() {
         "differs  /sys/devices/system/cpu/cpu*/cpufreq/scaling_governor is powersave, \
          wanted performance (8 times)",
         "differs  /sys/kernel/mm/transparent_hugepage/enabled is always, wanted madvise",
-        "differs  interrupt 30 of eth0 is 5, wanted 0,4",
-        "differs  interrupt 32 of eth0 is 0-7, wanted 0,4",
+        "differs  interrupt 30 of eth0 is 5, wanted 0",
+        "differs  interrupt 32 of eth0 is 0-7, wanted 0",
         "missing  /etc/sysctl.d/90-stoa.conf",
         "missing  /etc/systemd/system/stoa.service.d/cpus.conf",
     ] {
@@ -169,14 +220,14 @@ fn apply_changes_settings_idempotently() {
         assert_eq!(host.read(&governor), "performance");
     }
     let affinity = |irq: u32| host.read(&format!("proc/irq/{irq}/smp_affinity_list"));
-    assert_eq!([30, 31, 32, 40].map(affinity), ["0,4", "0", "0,4", "3"]);
+    assert_eq!([30, 31, 32, 40].map(affinity), ["0", "4", "0", "3"]);
     assert_eq!(
         host.read("etc/systemd/system/stoa.service"),
         text("stoa.service").trim()
     );
     let pinned = host.read("etc/systemd/system/stoa.service.d/cpus.conf");
     assert!(
-        pinned.ends_with("[Service]\nCPUAffinity=1-3,5-7"),
+        pinned.contains("[Service]\nCPUAffinity=1-3,5-7\n"),
         "{pinned}"
     );
     // Minimums are not persisted, since that could lower a higher value at boot.
@@ -194,6 +245,124 @@ fn apply_changes_settings_idempotently() {
     assert_eq!(host.check(&[], ""), (0, "Nothing differs.\n".to_owned()));
     assert_eq!(host.check(&["--live", "--apply", "--yes"], "").0, 0);
     assert_eq!(host.everything(), changed);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn interrupts_spread_over_the_cards_node_and_stoa_is_pinned_elsewhere() {
+    for (has_smt, cpus, left) in [(true, 48..64, "0-47"), (false, 16..24, "0-15,24-63")] {
+        let host = Host::large(has_smt);
+        host.apply(&[]);
+        host.assert_queues_spread_over(cpus.clone());
+        let wanted = format!("CPUAffinity={left}\nEnvironment=ETCD_PIN_CORES=always");
+        assert!(
+            host.read(DROP_IN).ends_with(&wanted),
+            "{}",
+            host.read(DROP_IN)
+        );
+        // A card in another slot must not interrupt the executors.
+        host.put("sys/class/net/eth0/device/local_cpulist", "0-15,32-47");
+        host.reboot();
+        host.assert_queues_spread_over(cpus);
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn virtio_interrupts_are_found() {
+    let host = Host::new();
+    let device = host.path("sys/class/net/eth0/device");
+    std::fs::rename(&device, host.path("sys/devices/pci")).unwrap();
+    host.put("sys/devices/pci/virtio0/status", "0xf");
+    symlink(host.path("sys/devices/pci/virtio0"), device).unwrap();
+    host.apply(&[]);
+    assert_eq!(host.read("proc/irq/30/smp_affinity_list"), "0");
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn chosen_interrupt_cpus_survive_a_reboot_and_can_change() {
+    let host = Host::large(true);
+    for (choice, cpus, left) in [("8-15", 8..16, "=0-7,16-63"), ("auto", 48..64, "=0-47")] {
+        host.apply(&["--irq-cpus", choice]);
+        host.reboot();
+        host.assert_queues_spread_over(cpus);
+        assert!(host.read(DROP_IN).contains(left));
+        assert_eq!(host.check(&[], "").0, 0);
+    }
+    host.apply(&["--irq-cpus", "none"]);
+    host.reboot();
+    assert_eq!(host.queues(), ["0-63"; 32]);
+    assert!(!host.path(DROP_IN).exists());
+    // Saved by another system's editor, and with CPUs that have since been removed.
+    host.put("etc/default/stoa-host", "\u{feff}IRQ_CPUS=\"62-70\" \r");
+    host.reboot();
+    host.assert_queues_spread_over(62..64);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn files_of_the_previous_release_are_updated_and_keep_their_choice() {
+    for (taken, left, cpus) in [("8-15", "0-7,16-63", 8..16), ("0,32", "1-31,33-63", 48..64)] {
+        let host = Host::large(true);
+        let header = format!("# Made by tuning/host/check: interrupts are on {taken}.");
+        host.put(DROP_IN, &format!("{header}\n[Service]\nCPUAffinity={left}"));
+        host.put(
+            "etc/systemd/system/stoa-host.service",
+            "[Unit]\nDescription=Settings of the host for Stoa\n\
+             After=systemd-sysctl.service tuned.service cpupower.service\nBefore=stoa.service\n\
+             [Service]\nType=oneshot\nRemainAfterExit=yes\n\
+             ExecStart=/usr/share/stoa/host/check --live --apply --yes\n\
+             [Install]\nWantedBy=multi-user.target",
+        );
+        host.apply(&[]);
+        host.reboot();
+        host.assert_queues_spread_over(cpus);
+        assert_eq!(host.check(&[], ""), (0, "Nothing differs.\n".to_owned()));
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn boot_unit_is_enabled_and_waits_for_the_network() {
+    let host = Host::new();
+    host.apply(&[]);
+    let unit = host.read("etc/systemd/system/multi-user.target.wants/stoa-host.service");
+    assert!(unit.contains("\nWants=network-online.target\nAfter=network-online.target\n"));
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn ineffective_io_weight_is_reported() {
+    let host = Host::new();
+    host.put("sys/block/nvme0n1/dev", "259:0");
+    for (scheduler, iocost, is_reported) in [
+        ("[none] bfq", "259:0 enable=0\n8:0 enable=1", true),
+        ("[none] bfq", "259:0 enable=1 ctrl=auto", false),
+        ("none [bfq]", "", false),
+    ] {
+        host.put("sys/block/nvme0n1/queue/scheduler", scheduler);
+        host.put("sys/fs/cgroup/io.cost.qos", iocost);
+        let (_, said) = host.check(&[], "");
+        assert_eq!(
+            said.contains("IOWeight= has no effect on nvme0n1"),
+            is_reported,
+            "{said}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn backup_unit_gives_up_only_on_a_newer_format() {
+    let unit = text("stoa-backup.service");
+    for wanted in [
+        "Restart=always",
+        "RestartPreventExitStatus=13",
+        "StartLimitIntervalSec=0",
+    ] {
+        assert!(unit.lines().any(|line| line == wanted), "{wanted}");
+    }
 }
 
 #[test]
@@ -239,7 +408,7 @@ fn small_host_reserves_no_cpus_for_interrupts() {
     assert_eq!(code, 0, "{said}");
     assert_eq!(host.read("proc/irq/30/smp_affinity_list"), "3");
     let pinned = host.read("etc/systemd/system/stoa.service.d/cpus.conf");
-    assert!(pinned.ends_with("CPUAffinity=0-2"), "{pinned}");
+    assert!(pinned.contains("CPUAffinity=0-2\n"), "{pinned}");
 }
 
 #[test]
@@ -295,7 +464,7 @@ fn failed_change_is_reported_and_others_continue() {
     let (code, said) = host.check(&["--apply", "--yes"], "");
     assert_eq!(code, 1, "{said}");
     assert!(said.contains("failed   interrupt 30 of eth0"), "{said}");
-    assert_eq!(host.read("proc/irq/32/smp_affinity_list"), "0,4");
+    assert_eq!(host.read("proc/irq/32/smp_affinity_list"), "0");
     assert!(host.path("etc/systemd/system/stoa.service").exists());
 }
 
@@ -316,6 +485,8 @@ fn bad_arguments_give_one_line_error() {
     for (options, what) in [
         (&["--aply"][..], "unknown option --aply"),
         (&["--irq-cpus"], "--irq-cpus needs a value"),
+        (&["--irq-cpus", "5-2"], "invalid CPU list: 5-2"),
+        (&["--irq-cpus", "6-9"], "only CPUs 0-7 are online"),
         (
             &["--irq-cpus", "first", "--apply", "--yes"],
             "invalid CPU list: first",
@@ -377,6 +548,7 @@ fn units_pass_systemd_analyze() {
     // The units' programs are not installed here and are not under test.
     let units = [
         ("stoa.service", "/usr/local/bin/stoa"),
+        ("stoa-backup.service", "/usr/local/bin/stoa"),
         ("stoa-host.service", "@HERE@/check"),
     ];
     for (name, program) in units {
@@ -384,7 +556,7 @@ fn units_pass_systemd_analyze() {
         assert!(unit.contains(program), "{name}");
         let path = dir.path().join(name);
         std::fs::write(&path, unit.replace(program, "/bin/true")).unwrap();
-        let verdict = analyze(&["verify", path.to_str().unwrap()]).unwrap();
+        let verdict = analyze(&["verify", "--man=no", path.to_str().unwrap()]).unwrap();
         assert_eq!(verdict, (true, String::new()), "{name}");
     }
     let (_, allowed) = analyze(&["syscall-filter", "@aio"]).unwrap();

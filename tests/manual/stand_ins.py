@@ -18,6 +18,7 @@ import subprocess
 import sys
 import tomllib
 from pathlib import Path
+from string import Template
 
 ROOT = Path("/run/manual")
 REPOSITORY = ROOT / "repository"
@@ -74,12 +75,13 @@ def start(home: Path) -> None:
     notifications = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     notifications.bind("\0notify")
     notifications.settimeout(0.2)
-    settings = assignments(Path(unit["EnvironmentFile"].lstrip("-")))
+    settings = dict(pair.split("=", 1) for pair in unit.get("Environment", "").split())
+    settings |= assignments(Path(unit["EnvironmentFile"].lstrip("-")))
     with (home / LOG_FILE).open("a") as log:
         server = subprocess.Popen(
-            shlex.split(unit["ExecStart"]),
+            shlex.split(Template(unit["ExecStart"]).substitute(settings)),
             env={**SERVER_SETTINGS, **settings, "NOTIFY_SOCKET": "@notify"},
-            cwd="/",
+            cwd=unit.get("WorkingDirectory", "/"),
             user=user,
             group=user,
             extra_groups=[],
@@ -114,7 +116,7 @@ def main() -> None:
     match sys.argv[1:]:
         case ["systemctl", "start", "stoa"] | ["systemctl", "enable", "--now", "stoa"]:
             start(home)
-        case ["systemctl", "stop", "stoa"]:
+        case ["systemctl", "stop", *_, "stoa" | "stoa.service"]:
             stop(home)
         case ["systemctl", "restart", "stoa"]:
             stop(home)

@@ -153,6 +153,8 @@ fn directories(
     let dir = match flags.data_dir.as_str() {
         // Use the default directory of an etcd that ran here without `--data-dir`.
         "" if exists(&of_etcd) && !exists(&own) => &of_etcd,
+        // The unit runs in its default data directory, whose variable a configuration file hides.
+        "" if !exists(&own) && store_dir::has_store(Path::new(".")).unwrap_or(false) => ".",
         "" => {
             if exists(&of_etcd) {
                 notes.push(format!(
