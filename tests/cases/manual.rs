@@ -38,6 +38,12 @@ fn readme() {
 
 #[test]
 #[ignore = "tests/run compat"]
+fn unit_takes_etcds_settings() {
+    run("unit_takes_etcds_settings");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
 fn lost_member() {
     run("lost_member");
 }

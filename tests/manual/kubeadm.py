@@ -7,6 +7,7 @@ import json
 import os
 import shlex
 import subprocess
+from pathlib import Path
 from typing import Any
 
 from hosts import DEADLINE, Host, check, wait
@@ -42,6 +43,7 @@ class Node(Host):
         self.image = image
         self.variables["PATH"] = f"{PROGRAMS}:{self.variables['PATH']}"
         self.variables |= {"IMAGE": image.name, "KUBECONFIG": "/etc/kubernetes/super-admin.conf"}
+        self.variables["SHARE"] = "tuning/package"
         # kubeadm wants a default route. This one ends at the bridge.
         self.sh("""
             ip route add default dev eth0
@@ -75,7 +77,10 @@ class Node(Host):
         if container["image"] == self.image.name:
             paths = {volume["name"]: volume["hostPath"]["path"] for volume in spec["volumes"]}
             volumes = {paths[it["name"]]: it["mountPath"] for it in container["volumeMounts"]}
-            process = self.image.start(self, container["command"], volumes)
+            seccomp = container["securityContext"]["seccompProfile"]
+            check(seccomp["type"] == "Localhost", "the container has a profile of its own")
+            profile = Path("/var/lib/kubelet/seccomp", seccomp["localhostProfile"])
+            process = self.image.start(self, container["command"], volumes, profile)
         else:
             process = self.serve(shlex.join(container["command"]))
         ports = {port["name"]: port["containerPort"] for port in container["ports"]}
@@ -135,6 +140,7 @@ def kubeadm_grows_a_cluster(pages: Pages) -> None:
 
     check(set(member_ids(c)) == set("abc"), "there are three members")
     check(all(node.runs_stoa() for node in cluster), "all run Stoa")
+    check("io_uring" in a.sh(f"ls -l /proc/{first.pid}/fd || true"), "Stoa uses io_uring")
     a.sh("kubectl create configmap grown --from-literal members=three")
     first.kill()
     first.wait()
@@ -152,6 +158,7 @@ def kubeadm_replaces_etcd(pages: Pages) -> None:
     etcd, apiserver = a.start_pod("etcd"), a.start_pod("kube-apiserver")
     check(not a.runs_stoa(), "etcd runs at first")
     written = a.sh("kubectl create configmap kept --from-literal by=etcd -o yaml")
+    a.run(pages["kubernetes#kubeadm"][0])
     stop(apiserver)
     a.run(back_up)
     a.run(stop_etcd)

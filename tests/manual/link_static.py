@@ -31,7 +31,7 @@ def main() -> None:
         target = crate["target"]
         if target["kind"] == ["bin"]:
             command = ["rustc", target["src_path"], f"--edition={target['edition']}"]
-            command += ["-Ctarget-feature=+crt-static", "-Cstrip=symbols"]
+            command += ["-Ctarget-feature=+crt-static", "-Cstrip=debuginfo"]
             command += [f"-Ldependency={libraries['engine'].parent}"]
             command += [f"--extern={name}={file}" for name, file in libraries.items()]
             command += ["-o", Path(sys.argv[1], target["name"])]

@@ -4,13 +4,17 @@ import json
 import os
 import shlex
 import subprocess
+import sys
 from pathlib import Path
 
-from hosts import Host, check, ran, system
-from scenarios import Pages, covers, stop
+from hosts import DEADLINE, Host, check, ran, system, wait
+from scenarios import Pages, covers, installed, stop
 from stand_ins import REPOSITORY, ROOT
 
 PACKAGES = ROOT / "packages"
+SECCOMP = REPOSITORY / "tuning/package/seccomp.json"
+# Of /etc/default/stoa in 0.1.0. With another, dpkg would stop to ask everyone who has edited it.
+SETTINGS_MD5 = "e99bcf37b6528e9ce4cec0d457b23955"
 # Every container engine provides these.
 ENGINE_MOUNTS = ["/proc", "/sys", "/dev/random", "/dev/urandom", "/etc/hosts", "/etc/resolv.conf"]
 
@@ -36,8 +40,8 @@ def host_for_packages() -> Host:
         for directory in /usr/local/{{bin,share}} /var/log /var/cache; do
             mount -t tmpfs -o mode=755 empty $directory
         done
-        # Minimal systems tell dpkg to leave out manual pages.
-        rm -f /etc/dpkg/dpkg.cfg.d/*
+        # Minimal systems tell dpkg to leave out manual pages, and to leave services alone.
+        rm -f /etc/dpkg/dpkg.cfg.d/* /usr/sbin/policy-rc.d
     """)
     return host
 
@@ -69,7 +73,8 @@ def check_installation(host: Host, prefix: str) -> None:
     notices = host.sh(f"zcat {prefix}/share/doc/stoa/THIRD-PARTY.gz")
     check("==== rustls v" in notices, "the libraries' licences are installed")
     host.sh(f"ls {prefix}/share/stoa/monitoring/{{alerts.yml,dashboard.json}}")
-    host.sh(f"systemd-analyze verify {prefix}/lib/systemd/system/stoa*.service")
+    host.sh(f"ls {prefix}/share/stoa/{{seccomp.json,etcd-seccomp.yaml}}")
+    host.sh(f"systemd-analyze verify --man=no {prefix}/lib/systemd/system/stoa*.service")
 
 
 @covers("install#build-the-packages", "install#debian-package")
@@ -83,6 +88,7 @@ def debian_package(pages: Pages) -> None:
     host.run(install)
     check_installation(host, "/usr")
     check(host.sh("dpkg --verify stoa") == "", "the files match their checksums")
+    check(SETTINGS_MD5 in host.sh("md5sum /etc/default/stoa"), "an upgrade asks no question")
     host.sh("echo ETCD_NAME=edited >> /etc/default/stoa")
     host.run(pages["install#install"][1])
     host.sh("etcdctl put kept value")
@@ -98,6 +104,28 @@ def debian_package(pages: Pages) -> None:
     host.run(install)
     host.run(pages["install#install"][1])
     check(host.get("kept") == "value", "a purge keeps the data")
+
+
+@covers()
+def unit_takes_etcds_settings(pages: Pages) -> None:
+    host = installed(pages, "a")
+    host.sh("""
+        mkdir /var/lib/etcd; mount -t tmpfs -o size=128m data /var/lib/etcd
+        chown stoa: /var/lib/etcd
+        echo 'log-outputs: [relative.log]' > /etc/without.yml
+        echo 'data-dir: /var/lib/etcd/default' > /etc/with.yml
+    """)
+    for setting, found, written in [
+        ("", "", "usual"),
+        ('ETCD_DATA_DIR="/var/lib/etcd/default"', "", "moved"),
+        ("ETCD_DATA_DIR=", "usual", "usual"),
+        ("ETCD_CONFIG_FILE=/etc/without.yml", "usual", "usual"),
+        ('DAEMON_ARGS="--config-file /etc/with.yml"', "moved", "moved"),
+    ]:
+        host.sh('echo "$SETTING" > /etc/default/stoa; systemctl restart stoa', SETTING=setting)
+        check(host.get("store") == found, f"{setting} opens the {written} store")
+        host.sh(f"etcdctl put store {written}")
+    host.sh("test -s /var/lib/stoa/relative.log")
 
 
 @covers("install#tarball")
@@ -134,7 +162,7 @@ class Image:
         self.process = json.loads((ROOT / "image/config.json").read_text())["process"]
 
     def start(
-        self, host: Host, command: list[str], volumes: dict[str, str]
+        self, host: Host, command: list[str], volumes: dict[str, str], profile: Path = SECCOMP
     ) -> subprocess.Popen[bytes]:
         """Runs a command in the host's network. `volumes` maps the host's paths to the image's."""
         root = ROOT / "image/rootfs"
@@ -144,7 +172,8 @@ class Image:
             create = "mkdir -p" if host.file(outside).is_dir() else "touch"
             script += f"test -e {root}{inside} || {create} {root}{inside}\n"
             script += f"mount --bind {outside} {root}{inside}\n"
-        enter = ["/usr/bin/unshare", f"--root={root}", f"--wd={self.process['cwd']}"]
+        confine = [sys.executable, "-IS", REPOSITORY / "tests/manual/confine.py"]
+        enter = map(str, [*confine, profile, root, self.process["cwd"]])
         script += shlex.join(["exec", "env", *self.process["env"], *enter, *command])
         return host.serve(f"unshare --mount sh -ec {shlex.quote(script)}")
 
@@ -168,3 +197,35 @@ def container_image(_: Pages) -> None:
     image.start(host, ["etcd", "gateway", "start", "--endpoints=member.test:2379"], {})
     read = host.sh("etcdctl --endpoints 127.0.0.1:23790 get kept")
     check("value" in read, "a name is resolved by DNS, and the data outlives its container")
+
+
+@covers()
+def seccomp_profile_allows_every_runtime(_: Pages) -> None:
+    image, host = Image(), Host("a")
+    host.sh("rm -f /etc/resolv.conf; touch /etc/resolv.conf; mkdir /var/lib/out")
+    volumes = {"/var/lib/stoa": "/var/lib/etcd", "/var/lib/out": "/tmp"}
+
+    def start(arguments: str) -> subprocess.Popen[bytes]:
+        return image.start(host, ["stoa", *arguments.split()], volumes)
+
+    def run(arguments: str) -> None:
+        code = start(arguments).wait(DEADLINE)
+        check(code == 0, f"stoa {arguments} succeeds, but its code is {code}")
+
+    for runtime in ["epoll", "glommio", "uring"]:
+        server = start(f"--runtime {runtime} --pin-cores always")
+        host.wait_until_ready()
+        host.sh(f"etcdctl put {runtime} value; etcdctl defrag")
+        host.page("/metrics")
+        run(f"snapshot save /tmp/{runtime}.db")
+        if runtime == "uring":
+            backup = start("backup run /tmp/backup")
+            wait("the backup has a snapshot", lambda: host.sh("find /var/lib/out/*/ -name '*.db'"))
+            stop(backup)
+            check(backup.returncode == 0, "the backup stops cleanly")
+        stop(server)
+        check(server.returncode == 0, f"{runtime} stops cleanly")
+    run("snapshot save /tmp/stopped.db --data-dir default.stoa")
+    run("snapshot restore /tmp/stopped.db --data-dir /tmp/from-snapshot")
+    run("backup verify /tmp/backup")
+    run("backup restore /tmp/backup --data-dir /tmp/from-backup")
