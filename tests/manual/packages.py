@@ -118,6 +118,7 @@ def unit_takes_etcds_settings(pages: Pages) -> None:
     for setting, found, written in [
         ("", "", "usual"),
         ('ETCD_DATA_DIR="/var/lib/etcd/default"', "", "moved"),
+        ("DAEMON_ARGS=--data-dir=/var/lib/etcd/default", "moved", "moved"),
         ("ETCD_DATA_DIR=", "usual", "usual"),
         ("ETCD_CONFIG_FILE=/etc/without.yml", "usual", "usual"),
         ('DAEMON_ARGS="--config-file /etc/with.yml"', "moved", "moved"),

@@ -76,6 +76,7 @@ def start(home: Path) -> None:
     notifications.bind("\0notify")
     notifications.settimeout(0.2)
     settings = dict(pair.split("=", 1) for pair in unit.get("Environment", "").split())
+    settings["STATE_DIRECTORY"] = str(state)
     settings |= assignments(Path(unit["EnvironmentFile"].lstrip("-")))
     with (home / LOG_FILE).open("a") as log:
         server = subprocess.Popen(

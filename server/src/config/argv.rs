@@ -88,7 +88,11 @@ pub fn read(
     if version {
         return Ok(Request::Version);
     }
-    let env: BTreeMap<String, String> = env.collect();
+    let mut env: BTreeMap<String, String> = env.collect();
+    // The unit's default must not conflict with a flag that the operator adds to it.
+    if given.contains_key("data-dir") && env.get("ETCD_DATA_DIR") == env.get("STATE_DIRECTORY") {
+        env.remove("ETCD_DATA_DIR");
+    }
     let file = given.remove(CONFIG_FILE).map(|file| file.value);
     let files = file.iter().chain(env.get("ETCD_CONFIG_FILE"));
     if let Some(path) = files.clone().find(|path| !path.is_empty()) {
