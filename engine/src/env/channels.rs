@@ -1,18 +1,51 @@
-//! The channels that openraft asks of a runtime: bounded queue, watch, one-shot and mutex. They
-//! connect tasks of one core, so they use `Rc` and `Cell` and work on any executor.
+//! The channels that openraft asks of a runtime. They connect tasks of one core, on any executor.
 //!
-//! Waiters are woken in the order they came, so that a simulated run can be repeated.
+//! Every batch passes several queues and watches, so those use `Rc` and `Cell`. The one-shot and
+//! the mutex come from `futures`. None wakes its waiters at random, so simulations repeat.
 
 mod mpsc;
-mod mutex;
-mod oneshot;
-mod turns;
 mod watch;
 
+use futures::channel::oneshot;
+use futures::lock::{Mutex, MutexGuard};
+
 pub use mpsc::LocalMpsc;
-pub use mutex::LocalMutex;
-pub use oneshot::LocalOneshot;
 pub use watch::LocalWatch;
+
+pub struct LocalOneshot;
+
+pub struct OneshotSender<T>(oneshot::Sender<T>);
+
+impl openraft_rt::Oneshot for LocalOneshot {
+    type Sender<T> = OneshotSender<T>;
+    type Receiver<T> = oneshot::Receiver<T>;
+    type ReceiverError = oneshot::Canceled;
+
+    fn channel<T>() -> (OneshotSender<T>, oneshot::Receiver<T>) {
+        let (sender, receiver) = oneshot::channel();
+        (OneshotSender(sender), receiver)
+    }
+}
+
+impl<T> openraft_rt::OneshotSender<T> for OneshotSender<T> {
+    fn send(self, value: T) -> Result<(), T> {
+        self.0.send(value)
+    }
+}
+
+pub struct LocalMutex<T>(Mutex<T>);
+
+impl<T: 'static> openraft_rt::Mutex<T> for LocalMutex<T> {
+    type Guard<'a> = MutexGuard<'a, T>;
+
+    fn new(value: T) -> Self {
+        Self(Mutex::new(value))
+    }
+
+    fn lock(&self) -> impl Future<Output = MutexGuard<'_, T>> {
+        self.0.lock()
+    }
+}
 
 #[cfg(test)]
 mod tests;

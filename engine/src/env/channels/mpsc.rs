@@ -4,13 +4,12 @@
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
-use std::pin::Pin;
 use std::rc::{Rc, Weak};
-use std::task::{Context, Poll, Waker};
+use std::task::{Poll, Waker};
 
 use openraft_rt::mpsc::{self, SendError, TryRecvError};
 
-use super::turns::{Ticket, Turns, keep_waker};
+use crate::env::signal::Signal;
 
 /// The queue as openraft names it.
 pub struct LocalMpsc;
@@ -27,11 +26,12 @@ pub struct MpscReceiver<T>(Rc<Queue<T>>);
 struct Queue<T> {
     items: RefCell<VecDeque<T>>,
     capacity: usize,
-    /// Places granted to waiting senders and not yet filled.
-    reserved: Cell<usize>,
     senders: Cell<usize>,
     open: Cell<bool>,
-    turns: Turns,
+    /// The numbers of the senders that wait for room, in the order they came.
+    blocked: RefCell<VecDeque<u64>>,
+    /// Notified when the first of them may be able to go on.
+    room: Signal,
     receiver: Cell<Option<Waker>>,
 }
 
@@ -44,10 +44,10 @@ impl mpsc::Mpsc for LocalMpsc {
         let queue = Rc::new(Queue {
             items: RefCell::new(VecDeque::new()),
             capacity: buffer.max(1),
-            reserved: Cell::new(0),
             senders: Cell::new(1),
             open: Cell::new(true),
-            turns: Turns::default(),
+            blocked: RefCell::default(),
+            room: Signal::default(),
             receiver: Cell::new(None),
         });
         (MpscSender(queue.clone()), MpscReceiver(queue))
@@ -55,26 +55,24 @@ impl mpsc::Mpsc for LocalMpsc {
 }
 
 impl<T> Queue<T> {
-    fn has_room(&self) -> bool {
-        self.items.borrow().len() + self.reserved.get() < self.capacity
+    /// Whether a sender need not wait. `turn` is its number if it is blocked.
+    fn admits(&self, turn: Option<&u64>) -> bool {
+        let has_room = self.items.borrow().len() < self.capacity;
+        !self.open.get() || has_room && self.blocked.borrow().front() == turn
     }
 
-    fn push(&self, item: T) {
-        self.items.borrow_mut().push_back(item);
-        self.wake_receiver();
+    async fn wait_for_room(&self) {
+        let number = self.blocked.borrow().back().map_or(0, |last| last + 1);
+        self.blocked.borrow_mut().push_back(number);
+        let _turn = Turn(self, number);
+        let admitted = || self.admits(Some(&number)).then_some(());
+        self.room.until(admitted).await;
     }
 
     fn pop(&self) -> Option<T> {
         let item = self.items.borrow_mut().pop_front()?;
-        self.pass_room_on();
+        self.room.notify();
         Some(item)
-    }
-
-    /// A place became free: the first waiting sender gets it.
-    fn pass_room_on(&self) {
-        if self.turns.grant() {
-            self.reserved.set(self.reserved.get() + 1);
-        }
     }
 
     fn wake_receiver(&self) {
@@ -84,65 +82,27 @@ impl<T> Queue<T> {
     }
 }
 
-/// One send in progress.
-struct Sending<'a, T> {
-    queue: &'a Queue<T>,
-    item: Option<T>,
-    ticket: Option<Ticket>,
-}
+/// A sender's place among the blocked ones, which a cancelled send gives up too.
+struct Turn<'a, T>(&'a Queue<T>, u64);
 
-// Nothing in it is pinned: the item is only moved.
-impl<T> Unpin for Sending<'_, T> {}
-
-impl<T> Future for Sending<'_, T> {
-    type Output = Result<(), SendError<T>>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let queue = self.queue;
-        if let Some(ticket) = &self.ticket {
-            match ticket.poll(cx) {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(true) => queue.reserved.set(queue.reserved.get() - 1),
-                Poll::Ready(false) => {}
-            }
-            self.ticket = None;
-        } else if queue.open.get() && !(queue.turns.is_empty() && queue.has_room()) {
-            let ticket = queue.turns.join();
-            let pending = ticket.poll(cx);
-            debug_assert!(pending.is_pending());
-            self.ticket = Some(ticket);
-            return Poll::Pending;
-        }
-        let item = self
-            .item
-            .take()
-            .expect("a send is not polled after it ended");
-        if !queue.open.get() {
-            return Poll::Ready(Err(SendError(item)));
-        }
-        queue.push(item);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<T> Drop for Sending<'_, T> {
+impl<T> Drop for Turn<'_, T> {
     fn drop(&mut self) {
-        if let Some(ticket) = self.ticket.take()
-            && self.queue.turns.leave(ticket)
-        {
-            self.queue.reserved.set(self.queue.reserved.get() - 1);
-            self.queue.pass_room_on();
-        }
+        self.0.blocked.borrow_mut().retain(|it| *it != self.1);
+        self.0.room.notify();
     }
 }
 
 impl<T> mpsc::MpscSender<LocalMpsc, T> for MpscSender<T> {
-    fn send(&self, item: T) -> impl Future<Output = Result<(), SendError<T>>> {
-        Sending {
-            queue: &self.0,
-            item: Some(item),
-            ticket: None,
+    async fn send(&self, item: T) -> Result<(), SendError<T>> {
+        if !self.0.admits(None) {
+            self.0.wait_for_room().await;
         }
+        if !self.0.open.get() {
+            return Err(SendError(item));
+        }
+        self.0.items.borrow_mut().push_back(item);
+        self.0.wake_receiver();
+        Ok(())
     }
 
     fn downgrade(&self) -> MpscWeakSender<T> {
@@ -193,9 +153,9 @@ impl<T> mpsc::MpscReceiver<T> for MpscReceiver<T> {
             if self.0.senders.get() == 0 {
                 return Poll::Ready(None);
             }
-            let mut waker = self.0.receiver.take();
-            keep_waker(&mut waker, cx);
-            self.0.receiver.set(waker);
+            let known = self.0.receiver.take().filter(|it| it.will_wake(cx.waker()));
+            let waker = known.unwrap_or_else(|| cx.waker().clone());
+            self.0.receiver.set(Some(waker));
             Poll::Pending
         })
     }
@@ -213,7 +173,7 @@ impl<T> Drop for MpscReceiver<T> {
     fn drop(&mut self) {
         self.0.open.set(false);
         self.0.receiver.take();
-        self.0.turns.close();
+        self.0.room.notify();
         let queued = self.0.items.take();
         drop(queued);
     }

@@ -1,18 +1,16 @@
 //! What the channels promise beyond openraft's own suite: order, hand-over and cancellation.
 #![allow(clippy::unwrap_used)]
 
-use std::cell::Cell;
 use std::future::Future;
 use std::pin::pin;
-use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use openraft_rt::{
-    Mpsc, MpscReceiver as _, MpscSender as _, MpscWeakSender as _, Mutex, Oneshot,
-    OneshotSender as _, Watch, WatchReceiver as _, WatchSender as _,
+    Mpsc, MpscReceiver as _, MpscSender as _, MpscWeakSender as _, Oneshot, Watch,
+    WatchReceiver as _, WatchSender as _,
 };
 
-use super::oneshot::SenderDropped;
+use super::oneshot::Canceled;
 use super::*;
 
 fn poll<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
@@ -69,27 +67,9 @@ fn dropping_receiver_drops_queue_and_fails_sends() {
     let mut late = pin!(tx.send(None));
     assert!(poll(&mut late).is_pending());
     drop(rx);
-    assert_eq!(poll(&mut waits), Poll::Ready(Err(SenderDropped)));
+    assert_eq!(poll(&mut waits), Poll::Ready(Err(Canceled)));
     assert!(matches!(poll(&mut late), Poll::Ready(Err(_))));
     assert!(now(tx.downgrade().upgrade().unwrap().send(None)).is_err());
-}
-
-#[test]
-fn mutex_is_fifo_and_skips_cancelled_waiters() {
-    let lock = LocalMutex::new(0);
-    let guard = now(lock.lock());
-    let mut first = Box::pin(lock.lock());
-    let mut second = pin!(lock.lock());
-    assert!(poll(&mut first).is_pending() && poll(&mut second).is_pending());
-    drop(guard);
-    assert!(poll(&mut second).is_pending());
-    drop(first);
-    let Poll::Ready(mut guard) = poll(&mut second) else {
-        panic!("handed on")
-    };
-    *guard = 7;
-    drop(guard);
-    assert_eq!(*now(lock.lock()), 7);
 }
 
 #[test]
@@ -105,22 +85,4 @@ fn watch_reports_change_once_then_close() {
     drop(tx);
     now(rx.changed()).unwrap();
     assert!(now(rx.changed()).is_err());
-}
-
-#[test]
-fn oneshot_value_is_dropped_with_receiver() {
-    struct Dropped(Rc<Cell<bool>>);
-    impl Drop for Dropped {
-        fn drop(&mut self) {
-            self.0.set(true);
-        }
-    }
-    let seen = Rc::new(Cell::new(false));
-    let (tx, rx) = LocalOneshot::channel();
-    assert!(tx.send(Dropped(seen.clone())).is_ok());
-    drop(rx);
-    assert!(seen.get());
-    let (tx, rx) = LocalOneshot::channel();
-    drop(rx);
-    assert_eq!(tx.send(5), Err(5));
 }
