@@ -116,11 +116,14 @@ pub const INDEX_PERCENT: u64 = 40;
 /// Per-shard limit on staged values. At the limit, writes wait for sealing.
 pub const STAGED_BYTES_MAX: usize = 512 << 20;
 
-/// Node-wide limit on staged values. A shard's equal share applies if it is below the shard limit.
-pub const NODE_STAGED_BYTES: usize = 2 << 30;
-
-/// Minimum per-shard share of `NODE_STAGED_BYTES`.
-pub const STAGED_BYTES_MIN: usize = 64 << 20;
+/// What each of `shards` may stage, or have unapplied as a follower, given the node's `budget`.
+pub fn staged_bytes_max(shards: u16, budget: u64) -> u64 {
+    let share = |bytes: u64| bytes / u64::from(shards.max(1));
+    let least = share(16 << 20).max(2 * buffer_bytes(shards) as u64);
+    // However many shards there are, a large budget lets a busy one absorb a burst.
+    let most = share(2 << 30).clamp(64 << 20, STAGED_BYTES_MAX as u64);
+    share(budget).clamp(least, most)
+}
 
 /// Maximum number of in-flight requests per core. More are rejected with `too many requests`.
 pub const CORE_REQUESTS_MAX: usize = 65_536;
@@ -236,7 +239,7 @@ const _: () = assert!(BATCH_BYTES_MAX <= WAL_QUEUE_BYTES);
 const _: () = assert!(PAGE_BYTES.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(WRITE_BYTES.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(INDEX_CHUNK_BYTES + BATCH_BYTES_MAX < INDEX_CHUNK_BYTES_MAX);
-const _: () = assert!(SEAL_BYTES * 8 <= STAGED_BYTES_MIN && STAGED_BYTES_MIN < STAGED_BYTES_MAX);
+const _: () = assert!(SEAL_BYTES * 8 <= STAGED_BYTES_MAX);
 const _: () = assert!(CORE_REQUEST_BYTES_MIN <= NODE_REQUEST_BYTES);
 const _: () = assert!(UNSETTLED_MAX.is_power_of_two());
 const _: () = assert!(UNSETTLED_MAX >= 2 * BATCH_OPS_MAX as u64);

@@ -6,7 +6,7 @@ use engine::format::identity::Identity;
 use engine::group::Timing;
 use engine::group::types::Peer;
 use engine::limits::{
-    CHECKPOINT_WAL_BYTES, INDEX_PERCENT, PAGE_CACHE_BYTES_MIN, STAGED_BYTES_MAX, buffer_bytes,
+    CHECKPOINT_WAL_BYTES, INDEX_PERCENT, PAGE_CACHE_BYTES_MIN, buffer_bytes, staged_bytes_max,
 };
 use engine::node::options::{self, Limits, LoadMax};
 use engine::node::startup::NodeOptions;
@@ -33,9 +33,6 @@ const OWN_BYTES: u64 = 64 << 20;
 
 /// A start reads the log into memory. So no more than 1/N is logged between checkpoints, or kept.
 const LOG_PARTS: u64 = 16;
-
-/// Minimum budget for the staged changes of all shards.
-const STAGED_BYTES_LEAST: u64 = 16 << 20;
 
 /// Minimum per-core budget for watch events, and for requests on top of one of maximum size.
 const REQUESTS_BYTES_LEAST: u64 = 16 << 20;
@@ -86,7 +83,7 @@ pub(super) fn node_options(
             page_handles_max: usize::try_from(runtime::descriptors::limit() / 4)
                 .unwrap_or(usize::MAX),
             seal_bytes: buffer_bytes(shards) as u64,
-            staged_bytes_max: staged_bytes_max(shards, memory),
+            staged_bytes_max: staged_bytes_max(shards, memory / CHANGES_PARTS),
             kept_log_bytes: lanes
                 .kept_bytes
                 .min(memory / LOG_PARTS / u64::from(lanes.count)),
@@ -155,12 +152,6 @@ fn share(memory: u64, among: u16) -> u64 {
     memory / CHANGES_PARTS / u64::from(among.max(1))
 }
 
-/// Per-shard limit on staged bytes, and on those that a follower has not applied.
-fn staged_bytes_max(shards: u16, memory: u64) -> u64 {
-    let least = (STAGED_BYTES_LEAST / u64::from(shards)).max(2 * buffer_bytes(shards) as u64);
-    share(memory, shards).clamp(least, STAGED_BYTES_MAX as u64)
-}
-
 /// Per-core limit on in-flight requests, with a floor that covers a maximum-size request.
 fn load_max(cores: u16, memory: u64, request_bytes_max: u64) -> LoadMax {
     let usual = LoadMax::of_core(cores);
@@ -227,7 +218,7 @@ mod tests {
             let grpc = call_limits(&config("")).shared_by(1, memory);
             let answers = grpc.core_unread_bytes_max + grpc.core_large_bytes_max;
             let requests = grpc.core_partial_bytes_max + load_max(1, memory, 1 << 20).bytes;
-            let staged = u64::from(shards) * staged_bytes_max(shards, memory);
+            let staged = u64::from(shards) * staged_bytes_max(shards, memory / CHANGES_PARTS);
             (answers + requests + watch_bytes_max(1, memory)) as u64 + staged
         };
         let small = 256 << 20;

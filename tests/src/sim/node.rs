@@ -135,7 +135,9 @@ pub fn options(shape: &Shape) -> NodeOptions {
             quota_bytes: 0,
             checkpoint_bytes: shape.checkpoint_bytes,
             seal_bytes: shape.seal_bytes,
-            staged_bytes_max: shape.staged_bytes_max,
+            staged_bytes_max: shape
+                .staged_bytes_max
+                .min(Limits::default().staged_bytes_max),
             load_max: shape.load_max,
             kept_log_bytes: 1 << 30,
             reserve_bytes: shape.reserve_bytes,

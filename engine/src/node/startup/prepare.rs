@@ -14,7 +14,7 @@ use crate::group::recovered::GroupLog;
 use crate::group::types::{LogId, Members, Peer};
 use crate::group::{Group, Start};
 use crate::ids::{CoreId, LaneId, ShardId};
-use crate::limits::{NODE_STAGED_BYTES, STAGED_BYTES_MIN, buffer_bytes};
+use crate::limits::buffer_bytes;
 use crate::mvcc::directories::Listing;
 use crate::mvcc::pages::PageOptions;
 use crate::node::checkpoints::CheckpointState;
@@ -279,9 +279,7 @@ async fn open_group<E: Env>(
     shard.upkeep.set_covered(base.applied);
     shard.upkeep.begun.set(base.generation);
     // Sealing starts well before the backpressure threshold.
-    let share = NODE_STAGED_BYTES / usize::from(shard.context.shards.max(1));
-    let share = share.max(STAGED_BYTES_MIN) as u64;
-    let staged_max = options.limits.staged_bytes_max.min(share);
+    let staged_max = options.limits.staged_bytes_max;
     let seal_bytes = options.limits.seal_bytes.min(staged_max / 4);
     shard.upkeep.seal_bytes.set(seal_bytes);
     shard.upkeep.staged_bytes_max.set(staged_max);
