@@ -27,8 +27,8 @@ pub async fn page(options: &Options, number: usize) -> Option<String> {
         let mut socket = dial(&endpoint, options, b"http/1.1").await.ok()?;
         // An HTTP/1.0 response is never chunked.
         let host = endpoint.authority();
-        let request = format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n");
-        socket.write_all(request.as_bytes()).await.ok()?;
+        let request = client::http1::head("GET /metrics HTTP/1.0", &[("Host", &*host)]);
+        socket.write_all(&request).await.ok()?;
         socket.flush().await.ok()?;
         let mut page = Vec::new();
         // A server may close without ending TLS properly; what it sent still counts.

@@ -3,6 +3,7 @@
 //! caller connects the stream, polls the future that [`open`] returns, and sets timeouts.
 
 mod endpoint;
+pub mod http1;
 mod message;
 mod options;
 pub mod span;

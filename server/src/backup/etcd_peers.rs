@@ -4,6 +4,8 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::time::{Duration, Instant};
 
+use client::http1::{self, Response};
+
 use crate::config::{Destination, Url};
 use crate::peer::pages::SHARDS_HEADER;
 use crate::peer::stream::connect_blocking;
@@ -16,10 +18,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(2);
 
 const RETRY: Duration = Duration::from_millis(100);
-
-/// Limits on the head of a response.
-const HEAD_BYTES_MAX: usize = 16 << 10;
-const HEADERS_MAX: usize = 64;
 
 /// What is behind a peer URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,44 +103,25 @@ fn has_no_route(error: &io::Error) -> bool {
 }
 
 fn unknown(error: io::Error) -> Found {
-    Found::Unknown(match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
-        _ => error.to_string(),
-    })
+    Found::Unknown(crate::resolver::describe_error(&error))
 }
 
 /// Asks for the version, which both servers tell without a quorum. Reads only the head of the
 /// response, because the peer may keep the connection open.
 fn exchange(mut stream: impl Read + Write, host: &str) -> io::Result<Found> {
-    let request = format!("GET /version HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes())?;
+    stream.write_all(&http1::get(host, "/version"))?;
     stream.flush()?;
-    let begun = Instant::now();
-    let (mut answer, mut len) = (vec![0; HEAD_BYTES_MAX], 0);
-    while begun.elapsed() < CHECK_TIMEOUT {
-        match stream.read(&mut answer[len..])? {
-            0 => break,
-            more => len += more,
-        }
-        if let Some(found) = read_head(&answer[..len]) {
-            return Ok(found);
-        }
-    }
-    Err(io::Error::other("connected, but got no response"))
+    let found = read_head(&http1::read_head(stream, CHECK_TIMEOUT)?);
+    found.ok_or_else(|| io::Error::other("connected, but got no response"))
 }
 
-/// `None` while the head is incomplete.
+/// `None` if the head is incomplete.
 fn read_head(answer: &[u8]) -> Option<Found> {
-    let mut slots = [httparse::EMPTY_HEADER; HEADERS_MAX];
-    let mut head = httparse::Response::new(&mut slots);
-    match head.parse(answer) {
-        Ok(httparse::Status::Complete(_)) => {}
-        Ok(httparse::Status::Partial) => return None,
-        Err(_) => return Some(Found::Unknown("the response is not HTTP".to_owned())),
-    }
-    let is_ours = |header: &httparse::Header| header.name.eq_ignore_ascii_case(SHARDS_HEADER);
-    Some(match head.code.unwrap_or_default() {
-        _ if head.headers.iter().any(is_ours) => Found::Stoa,
+    let Ok(response) = Response::parse(answer).transpose()? else {
+        return Some(Found::Unknown("the response is not HTTP".to_owned()));
+    };
+    Some(match response.code {
+        _ if response.header(SHARDS_HEADER).is_some() => Found::Stoa,
         200 => Found::Etcd,
         code => Found::Unknown(format!("HTTP status {code}")),
     })

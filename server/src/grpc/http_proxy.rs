@@ -5,6 +5,7 @@ use std::io;
 use std::pin::pin;
 
 use bytes::BytesMut;
+use client::http1::Response;
 use futures::FutureExt;
 use futures::future::{Either, select};
 use runtime::seam::Time;
@@ -21,9 +22,6 @@ const PIPE_BYTES: usize = 64 << 10;
 
 /// Minimum buffer space for each read of the response.
 const PIECE_BYTES: usize = 16 << 10;
-
-/// More headers than any of the server's responses has.
-const HEADERS_MAX: usize = 64;
 
 /// Serves one non-gRPC request.
 pub(super) async fn run<S, T: Time>(context: &Context<S, T>, pages: &Pages, id: u32, page: Page) {
@@ -80,20 +78,19 @@ async fn tell(
 ) -> Result<(), Status> {
     let mut buf = BytesMut::new();
     let framing = loop {
-        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
-        let mut head = httparse::Response::new(&mut headers);
-        let parsed = head.parse(&buf).map_err(io::Error::other);
-        if let httparse::Status::Complete(len) = parsed.map_err(broken)? {
+        let parsed = Response::parse(&buf).map_err(io::Error::other);
+        if let Some(head) = parsed.map_err(broken)? {
+            let length = head.header("content-length").and_then(|it| it.parse().ok());
             let framing = match wants_head {
                 true => Framing::Length(0),
-                false => framing(head.headers),
+                false => length.map_or(Framing::Chunked, Framing::Length),
             };
             let is_whole = framing == Framing::Length(0);
-            outbound.send_http_head(head.code.unwrap_or(500), head.headers, is_whole)?;
+            outbound.send_http_head(head.code, &head.headers, is_whole)?;
             if is_whole {
                 return Ok(());
             }
-            let _ = buf.split_to(len);
+            let _ = buf.split_to(buf.len() - head.body.len());
             break framing;
         }
         read(&mut from, &mut buf).await?;
@@ -120,16 +117,5 @@ async fn read(from: &mut ReadHalf<DuplexStream>, buf: &mut BytesMut) -> Result<(
     match from.read_buf(buf).await.map_err(broken)? {
         0 => Err(broken(io::ErrorKind::UnexpectedEof.into())),
         _ => Ok(()),
-    }
-}
-
-fn framing(headers: &[httparse::Header<'_>]) -> Framing {
-    let length = headers
-        .iter()
-        .find(|header| header.name.eq_ignore_ascii_case("content-length"));
-    let length = length.and_then(|header| std::str::from_utf8(header.value).ok());
-    match length.and_then(|length| length.parse().ok()) {
-        Some(length) => Framing::Length(length),
-        None => Framing::Chunked,
     }
 }

@@ -41,28 +41,22 @@ impl Page {
             return None;
         }
         let (method, path) = (fields.get(b":method")?, fields.get(b":path")?);
-        let mut head = [method, b" ", path, b" HTTP/1.1\r\nconnection: close\r\n"].concat();
-        let mut add = |name: &[u8], value: &[u8]| {
-            for part in [name, b": ", value, b"\r\n"] {
-                head.extend_from_slice(part);
-            }
-        };
+        let mut headers: Vec<(&[u8], &[u8])> = vec![(b"connection", b"close")];
         if let Some(host) = fields.get(b":authority").or(fields.get(b"host")) {
-            add(b"host", host);
+            headers.push((b"host", host));
         }
         for Field { name, value } in fields.iter() {
             // The body is sent chunked, without waiting for 100 Continue.
             let is_other = matches!(name, b"host" | b"content-length" | b"expect" | b"upgrade");
             if !is_other && !name.starts_with(b":") {
-                add(name, value);
+                headers.push((name, value));
             }
         }
         if !is_whole {
-            add(b"transfer-encoding", b"chunked");
+            headers.push((b"transfer-encoding", b"chunked"));
         }
-        head.extend_from_slice(b"\r\n");
         Some(Self {
-            head,
+            head: client::http1::head([method, path, b"HTTP/1.1"].join(&b' '), &headers),
             has_body: !is_whole,
             wants_head: method == b"HEAD",
         })

@@ -3,7 +3,7 @@
 //! every retry would fail the same way. A separate thread monitors core 0 and, when heartbeats are
 //! late, sends them over separate connections. Their acknowledgements never confirm a read.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -125,13 +125,9 @@ fn send_to(
 fn connect(other: &Other, tls: Option<&Tls>) -> io::Result<Box<dyn Blocking>> {
     let open = |url: &Url, to| -> io::Result<_> {
         let mut io = stream::connect_blocking((url, &to), tls, PATIENCE)?;
-        io.write_all(upgrade::request(url).as_bytes())?;
+        io.write_all(&upgrade::request(url))?;
         io.flush()?;
-        let (mut head, mut byte) = (Vec::new(), [0]);
-        while !upgrade::is_whole(&head) {
-            io.read_exact(&mut byte)?;
-            head.extend(byte);
-        }
+        let head = client::http1::read_head(&mut io, PATIENCE)?;
         upgrade::check_response(&head).map(|()| io)
     };
     let at = |url: &Url| {
@@ -145,6 +141,7 @@ fn connect(other: &Other, tls: Option<&Tls>) -> io::Result<Box<dyn Blocking>> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
     use std::net::TcpListener;
 
     use bytes::BytesMut;

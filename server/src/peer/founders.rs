@@ -10,6 +10,7 @@
 use std::cmp::Reverse;
 use std::io;
 
+use client::http1::{self, Response};
 use engine::limits::SHARDS_MAX;
 use tokio::io::AsyncWriteExt;
 
@@ -22,8 +23,6 @@ use crate::{Core, reexec};
 
 /// Carries the claim that was followed across the re-execution.
 const VARIABLE: &str = "STOA_FOLLOWED_CLAIM";
-
-const HEADERS_MAX: usize = 64;
 
 /// Why a member has its count, weakest first. Peers exchange the numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,10 +57,8 @@ impl Claim {
 
     /// Reads the head of a page. `None` unless a member of `cluster` served it.
     fn read(head: &[u8], cluster: u64) -> Option<Self> {
-        let mut slots = [httparse::EMPTY_HEADER; HEADERS_MAX];
-        let mut response = httparse::Response::new(&mut slots);
-        response.parse(head).ok().filter(|it| it.is_complete())?;
-        let field = |name| super::pages::field(&response, name);
+        let response = Response::parse(head).ok()??;
+        let field = |name| response.header(name);
         let is_ours = u64::from_str_radix(field(CLUSTER_HEADER)?, 16) == Ok(cluster);
         Self::parse(field(STANDING_HEADER), field(SHARDS_HEADER)?).filter(|_| is_ours)
     }
@@ -149,9 +146,8 @@ impl Founder {
 /// Returns the head of `/version`, which unlike `/members` waits for no leader.
 async fn ask(place: &(Url, Destination), tls: Option<&Tls>) -> io::Result<Vec<u8>> {
     let mut io = stream::connect(place, tls, Lane::Urgent).await?;
-    let host = place.0.authority();
-    let request = format!("GET /version HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-    io.write_all(request.as_bytes()).await?;
+    let request = http1::get(place.0.authority(), "/version");
+    io.write_all(&request).await?;
     io.flush().await?;
     upgrade::read_head(&mut io).await
 }

@@ -106,9 +106,9 @@ async fn secure(mut io: CoalescedStream, tls: &Tls) -> io::Result<Wire> {
 
 /// Puts `why` in the status line, which the calling member logs.
 async fn reject_request(io: &mut dyn Duplex, why: &str) -> io::Error {
-    let response = format!("HTTP/1.1 400 {why}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
+    let response = client::http1::response(&format!("400 {why}"), &[], "");
     // The peer may already have disconnected.
-    let _ = io.write_all(response.as_bytes()).await;
+    let _ = io.write_all(&response).await;
     let _ = io.shutdown().await;
     io::Error::other(why)
 }

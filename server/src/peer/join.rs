@@ -7,6 +7,7 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use client::http1::{self, Response};
 use engine::error::Error;
 use engine::group::types::Peer;
 use engine::ids::{ClusterId, MemberId};
@@ -14,7 +15,7 @@ use serde::Deserialize;
 
 use super::callers::{Caller, Callers};
 use super::pages::{CLUSTER_HEADER, LEVEL_HEADER, PROTOCOL_HEADER, SHARDS_HEADER, STALE_HEADER};
-use super::{hello, pages, stream};
+use super::{hello, stream};
 use crate::config::{Config, Destination, Url, version};
 use crate::fatal::{Exit, UNAVAILABLE_AFTER};
 use crate::tls::Tls;
@@ -31,8 +32,6 @@ const URLS_MAX: usize = 64;
 
 /// Response size limit, larger than any member list.
 const LIST_BYTES_MAX: u64 = 16 << 20;
-
-const HEADERS_MAX: usize = 32;
 
 /// The error for a response without Stoa's headers, such as etcd's.
 const NOT_OURS: &str = "not a Stoa member";
@@ -224,9 +223,7 @@ fn ask_one(url: &str, tls: Option<&Tls>) -> io::Result<Cluster> {
 
 fn ask_at(url: &Url, to: &Destination, tls: Option<&Tls>) -> io::Result<Cluster> {
     let mut stream = stream::connect_blocking((url, to), tls, ANSWER_MAX)?;
-    let host = url.authority();
-    let request = format!("GET /members HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes())?;
+    stream.write_all(&http1::get(url.authority(), "/members"))?;
     stream.flush()?;
     let mut answer = Vec::new();
     stream.take(LIST_BYTES_MAX).read_to_end(&mut answer)?;
@@ -238,13 +235,10 @@ fn ask_at(url: &Url, to: &Destination, tls: Option<&Tls>) -> io::Result<Cluster>
 /// # Errors
 /// It is malformed, or does not come from a Stoa member that this one can talk to.
 pub fn read_answer(answer: &[u8]) -> Result<Cluster, String> {
-    let mut slots = [httparse::EMPTY_HEADER; HEADERS_MAX];
-    let mut head = httparse::Response::new(&mut slots);
-    let parsed = head.parse(answer).map_err(|error| error.to_string())?;
-    let (httparse::Status::Complete(len), Some(200)) = (parsed, head.code) else {
-        return Err("response is not a member list".to_owned());
-    };
-    let field = |name| pages::field(&head, name);
+    let response = Response::parse(answer).map_err(|error| error.to_string())?;
+    let response = response.filter(|it| it.code == 200);
+    let response = response.ok_or("response is not a member list")?;
+    let field = |name| response.header(name);
     let id = field(CLUSTER_HEADER).and_then(|id| u64::from_str_radix(id, 16).ok());
     let number = |name| field(name).and_then(|number| number.parse().ok());
     let (shards, level) = (number(SHARDS_HEADER), number(LEVEL_HEADER));
@@ -255,7 +249,7 @@ pub fn read_answer(answer: &[u8]) -> Result<Cluster, String> {
     if version < hello::OLDEST {
         return Err(hello::too_old(version));
     }
-    let members = serde_json::from_slice(&answer[len..]).map_err(|error| error.to_string())?;
+    let members = serde_json::from_slice(response.body).map_err(|error| error.to_string())?;
     Ok(Cluster {
         id,
         shards,

@@ -35,13 +35,6 @@ pub const STALE_HEADER: &str = "X-Stoa-Stale";
 /// Timeout for confirming the membership with the leader.
 const NEWEST_MAX: Duration = Duration::from_secs(1);
 
-/// The value of the header `name` in a peer's response.
-pub fn field<'a>(response: &httparse::Response<'_, 'a>, name: &str) -> Option<&'a str> {
-    let mut headers = response.headers.iter();
-    let found = headers.find(|header| header.name.eq_ignore_ascii_case(name))?;
-    std::str::from_utf8(found.value).ok()
-}
-
 /// Serves one request and closes the connection.
 pub async fn answer(io: &mut dyn Duplex, path: &str, core: &Core, standing: u8) -> io::Result<()> {
     let mut is_stale = false;
@@ -82,25 +75,21 @@ async fn respond(
     (cluster, shards, standing, level): (u64, u16, u8, u16),
     is_stale: bool,
 ) -> io::Result<()> {
-    let stale = is_stale.then(|| format!("{STALE_HEADER}: true\r\n"));
-    let status = if found.is_some() {
-        "200 OK"
-    } else {
-        "404 Not Found"
+    let (status, text) = match found {
+        Some(found) => ("200 OK", format!("{found}\n")),
+        None => ("404 Not Found", "404 page not found\n".to_owned()),
     };
-    let text = found.map_or_else(
-        || "404 page not found".to_owned(),
-        |found| found.to_string(),
-    );
-    let answer = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nConnection: close\r\n\
-         Content-Length: {}\r\n{CLUSTER_HEADER}: {cluster:x}\r\n{SHARDS_HEADER}: {shards}\r\n\
-         {STANDING_HEADER}: {standing}\r\n\
-         {LEVEL_HEADER}: {level}\r\n{PROTOCOL_HEADER}: {NEWEST}\r\n{}\r\n{text}\n",
-        text.len() + 1,
-        stale.unwrap_or_default(),
-    );
-    io.write_all(answer.as_bytes()).await?;
+    let headers = [
+        ("Content-Type", "application/json"),
+        (CLUSTER_HEADER, &format!("{cluster:x}")),
+        (SHARDS_HEADER, &shards.to_string()),
+        (STANDING_HEADER, &standing.to_string()),
+        (LEVEL_HEADER, &level.to_string()),
+        (PROTOCOL_HEADER, &NEWEST.to_string()),
+    ];
+    let stale = is_stale.then_some((STALE_HEADER, "true"));
+    let answer = client::http1::response(status, &[&headers, stale.as_slice()].concat(), &text);
+    io.write_all(&answer).await?;
     io.shutdown().await
 }
 

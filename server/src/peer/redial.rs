@@ -153,7 +153,7 @@ impl Dialer<'_> {
         };
         let opening = async {
             let mut io = stream::connect(place, link.local.tls.as_deref(), lane).await?;
-            io.write_all(upgrade::request(&place.0).as_bytes()).await?;
+            io.write_all(&upgrade::request(&place.0)).await?;
             io.flush().await?;
             upgrade::check_response(&upgrade::read_head(&mut io).await?)?;
             io.write_all(&hello.encode()).await?;

@@ -8,18 +8,17 @@
 use std::io;
 
 use bytes::BytesMut;
+use client::http1::{self, Response};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::hello::{self, UNVERSIONED};
 use super::pages::SHARDS_HEADER;
 use crate::config::Url;
 use crate::http::gateway::websocket;
-use crate::http::parse::{SMALL_HEAD_BYTES, take_head};
+use crate::http::parse::take_head;
 
 /// Below `/raft`, like the streams of etcd's members.
 const PATH: &str = "/raft/stoa";
-
-const HEADERS_MAX: usize = 64;
 
 /// What a caller asks for.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,12 +30,15 @@ pub enum Request {
 }
 
 /// The request for a connection to the member at `url`.
-pub fn request(url: &Url) -> String {
-    format!(
-        "GET {PATH} HTTP/1.1\r\nHost: {}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
-         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: c3RvYSBwZWVyIG1lbWJlcg==\r\n\r\n",
-        url.authority()
-    )
+pub fn request(url: &Url) -> Vec<u8> {
+    let headers = [
+        ("Host", url.authority()),
+        ("Connection", "Upgrade"),
+        ("Upgrade", "websocket"),
+        ("Sec-WebSocket-Version", "13"),
+        ("Sec-WebSocket-Key", "c3RvYSBwZWVyIG1lbWJlcg=="),
+    ];
+    http1::head(format!("GET {PATH} HTTP/1.1"), &headers)
 }
 
 /// Reads a head byte by byte, so that what follows it stays in the stream.
@@ -53,11 +55,7 @@ pub async fn read_head(mut io: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> {
 
 /// Whether `head` is complete, or cannot become an HTTP head.
 pub fn is_whole(head: &[u8]) -> bool {
-    let is_other = head == hello::MAGIC || head.first().is_some_and(|it| !it.is_ascii_uppercase());
-    is_other
-        || head.ends_with(b"\n\r\n")
-        || head.ends_with(b"\n\n")
-        || head.len() >= SMALL_HEAD_BYTES
+    head == hello::MAGIC || http1::is_whole(head)
 }
 
 /// Parses the head of a request. `None` if it is malformed.
@@ -74,16 +72,16 @@ pub fn read_request(head: &[u8]) -> Option<Request> {
 /// # Errors
 /// The upgrade was not granted. The message says by what.
 pub fn check_response(head: &[u8]) -> io::Result<()> {
-    let mut slots = [httparse::EMPTY_HEADER; HEADERS_MAX];
-    let mut response = httparse::Response::new(&mut slots);
-    let is_http = response.parse(head).is_ok_and(|it| it.is_complete());
-    let is_ours = |header: &httparse::Header| header.name.eq_ignore_ascii_case(SHARDS_HEADER);
-    Err(io::Error::other(match response.code.filter(|_| is_http) {
-        Some(101) => return Ok(()),
-        Some(404) if response.headers.iter().any(is_ours) => hello::too_old(UNVERSIONED),
-        Some(code) => format!("HTTP {code} {}", response.reason.unwrap_or_default()),
-        None => "the response is not HTTP".to_owned(),
-    }))
+    Err(io::Error::other(
+        match Response::parse(head).ok().flatten() {
+            Some(it) if it.code == 101 => return Ok(()),
+            Some(it) if it.code == 404 && it.header(SHARDS_HEADER).is_some() => {
+                hello::too_old(UNVERSIONED)
+            }
+            Some(it) => format!("HTTP {} {}", it.code, it.reason),
+            None => "the response is not HTTP".to_owned(),
+        },
+    ))
 }
 
 #[cfg(test)]
@@ -93,6 +91,7 @@ mod tests {
     #[test]
     fn upgrade_works_without_hop_by_hop_headers() {
         let whole = request(&Url::parse("http://a.example:2380").unwrap());
+        let whole = String::from_utf8(whole).unwrap();
         assert!(whole.contains("Host: a.example:2380\r\n"));
         let proxied = whole.replace("HTTP/1.1", "HTTP/1.0");
         let proxied = proxied.replace("Upgrade\r\nUpgrade: websocket", "close");

@@ -1,12 +1,13 @@
 //! The metrics of `stoa backup run`, and the listener that serves them.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::SeqCst};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use client::http1;
 use server::fatal::Exit;
 use server::metrics::page::Page;
 
@@ -15,7 +16,6 @@ use super::moment::Moment;
 
 /// Requests that are served at a time, each by a thread.
 const REQUESTS_MAX: usize = 4;
-const REQUEST_BYTES_MAX: usize = 16 << 10;
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -112,29 +112,15 @@ impl Metrics {
     }
 
     fn answer(&self, mut client: TcpStream) -> io::Result<()> {
-        let (began, mut head, mut len) = (Instant::now(), [0; REQUEST_BYTES_MAX], 0);
-        let (status, body) = loop {
-            // A timeout of zero is an error.
-            client.set_read_timeout(Some(REQUEST_TIME_MAX.saturating_sub(began.elapsed())))?;
-            let read = client.read(&mut head[len..])?;
-            len += read;
-            let mut headers = [httparse::EMPTY_HEADER; 100];
-            let mut request = httparse::Request::new(&mut headers);
-            let is_complete = request.parse(&head[..len]).map(|it| it.is_complete());
-            let path = request.path.and_then(|path| path.split('?').next());
-            match (is_complete, request.method.zip(path)) {
-                (Ok(false), _) if read > 0 => {}
-                (Ok(true), Some(("GET", "/metrics"))) => break ("200 OK", self.page()),
-                (Ok(true), _) => break ("404 Not Found", String::new()),
-                _ => break ("400 Bad Request", String::new()),
-            }
+        client.set_read_timeout(Some(REQUEST_TIME_MAX))?;
+        let head = http1::read_head(BufReader::new(&client), REQUEST_TIME_MAX)?;
+        let (status, body) = match http1::method_and_path(&head) {
+            Some(("GET", "/metrics")) => ("200 OK", self.page()),
+            Some(_) => ("404 Not Found", String::new()),
+            None => ("400 Bad Request", String::new()),
         };
-        let response = format!(
-            "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n\
-             Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
-            body.len()
-        );
+        let kind = ("Content-Type", "text/plain; version=0.0.4; charset=utf-8");
         client.set_write_timeout(Some(REQUEST_TIME_MAX))?;
-        client.write_all(response.as_bytes())
+        client.write_all(&http1::response(status, &[kind], &body))
     }
 }
