@@ -3,7 +3,7 @@
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::Options;
-use super::dial::dial;
+use super::net::OnTokio;
 
 /// Far more than any server's metrics.
 const PAGE_BYTES_MAX: u64 = 16 << 20;
@@ -23,10 +23,10 @@ pub async fn gauge(options: &Options, number: usize, name: &str) -> Option<f64> 
 /// The whole response of the endpoint that `number` selects.
 pub async fn page(options: &Options, number: usize) -> Option<String> {
     let read = async {
-        let endpoint = options.endpoint(number).ok()?;
-        let mut socket = dial(&endpoint, options, b"http/1.1").await.ok()?;
+        let dialler = client::Dialler::new(options.endpoint(number).ok()?, options).ok()?;
+        let mut socket = dialler.socket::<OnTokio>(b"http/1.1").await.ok()?;
         // An HTTP/1.0 response is never chunked.
-        let host = endpoint.authority();
+        let host = dialler.endpoint.authority();
         let request = client::http1::head("GET /metrics HTTP/1.0", &[("Host", &*host)]);
         socket.write_all(&request).await.ok()?;
         socket.flush().await.ok()?;

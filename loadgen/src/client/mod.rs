@@ -6,17 +6,17 @@
 //! encoded in advance ([`frame`]) and responses left undecoded ([`Channel::count`]).
 
 pub mod calls;
-mod dial;
 mod gate;
 pub mod lazy;
 pub mod metrics;
+mod net;
 
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use client::{Body, Keep, Transport};
+use client::{Body, Dialler, Keep, Transport};
 use prost::Message;
 use proto::etcdserverpb as pb;
 
@@ -41,13 +41,9 @@ impl Channel {
     /// `INVALID_ARGUMENT` for invalid options, `UNAVAILABLE` if the server is unreachable, or the
     /// server's authentication error.
     pub async fn connect(options: &Options, number: usize) -> Result<Channel, Status> {
-        let endpoint = options.endpoint(number)?;
-        let socket = dial::dial(&endpoint, options, b"h2").await?;
-        let scheme = if endpoint.tls { "https" } else { "http" };
-        let (link, task) = client::open(socket, scheme, endpoint.authority());
-        tokio::task::spawn_local(task);
+        let dialler = Dialler::new(options.endpoint(number)?, options)?;
         let channel = Channel {
-            link,
+            link: dialler.connect::<net::OnTokio>().await?,
             gate: Rc::new(options.shared.clone()),
         };
         if let Some((name, password)) = options.login()? {
@@ -156,9 +152,6 @@ pub async fn within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    let late = |_| {
-        let text = format!("no answer within {limit:?}");
-        Status::new(Status::DEADLINE_EXCEEDED, text)
-    };
+    let late = |_| Status::late(limit);
     tokio::time::timeout(limit, call).await.map_err(late)?
 }

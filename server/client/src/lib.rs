@@ -1,7 +1,8 @@
 //! A low-overhead, single-threaded gRPC client with etcdctl's options, shared by the load generator
 //! and the server's discovery and subcommands. It uses tokio's I/O traits but no runtime: the
-//! caller connects the stream, polls the future that [`open`] returns, and sets timeouts.
+//! caller supplies one as a [`Net`], and sets the timeouts of calls.
 
+mod dial;
 mod endpoint;
 pub mod http1;
 mod message;
@@ -11,9 +12,9 @@ mod status;
 mod tls;
 mod transport;
 
+pub use dial::{Dialler, Net, Socket};
 pub use endpoint::Endpoint;
 pub use message::frame;
 pub use options::Options;
 pub use status::Status;
-pub use tls::handshake;
 pub use transport::{Body, Keep, Transport, open};

@@ -53,6 +53,12 @@ impl Status {
         }
     }
 
+    /// A timeout of `limit` has expired.
+    pub fn late(limit: std::time::Duration) -> Status {
+        let text = format!("no answer within {limit:?}");
+        Status::new(Status::DEADLINE_EXCEEDED, text)
+    }
+
     pub fn unavailable(why: impl std::fmt::Display) -> Status {
         Status::new(Self::UNAVAILABLE, why.to_string())
     }

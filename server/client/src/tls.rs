@@ -17,51 +17,40 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::endpoint::Endpoint;
 use crate::options::Options;
-use crate::status::Status;
 
 /// Secures `socket`, and offers the application protocol `alpn`. The caller sets a timeout.
-///
-/// # Errors
-/// `INVALID_ARGUMENT` for unusable TLS files, or `UNAVAILABLE` with the address and the cause.
 pub async fn handshake<T: AsyncRead + AsyncWrite + Unpin>(
     socket: T,
-    endpoint: &Endpoint,
-    options: &Options<impl Default>,
+    host: &str,
+    config: &ClientConfig,
     alpn: &[u8],
-) -> Result<TlsStream<T>, Status> {
-    let connector = connector(options, alpn);
-    let connector = connector.map_err(|why| Status::new(Status::INVALID_ARGUMENT, why))?;
-    let secured = async {
-        let name = ServerName::try_from(endpoint.host.clone()).map_err(io::Error::other)?;
-        connector.connect(name, socket).await
-    };
-    secured.await.map_err(|error| {
-        let why = match is_ca_as_leaf(&error) {
-            true => "the server's certificate has CA:TRUE; give it as --cacert".to_owned(),
-            false => error.to_string(),
-        };
-        Status::unavailable(format!("TLS handshake with {endpoint} failed: {why}"))
+) -> io::Result<TlsStream<T>> {
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    let mut config = config.clone();
+    config.alpn_protocols = vec![alpn.to_vec()];
+    let secured = TlsConnector::from(Arc::new(config)).connect(name, socket);
+    secured.await.map_err(|error| match is_ca_as_leaf(&error) {
+        true => io::Error::other("the server's certificate has CA:TRUE; give it as --cacert"),
+        false => error,
     })
 }
 
-fn connector(options: &Options<impl Default>, alpn: &[u8]) -> Result<TlsConnector, String> {
+pub fn config(options: &Options<impl Default>) -> Result<Arc<ClientConfig>, String> {
     let provider = Arc::new(crypto::provider());
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .map_err(|e| e.to_string())?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Verifier::new(options, &provider)?));
-    let mut config = match (&options.cert, &options.key) {
+    let config = match (&options.cert, &options.key) {
         (Some(cert), Some(key)) => {
             let identity = SingleCertAndKey::from(identity(cert, key, &provider)?);
             builder.with_client_cert_resolver(Arc::new(identity))
         }
         _ => builder.with_no_client_auth(),
     };
-    config.alpn_protocols = vec![alpn.to_vec()];
-    Ok(TlsConnector::from(Arc::new(config)))
+    Ok(Arc::new(config))
 }
 
 fn unreadable(file: &Path, why: impl Display) -> String {

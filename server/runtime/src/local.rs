@@ -329,6 +329,11 @@ impl Executor {
         Self::on(Driver::new()?, spin)
     }
 
+    /// The same without io_uring, for work that precedes the choice of a runtime.
+    pub fn on_epoll() -> io::Result<Self> {
+        Self::on(Driver::on_epoll()?, Duration::ZERO)
+    }
+
     pub(super) fn on(driver: Driver, spin: Duration) -> io::Result<Self> {
         let driver = Rc::new(driver);
         let gate = Remote {

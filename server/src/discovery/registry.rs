@@ -6,6 +6,7 @@
 //! | `/_config/size` | initial number of members |
 //! | `/members/ID` | `NAME=URL` for each peer URL, separated by commas |
 
+use client::{Dialler, Endpoint};
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
 
@@ -94,15 +95,12 @@ impl<'a> Registration<'a> {
 
     fn log_in(&self, endpoint: &Url) -> Result<Caller, Failure> {
         let tls = endpoint.is_tls().then(|| client_config(&self.registry.tls));
-        let tls = tls.transpose().map_err(Failure::Fatal)?;
         let mut caller = Caller {
-            endpoint: endpoint.clone(),
-            tls: tls.map(|tls| {
-                let mut tls = rustls::ClientConfig::clone(&tls);
-                tls.alpn_protocols = vec![b"h2".to_vec()];
-                tls.into()
-            }),
-            dial_timeout: self.registry.dial_timeout,
+            dialler: Dialler {
+                endpoint: Endpoint::parse(endpoint.as_str(), false).map_err(Failure::Retry)?,
+                tls: tls.transpose().map_err(Failure::Fatal)?,
+                timeout: self.registry.dial_timeout,
+            },
             request_timeout: self.registry.request_timeout,
             token: None,
         };

@@ -4,6 +4,7 @@ pub mod drain;
 pub mod endpoint;
 pub mod http_body;
 pub mod linger;
+pub mod outgoing;
 pub mod peeked;
 pub mod port;
 pub mod rejected;

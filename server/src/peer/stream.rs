@@ -2,18 +2,16 @@
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::time::Duration;
 
 use runtime::seam::Duplex;
 use runtime::tcp::CoalescedStream;
 use runtime::timer;
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
 use super::hello::Lane;
 use crate::config::{Destination, Url};
+use crate::net::outgoing::connect_file;
 use crate::tls::Tls;
 
 pub type Stream = Box<dyn Duplex>;
@@ -94,14 +92,6 @@ pub fn connect_blocking(
         Some(tls) => Box::new(tls.connect_blocking(io, url.server_name())?),
         None => io,
     })
-}
-
-/// Fails instead of waiting if the listener's backlog is full.
-fn connect_file(path: &Path) -> io::Result<OwnedFd> {
-    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-    let socket = rustix::net::socket_with(AddressFamily::UNIX, SocketType::STREAM, flags, None)?;
-    rustix::net::connect(&socket, &SocketAddrUnix::new(path)?)?;
-    Ok(socket)
 }
 
 fn tls_for<'a>(url: &Url, tls: Option<&'a Tls>) -> io::Result<Option<&'a Tls>> {

@@ -13,10 +13,10 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::mvccpb::Event;
 use runtime::executor::spawn_scheduled;
 use runtime::timer::Sleep;
+use server::net::outgoing::within;
 use server::rpc::method::Method;
 
 use super::cluster::{Remote, is_transient, start};
-use super::dial::within;
 
 /// After this silence the member has to show that it is not cut off.
 const SILENT_MAX: Duration = Duration::from_secs(2);

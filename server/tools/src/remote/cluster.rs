@@ -11,9 +11,8 @@ use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use server::fatal::Exit;
+use server::net::outgoing::{OnExecutor, within};
 use server::rpc::method::Method;
-
-use super::dial::{dial, within};
 
 /// Longer than a server waits for a leader, so that its own error arrives first.
 const CALL_MAX: Duration = Duration::from_secs(15);
@@ -263,7 +262,8 @@ impl Remote {
 
     async fn connect(&self, number: usize) -> Result<Rc<Transport>, Status> {
         let endpoint = self.options.endpoint(number)?;
-        let link = within(self.options.dial_limit(), dial(&endpoint, &self.options)).await?;
+        let dialler = client::Dialler::new(endpoint.clone(), &self.options)?;
+        let link = dialler.connect::<OnExecutor>().await?;
         if let Some((name, password)) = self.options.login()? {
             let login = pb::AuthenticateRequest { name, password };
             match unary::<pb::AuthenticateResponse>(&link, Method::Authenticate, &login).await {

@@ -3,7 +3,6 @@
 
 mod changes;
 mod cluster;
-mod dial;
 mod members;
 mod snapshot;
 

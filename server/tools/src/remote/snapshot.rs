@@ -9,11 +9,11 @@ use client::{Keep, Status};
 use proto::etcdserverpb as pb;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use server::fatal::Exit;
+use server::net::outgoing::within;
 use server::rpc::method::Method;
 use server::whole_file;
 
 use super::cluster::{Remote, start};
-use super::dial::within;
 
 /// A server may read all its data before it sends the first part.
 const SILENT_MAX: Duration = Duration::from_secs(300);
