@@ -2,13 +2,13 @@
 //! `/proc`.
 
 use std::cell::{Cell, RefCell};
-use std::fs;
 use std::time::{Duration, Instant};
 
-use crate::client::Endpoint;
+use procfs::FromRead;
+use procfs::net::{self, TcpState};
+use procfs::process::{FDTarget, Process, Stat, all_processes};
 
-/// `/proc` reports CPU time in ticks of 1/100 s.
-const TICK_US: u64 = 10_000;
+use crate::client::Endpoint;
 
 /// Interval between searches for a server that has exited. Each search scans all processes.
 const FIND_EVERY: Duration = Duration::from_secs(1);
@@ -22,57 +22,26 @@ pub struct Usage {
 
 /// Reads the usage of a process. `who` is `self` or a PID.
 pub fn usage(who: &str) -> Option<Usage> {
-    let stat = fs::read_to_string(format!("/proc/{who}/stat")).ok()?;
-    // The process name may contain spaces and parentheses.
-    let fields: Vec<&str> = stat.rsplit(')').next()?.split_whitespace().collect();
-    let field = |n: usize| fields.get(n)?.parse::<u64>().ok();
+    let stat = Stat::from_file(format!("/proc/{who}/stat")).ok()?;
     Some(Usage {
-        cpu_us: (field(11)? + field(12)?) * TICK_US,
-        rss_bytes: field(21)? * rustix::param::page_size() as u64,
+        cpu_us: (stat.utime + stat.stime) * 1_000_000 / procfs::ticks_per_second(),
+        rss_bytes: stat.rss * procfs::page_size(),
     })
-}
-
-/// The sockets listening on `port`, formatted like the link targets in `/proc/*/fd`.
-fn listeners(port: u16) -> Vec<String> {
-    let mut found = Vec::new();
-    for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
-        let text = fs::read_to_string(table).unwrap_or_default();
-        for line in text.lines().skip(1) {
-            let fields: Vec<&str> = line.split_whitespace().collect();
-            let (Some(local), Some(&state), Some(inode)) =
-                (fields.get(1), fields.get(3), fields.get(9))
-            else {
-                continue;
-            };
-            let listens = state == "0A" && local.ends_with(&format!(":{port:04X}"));
-            if listens {
-                found.push(format!("socket:[{inode}]"));
-            }
-        }
-    }
-    found
 }
 
 /// The PID listening on a local `port`, if this user may inspect that process.
 pub fn find(port: u16) -> Option<u32> {
-    let sockets = listeners(port);
+    let mut sockets = Vec::from_iter([net::tcp(), net::tcp6()].into_iter().flatten().flatten());
+    sockets.retain(|it| it.state == TcpState::Listen && it.local_address.port() == port);
     if sockets.is_empty() {
         return None;
     }
-    let pids = fs::read_dir("/proc").ok()?.flatten();
-    let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
-    let mut pids = pids.filter(|pid| {
-        let open = fs::read_dir(format!("/proc/{pid}/fd"))
-            .into_iter()
-            .flatten();
-        open.flatten().any(|fd| {
-            let target = fs::read_link(fd.path()).unwrap_or_default();
-            target
-                .to_str()
-                .is_some_and(|t| sockets.iter().any(|s| s == t))
-        })
-    });
-    pids.next()
+    let listens = |inode| sockets.iter().any(|it| it.inode == inode);
+    let is_server = |process: &Process| {
+        let mut open = process.fd().into_iter().flatten().flatten();
+        open.any(|fd| matches!(fd.target, FDTarget::Socket(inode) if listens(inode)))
+    };
+    Some(all_processes().ok()?.flatten().find(is_server)?.pid as u32)
 }
 
 struct Local {

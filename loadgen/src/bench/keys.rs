@@ -4,6 +4,7 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use rand::RngExt;
 use rand::rngs::SmallRng;
+use rand_distr::Zipf;
 
 use crate::client::calls::prefix_end;
 use crate::threads::Share;
@@ -46,52 +47,9 @@ pub struct Keys {
     prefix: String,
     /// The least width of a key's number.
     digits: usize,
-    zipf: Option<Zipf>,
-}
-
-/// Gray's method to draw from a Zipfian distribution in constant time ("Quickly Generating
-/// Billion-Record Synthetic Databases", 1994).
-#[derive(Clone, Copy, Debug)]
-struct Zipf {
-    alpha: f64,
-    zeta: f64,
-    eta: f64,
+    zipf: Zipf<f64>,
     /// Spreads the hot keys over the key space.
     stride: u64,
-}
-
-/// The sum of `i^-THETA` for `i` in `1..=n`. An open loop creates clients while it measures, so
-/// this must be quick: all but the first terms are approximated by their integral.
-fn zeta(n: u64) -> f64 {
-    let exact = n.min(100);
-    let integral = |to: u64| (to as f64 + 0.5).powf(1.0 - THETA) / (1.0 - THETA);
-    (1..=exact).map(|i| (i as f64).powf(-THETA)).sum::<f64>() + (integral(n) - integral(exact))
-}
-
-impl Zipf {
-    fn new(count: u64) -> Zipf {
-        let all = zeta(count);
-        let eta = (1.0 - (2.0 / count as f64).powf(1.0 - THETA)) / (1.0 - zeta(2) / all);
-        Zipf {
-            alpha: 1.0 / (1.0 - THETA),
-            zeta: all,
-            stride: coprime(count),
-            eta,
-        }
-    }
-
-    fn draw(&self, random: &mut SmallRng, count: u64) -> u64 {
-        let u: f64 = random.random();
-        let uz = u * self.zeta;
-        if uz < 1.0 {
-            return 0;
-        }
-        if uz < 1.0 + 0.5_f64.powf(THETA) {
-            return 1.min(count - 1);
-        }
-        let rank = (count as f64 * (self.eta * u - self.eta + 1.0).powf(self.alpha)) as u64;
-        rank.min(count - 1)
-    }
 }
 
 impl Keys {
@@ -110,7 +68,8 @@ impl Keys {
             count,
             digits: key_size.saturating_sub(prefix.len()).max(8),
             prefix,
-            zipf: (space == Space::Zipfian).then(|| Zipf::new(count)),
+            zipf: Zipf::new(count as f64, THETA).expect("there is a key"),
+            stride: coprime(count),
         }
     }
 
@@ -124,9 +83,9 @@ impl Keys {
 
     /// Picks a key's number. A sequential space goes on at `next`.
     pub fn draw(&self, random: &mut SmallRng, next: &mut u64) -> u64 {
-        let number = match (&self.zipf, self.space) {
-            (Some(zipf), _) => zipf.draw(random, self.count) * zipf.stride,
-            (None, Space::Sequential) => std::mem::replace(next, *next + 1),
+        let number = match self.space {
+            Space::Zipfian => (random.sample(self.zipf) as u64 - 1) * self.stride,
+            Space::Sequential => std::mem::replace(next, *next + 1),
             _ => return random.random_range(0..self.count),
         };
         number % self.count

@@ -2,10 +2,10 @@
 //! scheduler tick. This module tracks the measuring threads' run queue delay and can give
 //! synchronous writers real-time priority.
 
-use std::fs;
 use std::time::{Duration, Instant};
 
 use super::case::{Case, Pattern};
+use crate::threads::waited;
 
 /// Fraction of time on the run queue above which the report warns.
 pub const WAITED_MAX: f64 = 0.05;
@@ -58,16 +58,6 @@ impl Watch {
         let waited = waited()?.saturating_sub(self.waited?);
         Some((waited, self.began.elapsed()))
     }
-}
-
-/// Reads the second field of `schedstat`: nanoseconds spent on a run queue.
-fn waited() -> Option<Duration> {
-    let text = fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    text.split(' ')
-        .nth(1)?
-        .parse()
-        .ok()
-        .map(Duration::from_nanos)
 }
 
 impl CpuContention {

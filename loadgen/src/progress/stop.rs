@@ -31,10 +31,8 @@ struct StopState {
 
 /// Whether the process ignores `signal`, as it does SIGHUP under `nohup`.
 fn is_ignored(signal: i32) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_none_or(|mask| mask >> (signal - 1) & 1 == 1)
+    let status = procfs::process::Process::myself().and_then(|it| it.status());
+    !status.is_ok_and(|it| it.sigign >> (signal - 1) & 1 == 0)
 }
 
 impl Stop {

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use procfs::FromRead;
+use procfs::process::Schedstat;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
@@ -59,15 +61,18 @@ pub struct EffortClock {
     waited: Duration,
 }
 
+/// How long this thread has waited for a CPU. `None` on kernels without scheduler statistics.
+pub fn waited() -> Option<Duration> {
+    let counts = Schedstat::from_file("/proc/thread-self/schedstat").ok()?;
+    Some(Duration::from_nanos(counts.run_delay))
+}
+
 impl EffortClock {
     pub fn now() -> EffortClock {
-        // Kernels without scheduler statistics lack the file.
-        let counts = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-        let waited = counts.split(' ').nth(1).and_then(|ns| ns.parse().ok());
         EffortClock {
             at: Instant::now(),
             ran: Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default(),
-            waited: Duration::from_nanos(waited.unwrap_or_default()),
+            waited: waited().unwrap_or_default(),
         }
     }
 

@@ -11,7 +11,7 @@ use futures::future::{join_all, try_join_all};
 use tokio::sync::oneshot;
 use tokio::task::{JoinSet, LocalSet};
 
-pub use effort::{Effort, EffortClock};
+pub use effort::{Effort, EffortClock, waited};
 pub use share::Share;
 
 use crate::client::Status;

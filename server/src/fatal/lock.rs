@@ -216,17 +216,9 @@ fn warn_of_others(dir: &Path) {
 /// Names the process that holds the lock on `file`, if `/proc/locks` shows it.
 fn holder(file: &File) -> String {
     let inode = file.metadata().map_or(0, |about| about.ino());
-    let locks = std::fs::read_to_string("/proc/locks").unwrap_or_default();
-    // 1: FLOCK  ADVISORY  WRITE 4711 fe:00:1234 0 EOF
-    let holder = locks.lines().find_map(|line| {
-        let fields: Vec<_> = line.split_whitespace().collect();
-        let [_, "FLOCK", _, _, pid, of, ..] = fields[..] else {
-            return None;
-        };
-        let is_it = of.rsplit(':').next() == Some(&inode.to_string());
-        // The PID is 0 for a process in another namespace.
-        let pid = pid.parse::<u32>().ok().filter(|pid| *pid > 0);
-        pid.filter(|_| is_it)
-    });
+    let mut locks = procfs::locks().unwrap_or_default().into_iter();
+    let lock = locks.find(|it| it.lock_type == procfs::LockType::FLock && it.inode == inode);
+    // The PID is 0 for a process in another namespace.
+    let holder = lock.and_then(|it| it.pid).filter(|pid| *pid > 0);
     holder.map_or("another process".to_owned(), |pid| format!("process {pid}"))
 }

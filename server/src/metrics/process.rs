@@ -2,43 +2,31 @@
 //! on `process_resident_memory_bytes`. They come from `/proc/self`, which never blocks on disk;
 //! unreadable values are omitted.
 
+use procfs::FromRead;
+use procfs::process::Stat;
+
 use super::page::Page;
+
+const STAT: &str = "/proc/self/stat";
 
 /// The process start time in Unix seconds, or 0 if unavailable.
 pub fn start_time_s() -> f64 {
-    let ticks_per_s = rustix::param::clock_ticks_per_second() as f64;
-    let begun = read("/proc/self/stat")
-        .and_then(|text| Stat::parse(&text))
-        .map(|s| s.start_ticks);
-    let booted = read("/proc/stat").and_then(|text| {
-        let line = text.lines().find_map(|line| line.strip_prefix("btime "))?;
-        line.trim().parse::<f64>().ok()
-    });
-    match (begun, booted) {
-        (Some(ticks), Some(booted)) => booted + ticks as f64 / ticks_per_s,
+    match (procfs::boot_time_secs(), Stat::from_file(STAT)) {
+        (Ok(booted), Ok(stat)) => booted as f64 + seconds(stat.starttime),
         _ => 0.0,
     }
 }
 
 pub fn render(started_s: f64, page: &mut Page) {
-    let ticks_per_s = rustix::param::clock_ticks_per_second() as f64;
-    let page_bytes = rustix::param::page_size() as u64;
-    if let Some(stat) = read("/proc/self/stat").and_then(|text| Stat::parse(&text)) {
+    if let Ok(stat) = Stat::from_file(STAT) {
         let name = "process_cpu_seconds_total";
         page.head(name, "CPU time used in seconds.", "counter");
-        page.sample(name, &[], stat.cpu_ticks as f64 / ticks_per_s);
-        let (resident, space) = (stat.resident_pages * page_bytes, stat.virtual_bytes);
-        for (name, help, value) in [
-            (
-                "resident_memory_bytes",
-                "Resident memory in bytes.",
-                resident,
-            ),
-            ("virtual_memory_bytes", "Virtual memory in bytes.", space),
-            ("threads", "Threads.", stat.threads),
-        ] {
-            page.gauge(&format!("process_{name}"), help, value);
-        }
+        page.sample(name, &[], seconds(stat.utime + stat.stime));
+        let (name, bytes) = ("process_resident_memory_bytes", procfs::page_size());
+        page.gauge(name, "Resident memory in bytes.", stat.rss * bytes);
+        let name = "process_virtual_memory_bytes";
+        page.gauge(name, "Virtual memory in bytes.", stat.vsize);
+        page.gauge("process_threads", "Threads.", stat.num_threads);
     }
     let name = "process_start_time_seconds";
     page.gauge(name, "Process start time in Unix seconds.", started_s);
@@ -60,7 +48,7 @@ pub fn render(started_s: f64, page: &mut Page) {
 
 /// As in Go's collector, this is the traffic of the whole network namespace.
 fn render_network(page: &mut Page) {
-    let text = read("/proc/self/net/netstat").unwrap_or_default();
+    let text = std::fs::read_to_string("/proc/self/net/netstat").unwrap_or_default();
     let mut rows = text.lines().filter(|line| line.starts_with("IpExt:"));
     let mut row = || rows.next().unwrap_or_default().split(' ');
     for (field, value) in row().zip(row()) {
@@ -79,35 +67,8 @@ fn render_network(page: &mut Page) {
     }
 }
 
-/// The fields used of `/proc/self/stat` (see proc(5)).
-#[derive(Debug, PartialEq, Eq)]
-struct Stat {
-    cpu_ticks: u64,
-    threads: u64,
-    start_ticks: u64,
-    virtual_bytes: u64,
-    resident_pages: u64,
-}
-
-impl Stat {
-    /// The second field is the process name in parentheses and may itself contain parentheses and
-    /// spaces, so fields are counted from the last `)`.
-    fn parse(text: &str) -> Option<Self> {
-        let (_, after_name) = text.rsplit_once(')')?;
-        let fields: Vec<&str> = after_name.split_whitespace().collect();
-        let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
-        Some(Self {
-            cpu_ticks: number(14)? + number(15)?,
-            threads: number(20)?,
-            start_ticks: number(22)?,
-            virtual_bytes: number(23)?,
-            resident_pages: number(24)?,
-        })
-    }
-}
-
-fn read(path: &str) -> Option<String> {
-    std::fs::read_to_string(path).ok()
+fn seconds(ticks: u64) -> f64 {
+    ticks as f64 / procfs::ticks_per_second() as f64
 }
 
 #[cfg(test)]

@@ -60,11 +60,3 @@ fn keys_have_configured_size_and_range() {
         }
     }
 }
-
-#[test]
-fn zeta_approximates_exact_sum() {
-    for n in [1, 2, 100, 101, 100_000] {
-        let sum: f64 = (1..=n).map(|i| (i as f64).powf(-THETA)).sum();
-        assert!((zeta(n) - sum).abs() < 1e-5, "{n}");
-    }
-}

@@ -1,24 +1,8 @@
-//! Tests of parsing `/proc/self/stat` with a hostile process name, and of this process's values.
+//! Tests of this process's values.
 #![allow(clippy::unwrap_used)]
 
-use super::{Stat, render, start_time_s};
+use super::{render, start_time_s};
 use crate::metrics::page::Page;
-
-#[test]
-fn stat_parses_name_with_parentheses() {
-    let line = "1 (a) b) ( c) S 0 1 1 0 -1 4194560 1 2 3 4 70 30 5 6 20 0 9 0 123 4096 55 1844";
-    let stat = Stat::parse(line).unwrap();
-    let expected = Stat {
-        cpu_ticks: 100,
-        threads: 9,
-        start_ticks: 123,
-        virtual_bytes: 4096,
-        resident_pages: 55,
-    };
-    assert_eq!(stat, expected);
-    assert_eq!(Stat::parse("1 (x) S 0"), None);
-    assert_eq!(Stat::parse(""), None);
-}
 
 #[test]
 fn process_metrics_are_plausible() {
