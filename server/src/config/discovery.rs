@@ -3,9 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgAction, Args};
+use clap::Args;
 
-use super::number::go_bool;
 use super::tls::{Allowed, Offer, TlsConfig, file};
 use super::{duration, urls};
 
@@ -17,36 +16,16 @@ const CONFLICT: &str = "multiple discovery or bootstrap flags are set. Choose on
 #[derive(Clone, Debug, Args)]
 pub struct DiscoveryFlags {
     /// Domain whose DNS SRV records list the members of the new cluster.
-    #[arg(
-        long,
-        value_name = "DOMAIN",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "DOMAIN", default_value = "")]
     pub discovery_srv: String,
     /// Suffix of the SRV service name, to distinguish clusters in one domain.
-    #[arg(
-        long,
-        value_name = "NAME",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "NAME", default_value = "")]
     pub discovery_srv_name: String,
     /// Endpoints of the etcd discovery service.
-    #[arg(
-        long,
-        value_name = "URLS",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "URLS", default_value = "")]
     pub discovery_endpoints: String,
     /// Token that identifies this cluster to the discovery service.
-    #[arg(
-        long,
-        value_name = "TOKEN",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "TOKEN", default_value = "")]
     pub discovery_token: String,
     /// Timeout for connecting to the discovery service.
     #[arg(long, value_parser = duration::parse, value_name = "TIME", default_value = "2s")]
@@ -55,52 +34,25 @@ pub struct DiscoveryFlags {
     #[arg(long, value_parser = duration::parse, value_name = "TIME", default_value = "5s")]
     pub discovery_request_timeout: Duration,
     /// Connect without TLS to discovery endpoints that have no URL scheme.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "true")]
+    #[arg(long, default_value = "true")]
     pub discovery_insecure_transport: bool,
     /// Skip verification of the discovery service's certificate; for testing only.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "false")]
+    #[arg(long)]
     pub discovery_insecure_skip_tls_verify: bool,
     /// Client certificate for the discovery service (PEM).
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub discovery_cert: String,
     /// Private key for --discovery-cert (PEM).
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub discovery_key: String,
     /// CA certificates for verifying the discovery service (PEM).
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub discovery_cacert: String,
     /// User name for the discovery service, or NAME:PASSWORD.
-    #[arg(
-        long,
-        value_name = "NAME",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "NAME", default_value = "")]
     pub discovery_user: String,
     /// Password for --discovery-user.
-    #[arg(
-        long,
-        value_name = "PASSWORD",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "PASSWORD", default_value = "")]
     pub discovery_password: String,
 }
 

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use clap::{ArgAction, Parser};
+use clap::{Arg, ArgAction, Parser};
 use runtime::executor::Runtime;
 use tracing::Level;
 
@@ -53,6 +53,7 @@ pub type Origins = Vec<String>;
     disable_help_flag = true,
     disable_version_flag = true,
     args_override_self = true,
+    mut_args = as_in_go,
     after_help = "Flags take one or two dashes, as in etcd. Instead of a flag, you can set ETCD_ \
                   and its name in capitals (ETCD_DATA_DIR); setting both is an error.\n\
                   --pre-vote=false is accepted and has no effect: pre-vote is always on.\n\
@@ -61,21 +62,16 @@ pub type Origins = Vec<String>;
 pub struct Flags {
     /// YAML config file in etcd's format. If set, other flags and environment variables are
     /// ignored.
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub config_file: String,
     /// Name of this member.
     #[arg(long, default_value = "default")]
     pub name: String,
     /// Data directory [default: NAME.stoa, or NAME.etcd if only that exists]
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "")]
     pub data_dir: String,
     /// Directory for the write-ahead log, if separate from the data directory.
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "")]
     pub wal_dir: String,
     /// Comma-separated URLs to listen on for clients; hosts must be IP addresses or localhost.
     #[arg(long, value_parser = urls::parse_list, value_name = "URLS")]
@@ -107,20 +103,10 @@ pub struct Flags {
     #[arg(long, value_name = "COST", value_parser = go_uint::<u32>, default_value = "10")]
     pub bcrypt_cost: u32,
     /// URLs to listen on for HTTP clients. If set, --listen-client-urls serves only gRPC.
-    #[arg(
-        long,
-        value_name = "URLS",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "URLS", default_value = "")]
     pub listen_client_http_urls: String,
     /// Additional URLs that serve /metrics, /health and similar endpoints.
-    #[arg(
-        long,
-        value_name = "URLS",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "URLS", default_value = "")]
     pub listen_metrics_urls: String,
     /// Detail of /metrics: basic, or extensive to add the latency of every RPC.
     #[arg(long, value_name = "LEVEL", default_value = "basic")]
@@ -132,11 +118,10 @@ pub struct Flags {
     #[arg(long, value_name = "HOSTS", value_delimiter = ',', default_value = "*")]
     pub host_whitelist: Vec<String>,
     /// Serve the etcd API as JSON under /v3/.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "true")]
+    #[arg(long, default_value = "true")]
     pub enable_grpc_gateway: bool,
     /// Members of the new cluster, as NAME=URL,NAME=URL [default: only this member]
-    #[arg(long, default_value = "", hide_default_value = true)]
+    #[arg(long, default_value = "")]
     pub initial_cluster: String,
     /// Whether the cluster is new or existing.
     #[arg(long, value_enum, value_name = "STATE", default_value = "new")]
@@ -147,19 +132,16 @@ pub struct Flags {
     #[command(flatten)]
     pub discovery: discovery::DiscoveryFlags,
     /// Reject membership changes that would cause a loss of quorum.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "true")]
+    #[arg(long, default_value = "true")]
     pub strict_reconfig_check: bool,
     /// Maximum number of learners in the cluster.
     #[arg(long, value_name = "N", value_parser = go_uint::<u32>, default_value = "1")]
     pub max_learners: u32,
     /// Form a one-member cluster from this member's data, to recover from permanent loss of quorum.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "false")]
+    #[arg(long)]
     pub force_new_cluster: bool,
     /// Import etcd's data although some members cannot be asked whether they still run etcd.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "false")]
+    #[arg(long)]
     pub assume_etcd_stopped: bool,
     /// Data size in bytes at which writes are rejected; 0 means 2 GiB, negative means no limit.
     #[arg(long, value_name = "BYTES", value_parser = go_int::<i64>, default_value = "0")]
@@ -209,8 +191,7 @@ pub struct Flags {
     pub integrity: IntegrityFlags,
     /// Comma-separated NAME=true or NAME=false. These gates of etcd are obeyed, and off by default:
     /// InitialCorruptCheck, CompactHashCheck, LeaseCheckpoint, LeaseCheckpointPersist.
-    #[arg(long, value_parser = Gates::parse, value_name = "GATES", default_value = "",
-          hide_default_value = true)]
+    #[arg(long, value_parser = Gates::parse, value_name = "GATES", default_value = "")]
     pub feature_gates: Gates,
     /// Minimum severity to log.
     #[arg(long, value_name = "LEVEL", default_value = "info",
@@ -223,8 +204,7 @@ pub struct Flags {
     #[arg(long, value_name = "OUTPUTS", default_value = "default")]
     pub log_outputs: String,
     /// Rotate the log file; requires exactly one file in --log-outputs.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "false")]
+    #[arg(long)]
     pub enable_log_rotation: bool,
     /// Log rotation settings: maxsize (megabytes), maxbackups (old files to keep), maxage (days to
     /// keep them) and compress. Rotated file names use UTC.
@@ -253,6 +233,19 @@ pub struct Flags {
     /// Disk tuning profile: a built-in name or a file [default: chosen by probing the disk]
     #[arg(long, value_name = "PROFILE")]
     pub tuning_profile: Option<String>,
+}
+
+/// As in Go, a boolean flag takes a value, and the help omits an empty default.
+fn as_in_go(arg: Arg) -> Arg {
+    let default = arg.get_default_values().first().cloned();
+    match arg.get_action() {
+        ArgAction::SetTrue => arg
+            .action(ArgAction::Set)
+            .value_parser(go_bool)
+            .value_name("BOOL")
+            .default_value(default.unwrap_or("false".into())),
+        _ => arg.hide_default_value(default.is_some_and(|it| it.is_empty())),
+    }
 }
 
 fn up_to_1024(text: &str) -> Result<u16, String> {

@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{ArgAction, Args};
+use clap::Args;
 
-use super::number::{go_bool, go_uint};
+use super::number::go_uint;
 
 /// Subdirectory of the data directory for self-signed certificates, as in etcd.
 pub const AUTO_TLS_DIR: &str = "fixtures";
@@ -35,74 +35,39 @@ fn allowed_names(text: &str) -> Result<Names, String> {
 #[derive(Clone, Debug, Args)]
 pub struct ClientFlags {
     /// Server certificate chain presented to clients (PEM).
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub cert_file: String,
     /// Private key for --cert-file (PEM).
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub key_file: String,
     /// Require client certificates. They are always required if --trusted-ca-file is set.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "false")]
+    #[arg(long)]
     pub client_cert_auth: bool,
     /// CA certificates for verifying clients (PEM).
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub trusted_ca_file: String,
     /// Certificate revocation list for clients (DER or PEM).
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub client_crl_file: String,
     /// Accept only client certificates that are valid for one of these hosts.
-    #[arg(long, value_name = "HOSTS", value_parser = allowed_names, default_value = "",
-          hide_default_value = true)]
+    #[arg(long, value_name = "HOSTS", value_parser = allowed_names, default_value = "")]
     pub client_cert_allowed_hostname: Names,
     /// Accept only client certificates with one of these common names. etcd has this setting only
     /// in its configuration file, as `allowed-cn`.
-    #[arg(long, value_name = "NAMES", value_parser = allowed_names, default_value = "",
-          hide_default_value = true)]
+    #[arg(long, value_name = "NAMES", value_parser = allowed_names, default_value = "")]
     pub client_cert_allowed_cn: Names,
     /// Do not check the address of a metrics client against the SANs in its certificate. etcd has
     /// this setting only in its configuration file, as `skip-client-san-verification`.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "false")]
+    #[arg(long)]
     pub client_skip_client_san_verification: bool,
     /// Unused: etcd needs this certificate to connect to itself, which this server never does.
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub client_cert_file: String,
     /// Private key for --client-cert-file.
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub client_key_file: String,
     /// Generate a self-signed certificate if --cert-file is not set.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "false")]
+    #[arg(long)]
     pub auto_tls: bool,
 }
 
@@ -110,72 +75,37 @@ pub struct ClientFlags {
 #[derive(Clone, Debug, Args)]
 pub struct PeerFlags {
     /// Certificate chain presented to peers (PEM).
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub peer_cert_file: String,
     /// Private key for --peer-cert-file (PEM).
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub peer_key_file: String,
     /// Require certificates from peers. They are always required if --peer-trusted-ca-file is set.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "false")]
+    #[arg(long)]
     pub peer_client_cert_auth: bool,
     /// CA certificates for verifying peers (PEM).
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub peer_trusted_ca_file: String,
     /// Certificate revocation list for peers (DER or PEM).
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub peer_crl_file: String,
     /// Accept only peer certificates with one of these common names.
-    #[arg(long, value_name = "NAMES", value_parser = allowed_names, default_value = "",
-          hide_default_value = true)]
+    #[arg(long, value_name = "NAMES", value_parser = allowed_names, default_value = "")]
     pub peer_cert_allowed_cn: Names,
     /// Accept only peer certificates that are valid for one of these hosts.
-    #[arg(long, value_name = "HOSTS", value_parser = allowed_names, default_value = "",
-          hide_default_value = true)]
+    #[arg(long, value_name = "HOSTS", value_parser = allowed_names, default_value = "")]
     pub peer_cert_allowed_hostname: Names,
     /// Certificate for outgoing peer connections [default: same as --peer-cert-file]
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub peer_client_cert_file: String,
     /// Private key for --peer-client-cert-file.
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "",
-        hide_default_value = true
-    )]
+    #[arg(long, value_name = "FILE", default_value = "")]
     pub peer_client_key_file: String,
     /// Generate a self-signed certificate if --peer-cert-file is not set.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "false")]
+    #[arg(long)]
     pub peer_auto_tls: bool,
     /// Do not check a connecting peer's address against the SANs in its certificate.
-    #[arg(long, value_parser = go_bool, value_name = "BOOL",
-          action = ArgAction::Set, default_value = "false")]
+    #[arg(long)]
     pub peer_skip_client_san_verification: bool,
 }
 
@@ -186,8 +116,7 @@ pub struct CommonFlags {
     #[arg(long, value_name = "YEARS", value_parser = go_uint::<u32>, default_value = "1")]
     pub self_signed_cert_validity: u32,
     /// TLS 1.2 cipher suites [default: all secure suites]
-    #[arg(long, value_name = "NAMES", value_parser = names, default_value = "",
-          hide_default_value = true)]
+    #[arg(long, value_name = "NAMES", value_parser = names, default_value = "")]
     pub cipher_suites: Names,
     /// Minimum TLS version: TLS1.2 or TLS1.3.
     #[arg(long, value_name = "VERSION", value_parser = ["", "TLS1.2", "TLS1.3"],
@@ -195,7 +124,7 @@ pub struct CommonFlags {
     pub tls_min_version: String,
     /// Maximum TLS version [default: TLS1.3]
     #[arg(long, value_name = "VERSION", value_parser = ["", "TLS1.2", "TLS1.3"],
-          default_value = "", hide_default_value = true)]
+          default_value = "")]
     pub tls_max_version: String,
 }
 
