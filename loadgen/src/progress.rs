@@ -45,6 +45,7 @@ impl Progress {
     }
 
     /// Prints a line above the bar, if the bar is visible.
+    #[cfg(any(test, feature = "benches"))]
     pub fn note(&self, what: &str) {
         self.bar.println(one_line(what));
     }

@@ -1,7 +1,5 @@
-//! Generates Rust from the `.proto` files and lists every RPC for the server's method table.
-//! `protox` parses the files, so protoc is not needed.
+//! Generates Rust from the `.proto` files. `protox` parses them, so protoc is not needed.
 
-use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::{env, error, fs};
 
@@ -26,7 +24,6 @@ fn main() -> Result<(), Box<dyn error::Error>> {
     let mut files = protox::compile(FILES, ["protos"])?;
     fs::write(out.join("descriptors.bin"), files.encode_to_vec())?;
 
-    let mut methods = String::from("&[\n");
     for file in &mut files.file {
         for message in &mut file.message_type {
             for field in &mut message.field {
@@ -35,22 +32,7 @@ fn main() -> Result<(), Box<dyn error::Error>> {
                 field.name = Some(name);
             }
         }
-        for service in &file.service {
-            for method in &service.method {
-                writeln!(
-                    methods,
-                    "(\"/{}.{}/{}\", {}, {}),",
-                    file.package(),
-                    service.name(),
-                    method.name(),
-                    method.client_streaming(),
-                    method.server_streaming()
-                )?;
-            }
-        }
     }
-    methods.push(']');
-    fs::write(out.join("methods.rs"), methods)?;
 
     let mut config = prost_build::Config::new();
     config.bytes(["."]).include_file("modules.rs");

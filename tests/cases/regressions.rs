@@ -15,7 +15,7 @@
 //! - 14571: a new member did not build its permission cache from the snapshot and rejected entries
 //!   that the others applied.
 //! - 15271: a partitioned member received a snapshot and its watches resent old events.
-//!   `engine/src/watch/tests/issues.rs` tests watches when the store jumps ahead.
+//!   A member restarts to install a checkpoint, which ends its watches.
 //! - 18055: of two snapshots in quick succession, the first was purged before it was opened and the
 //!   member exited.
 //! - The multi-member aspects of 18667, 20221, 20271 and 20418.

@@ -47,6 +47,7 @@ pub fn bind<E: Env>() {
 ///
 /// # Panics
 /// A test fails.
+#[cfg(any(test, feature = "testing"))]
 pub fn check<E: Env>(block_on: BlockOn) {
     bind::<E>();
     BLOCK_ON.set(Some(block_on));

@@ -34,7 +34,7 @@ use rkyv::{Archive, Serialize, rancor};
 use super::fault::Fault;
 use super::identity::Identity;
 use super::raw::{put, u16_at, u32_at, u64_at};
-use crate::ids::{Revision, ShardId};
+use crate::ids::ShardId;
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_BYTES_MIN};
 
 pub const MAGIC: [u8; 8] = *b"STOAPAGE";
@@ -347,14 +347,6 @@ impl Page {
 
     pub fn value_ref(&self, slot: u32) -> Option<&[u8]> {
         Some(&self.body().get(slot as usize)?.value)
-    }
-
-    pub fn revision(&self, slot: u32) -> Option<Revision> {
-        let record = self.body().get(slot as usize)?;
-        Some(Revision::new(
-            record.main.to_native(),
-            record.sub.to_native(),
-        ))
     }
 
     fn body(&self) -> &[ArchivedRecord<'static>] {

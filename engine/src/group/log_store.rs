@@ -129,6 +129,7 @@ impl LogStore {
     }
 
     /// Total size of the entries in memory, excluding recovered ones.
+    #[cfg(any(test, feature = "testing"))]
     pub fn cached_bytes(&self) -> usize {
         self.entries().cached_bytes()
     }

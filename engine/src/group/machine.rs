@@ -68,6 +68,7 @@ impl Machine {
     }
 
     /// Takes everything that is committed for a checkpoint, as openraft's test suite expects.
+    #[cfg(any(test, feature = "testing"))]
     pub fn checkpoint_all(&self) {
         self.0.checkpoint.replace(self.0.committed.borrow().clone());
     }

@@ -377,6 +377,7 @@ impl Group {
     }
 
     /// Describes the group's state for diagnostics.
+    #[cfg(any(test, feature = "testing"))]
     pub fn describe(&self) -> String {
         let (state, log) = (&self.0, &self.0.log);
         format!(

@@ -123,12 +123,9 @@ impl Table {
         self.lent.get(id).unwrap_or(lease.deadline_ns)
     }
 
-    pub fn len(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> usize {
         self.leases.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.leases.is_empty()
     }
 
     pub fn contains(&self, id: LeaseId) -> bool {

@@ -67,6 +67,7 @@ impl Load {
     }
 
     /// Number of requests holding a reservation.
+    #[cfg(test)]
     pub fn requests(&self) -> usize {
         self.requests.get()
     }

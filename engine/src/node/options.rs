@@ -116,8 +116,6 @@ pub struct About {
 pub struct Limits {
     /// `--max-txn-ops`.
     pub txn_ops_max: usize,
-    /// `--quota-backend-bytes`, 0 for none.
-    pub quota_bytes: u64,
     /// The memory of all indexes at which puts are refused, 0 for none.
     pub index_bytes_max: u64,
     /// Page files that all shards together keep open.
@@ -167,7 +165,6 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             txn_ops_max: limits::TXN_OPS_DEFAULT,
-            quota_bytes: limits::QUOTA_BYTES_DEFAULT,
             index_bytes_max: 0,
             page_handles_max: limits::PAGE_HANDLES_MAX,
             auto_compaction: AutoCompaction::Off,

@@ -8,8 +8,6 @@ pub use revisions::PARTS_MAX;
 pub(crate) use revisions::Padded;
 use revisions::Revisions;
 
-use crate::limits::UNSETTLED_MAX;
-
 mod revisions;
 
 /// The revision order. One per node, shared by all cores.
@@ -31,13 +29,13 @@ impl Deref for Order {
 }
 
 impl Order {
-    /// The order of a node with `cores` cores, closed until [`Order::open`].
+    #[cfg(test)]
     pub fn new(cores: u16) -> Self {
-        Self::with_window(cores, UNSETTLED_MAX)
+        Self::with_window(cores, crate::limits::UNSETTLED_MAX)
     }
 
-    /// As [`Order::new`], with room for `window` unsettled revisions. That is a power of two, and
-    /// the same on all members.
+    /// The order of a node with `cores` cores, closed until [`Order::open`]. It has room for
+    /// `window` unsettled revisions, which is a power of two and the same on all members.
     pub fn with_window(cores: u16, window: u64) -> Self {
         Self {
             revisions: Revisions::new(window, usize::from(cores)),

@@ -86,7 +86,7 @@ impl Hub {
     }
 
     /// Completes a job with its events, in order and complete through revision `through`. Ignored
-    /// if the job is obsolete (its watchers are gone, or after [`Hub::reset`]).
+    /// if the job is obsolete (its watchers are gone).
     pub fn complete_job(&mut self, job: JobId, events: impl Into<Arc<[Event]>>, through: i64) {
         let Some(members) = self.queue.end_job(job.0) else {
             return;
@@ -149,41 +149,12 @@ impl Hub {
         }
     }
 
-    /// Resynchronizes after the store jumped to `settled` (snapshot install) or the event feed may
-    /// have been interrupted (leader change). Live watchers get the missed events from history,
-    /// without duplicates (etcd 15271). Reads in progress are discarded.
-    pub fn reset(&mut self, settled: i64) {
-        for (job, members) in self.queue.end_all_jobs() {
-            for watcher in self.still_reading(job, members) {
-                self.requeue(watcher, self.watcher(watcher).next);
-            }
-        }
-        if settled <= self.delivered {
-            return;
-        }
-        let before = std::mem::replace(&mut self.delivered, settled);
-        self.settled = self.settled.max(settled);
-        self.recent.restart(settled + 1);
-        for watcher in self.live_watchers() {
-            let next = self.watcher(watcher).next.max(before + 1);
-            if next <= settled {
-                self.requeue(watcher, next);
-            }
-        }
-    }
-
     /// The byte limit of one catch-up step. It is large, to send the events in one response as etcd
     /// does, but shrinks while slow clients have a lot queued.
     fn catch_up_bytes(&self) -> usize {
         let least = limits::WATCH_CATCH_UP_BYTES_MIN.min(self.settings.catch_up_bytes);
         let left = self.settings.queued_bytes.saturating_sub(self.queued);
         self.settings.catch_up_bytes.min(left / 4).max(least)
-    }
-
-    fn live_watchers(&self) -> Vec<u32> {
-        let all = self.watchers.iter();
-        let live = all.filter(|(_, it)| it.state == State::Live);
-        live.map(|(watcher, _)| watcher as u32).collect()
     }
 
     /// Puts a watcher at the end of the queue.

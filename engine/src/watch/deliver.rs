@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use crate::event::Event;
 use crate::watch::batch::EventBatch;
 use crate::watch::hub::Hub;
 use crate::watch::queue::State;
@@ -19,11 +18,6 @@ impl Hub {
     /// Revisions must ascend; omitted ones count as skipped (see [`Hub::advance`]). A revision at
     /// or below the delivered one is ignored, so no watcher receives it twice. Returns whether the
     /// events were delivered.
-    pub fn deliver(&mut self, events: impl Into<Arc<[Event]>>, settled: i64) -> bool {
-        self.deliver_batch(Arc::new(EventBatch::new(events)), settled)
-    }
-
-    /// The same for events that other hubs may have too.
     pub fn deliver_batch(&mut self, batch: Arc<EventBatch>, settled: i64) -> bool {
         let Some(revision) = batch.events().first().map(|event| event.revision.main) else {
             return false;
@@ -44,8 +38,8 @@ impl Hub {
         true
     }
 
-    /// Marks all revisions up to `through` as delivered. Those not passed to [`Hub::deliver`] must
-    /// have no events for this hub's watchers (see [`Hub::wants`]).
+    /// Marks all revisions up to `through` as delivered. Those that were skipped must have no
+    /// events for this hub's watchers.
     pub fn advance(&mut self, through: i64) {
         if through > self.delivered {
             self.delivered = through;
@@ -60,6 +54,7 @@ impl Hub {
     }
 
     /// Whether any watcher, live or behind, watches `key`.
+    #[cfg(test)]
     pub fn wants(&self, key: &[u8]) -> bool {
         let mut wanted = false;
         self.ranges.holding(key, |_| wanted = true);

@@ -116,9 +116,4 @@ impl BehindQueue {
     pub(super) fn end_job(&mut self, job: u64) -> Option<Members> {
         self.jobs.remove(&job)
     }
-
-    /// Removes all reads and returns their ids and watchers.
-    pub(super) fn end_all_jobs(&mut self) -> Vec<(u64, Members)> {
-        std::mem::take(&mut self.jobs).into_iter().collect()
-    }
 }

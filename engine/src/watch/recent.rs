@@ -76,13 +76,6 @@ impl Recent {
         }
     }
 
-    /// Clears the buffer and restarts it at revision `from`.
-    pub(super) fn restart(&mut self, from: i64) {
-        let compacted = self.compacted;
-        *self = Self::new(self.bytes_max, from);
-        self.compacted = compacted;
-    }
-
     /// The lowest revision from which the buffer is complete.
     pub(super) fn from(&self) -> i64 {
         self.from

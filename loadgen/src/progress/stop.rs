@@ -83,6 +83,7 @@ impl Stop {
     }
 
     /// The flag behind [`Stop::is_set`], for code that does not use this type.
+    #[cfg(any(test, feature = "benches"))]
     pub fn flag(self) -> &'static AtomicBool {
         &self.state.flag
     }

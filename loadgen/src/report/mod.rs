@@ -211,6 +211,7 @@ pub enum Plot {
     },
     /// Markers with min-max ranges, such as ratios from interleaved rounds, on a log axis with a
     /// reference line at 1.
+    #[cfg(any(test, feature = "benches"))]
     Spreads {
         title: String,
         label: String,

@@ -8,9 +8,6 @@
 
 include!(concat!(env!("OUT_DIR"), "/modules.rs"));
 
-/// Every RPC in the files: path, whether the client streams, whether the server streams.
-pub const METHODS: &[(&str, bool, bool)] = include!(concat!(env!("OUT_DIR"), "/methods.rs"));
-
 /// The `.proto` files as an encoded `FileDescriptorSet`, for reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 

@@ -75,28 +75,3 @@ fn permission_type_is_encoded() {
     };
     assert_eq!(permission.encode_to_vec(), b"\x08\x02");
 }
-
-#[test]
-fn all_rpcs_are_listed() {
-    let of = |service: &str| {
-        let prefix = format!("/{service}/");
-        crate::METHODS
-            .iter()
-            .filter(|m| m.0.starts_with(&prefix))
-            .count()
-    };
-    let counts = [
-        ("etcdserverpb.KV", 6),
-        ("etcdserverpb.Watch", 1),
-        ("etcdserverpb.Lease", 5),
-        ("etcdserverpb.Cluster", 5),
-        ("etcdserverpb.Maintenance", 8),
-        ("etcdserverpb.Auth", 17),
-        ("v3electionpb.Election", 5),
-        ("v3lockpb.Lock", 2),
-        ("grpc.health.v1.Health", 3),
-    ];
-    for (service, count) in counts {
-        assert_eq!(of(service), count, "{service}");
-    }
-}

@@ -80,10 +80,6 @@ impl DirectBuf {
         self.start.as_ptr()
     }
 
-    pub fn capacity(&self) -> usize {
-        self.capacity
-    }
-
     /// Sets the number of initialised bytes.
     ///
     /// # Safety

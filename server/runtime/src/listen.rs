@@ -14,7 +14,7 @@ use super::executor::spawn_scheduled;
 use super::local;
 use super::on_glommio::socket::wait_for_connection;
 use super::seam::{self, Listen, Spawn, Time};
-use super::tcp::{CoalescedStream, address, family};
+use super::tcp::{CoalescedStream, family};
 use super::timer::Sleep;
 
 /// Accept backlog of each core's socket.
@@ -81,8 +81,9 @@ impl Listener {
     ///
     /// # Errors
     /// `getsockname` fails or this is not an IP socket.
+    #[cfg(test)]
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        address(Some(rustix::net::getsockname(&self.0)?))
+        crate::tcp::address(Some(rustix::net::getsockname(&self.0)?))
     }
 }
 

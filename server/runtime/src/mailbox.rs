@@ -98,10 +98,6 @@ impl Mailboxes {
 }
 
 impl<M: Send + 'static> Mailbox<M> {
-    pub fn core(&self) -> CoreId {
-        self.core
-    }
-
     /// Opens the mailbox and spawns its flusher. Must be called from a task on the owning executor.
     pub fn open(self) -> (MailboxSender<M>, MailboxReceiver<M>) {
         let destinations = self.inboxes.len();

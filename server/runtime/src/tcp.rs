@@ -171,14 +171,6 @@ impl CoalescedStream {
         address(rustix::net::getpeername(&self.socket)?)
     }
 
-    /// The local address.
-    ///
-    /// # Errors
-    /// `getsockname` fails or this is not an IP socket.
-    pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        address(Some(rustix::net::getsockname(&self.socket)?))
-    }
-
     fn unsent(&self) -> usize {
         self.gathered.len() - self.sent
     }

@@ -62,10 +62,6 @@ impl Sleep {
             entered: None,
         }
     }
-
-    pub fn until(deadline: Instant) -> Self {
-        Self::new(deadline.saturating_duration_since(Instant::now()))
-    }
 }
 
 /// Runs `work`. `None` if it takes longer than `limit`.

@@ -80,6 +80,7 @@ impl StallCounts {
     }
 
     /// Number of heartbeats of `core` since startup.
+    #[cfg(test)]
     pub fn beats(&self, core: CoreId) -> u64 {
         self.0
             .get(usize::from(core.0))

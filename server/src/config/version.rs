@@ -19,20 +19,15 @@ pub struct Release {
 }
 
 pub static RELEASE: LazyLock<Release> = LazyLock::new(|| {
-    let played = match cfg!(debug_assertions) {
-        true => std::env::var("STOA_PLAYED_LEVEL").ok(),
-        false => None,
-    };
-    match played.and_then(|minor| minor.parse::<u16>().ok()) {
+    #[cfg(debug_assertions)]
+    if let Ok(Ok(minor)) = std::env::var("STOA_PLAYED_LEVEL").map(|it| it.parse::<u16>()) {
         // The last level of that minor version.
-        Some(minor) => Release {
-            level: minor + 1,
-            etcd: of_level(minor + 1),
-        },
-        None => Release {
-            level: level::LEVEL,
-            etcd: ETCD.to_owned(),
-        },
+        let (level, etcd) = (minor + 1, of_level(minor + 1));
+        return Release { level, etcd };
+    }
+    Release {
+        level: level::LEVEL,
+        etcd: ETCD.to_owned(),
     }
 });
 

@@ -137,6 +137,7 @@ impl Shared {
         self.unread.get()
     }
 
+    #[cfg(test)]
     pub fn reserved(&self) -> usize {
         self.reserved.get()
     }

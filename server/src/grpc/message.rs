@@ -51,7 +51,7 @@ impl Reply {
     }
 
     /// Bytes on the wire, the prefix included.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
@@ -60,11 +60,6 @@ impl Reply {
         Ok(check_response_size(
             self.len().saturating_sub(PREFIX_BYTES) as u64,
         )?)
-    }
-
-    /// Whether there is nothing to send. A framed message is never empty.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
     }
 
     /// Copies the message, without its prefix, into one buffer. For tests and HTTP/1 responses.

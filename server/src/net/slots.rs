@@ -57,6 +57,7 @@ impl ConnectionSlots {
         ConnectionSlot(self.clone())
     }
 
+    #[cfg(test)]
     pub fn taken(&self) -> usize {
         self.taken.load(Relaxed)
     }

@@ -74,7 +74,6 @@ pub(super) fn node_options(
         created_by: version::OWN.to_owned(),
         limits: Limits {
             txn_ops_max: flags.max_txn_ops as usize,
-            quota_bytes: config.quota_bytes.unwrap_or(0),
             checkpoint_bytes: profile
                 .wal
                 .checkpoint_bytes

@@ -132,7 +132,6 @@ pub fn options(shape: &Shape) -> NodeOptions {
         created_by: "sim".to_owned(),
         limits: Limits {
             txn_ops_max: 128,
-            quota_bytes: 0,
             checkpoint_bytes: shape.checkpoint_bytes,
             seal_bytes: shape.seal_bytes,
             staged_bytes_max: shape
@@ -189,7 +188,7 @@ pub async fn start(
     let options = Rc::new(options);
     let cores = options.cores;
     let image = startup::read_node(&disk, &options).await?;
-    let shared = Shared::with_window(cores, options.limits.quota_bytes, window);
+    let shared = Shared::with_window(cores, 0, window);
     let row = || (0..cores).map(|_| Queue::default()).collect();
     let bags: Queues = Rc::new((0..cores).map(|_| row()).collect());
     let preparing: Vec<_> = image

@@ -39,14 +39,15 @@ impl Drop for Pinned {
 
 impl<D: Disk> Pages<D> {
     /// Loads and pins a page.
-    ///
-    /// Fails with [`PageError::Gone`] if its file has been rewritten, or with a fault that gives
-    /// the file and offset if it is corrupt.
+    #[cfg(test)]
     pub async fn load(&self, page: PageId) -> Result<Pinned, PageError> {
         self.load_all(&[page]).await
     }
 
     /// Loads and pins pages, [`PAGE_READS_MAX`] reads at a time. The caller must bound the list.
+    ///
+    /// Fails with [`PageError::Gone`] if its file has been rewritten, or with a fault that gives
+    /// the file and offset if it is corrupt.
     pub async fn load_all(&self, pages: &[PageId]) -> Result<Pinned, PageError> {
         if let Some(error) = &*self.inner.mismatch.borrow() {
             return Err(error.clone());

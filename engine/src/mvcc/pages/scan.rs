@@ -68,7 +68,7 @@ impl Scan {
     }
 
     /// # Errors
-    /// As [`Pages::load`].
+    /// As [`Pages::load_all`].
     pub async fn value<D: Disk>(
         &mut self,
         pages: &Pages<D>,

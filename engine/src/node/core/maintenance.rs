@@ -9,8 +9,7 @@ use crate::node::core::heavy::with_permit;
 use crate::node::cost::ReadCost;
 use crate::node::hashes;
 use crate::node::message::{
-    CompactHistory, DefragmentNode, HashKv, HashOfCompaction, ListAlarms, MakeCheckpoint,
-    ReadGroupStatus, SetAlarm,
+    CompactHistory, DefragmentNode, HashKv, HashOfCompaction, ListAlarms, ReadGroupStatus, SetAlarm,
 };
 use crate::node::shards::Shards;
 use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
@@ -163,8 +162,11 @@ impl<E: Env> Maintenance<E> {
     /// # Errors
     /// The disk is full (the previous checkpoint stays current) or has failed (the node stops).
     /// `NoLeader` if the node has not caught up or is about to install a copied checkpoint.
+    #[cfg(any(test, feature = "testing"))]
     pub async fn checkpoint_now(&self) -> Result<(), Error> {
-        self.context.ask_node(MakeCheckpoint).await
+        self.context
+            .ask_node(crate::node::message::MakeCheckpoint)
+            .await
     }
 
     /// Computes etcd's HashKV at `revision`. 0 means the current revision; a negative revision

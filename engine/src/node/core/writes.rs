@@ -114,15 +114,13 @@ impl<E: Env> Writes<E> {
         }
     }
 
-    /// Runs a transaction.
-    ///
-    /// # Errors
-    /// The same as etcd; see [`Error`].
+    /// As [`Writes::txn_within`], with this member's limit.
+    #[cfg(any(test, feature = "testing"))]
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnReply, Error> {
         self.txn_within(request, self.txn_ops_max()).await
     }
 
-    /// As [`Writes::txn`], with the limit of the member that took the request.
+    /// Runs a transaction, with the limit of the member that took the request.
     ///
     /// # Errors
     /// The same as etcd; see [`Error`].

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
+use crate::limits::UNSETTLED_MAX;
 
 fn begin(order: &Order, settled: i64) {
     order.restart(settled);

@@ -134,6 +134,7 @@ impl<E: Env> Shard<E> {
     }
 
     /// Describes the state of the shard and its group for diagnostics.
+    #[cfg(any(test, feature = "testing"))]
     pub fn describe(&self) -> String {
         let group = self.group().map(|group| group.describe());
         format!(

@@ -157,11 +157,6 @@ impl<D: Disk> Restore<D> {
         Self { members, ..self }
     }
 
-    /// The last revision that was pushed.
-    pub fn last(&self) -> Revision {
-        self.last
-    }
-
     /// Adds a record. Revisions must be strictly increasing.
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
+use crate::watch::batch::EventBatch;
 
 #[test]
 fn filters_drop_events_and_empty_responses() {
@@ -217,7 +218,16 @@ fn duplicate_delivery_is_ignored() {
     let stream = world.hub.open(0, 0);
     world.create(stream, &from(all(), 0));
     world.put("a", "1");
-    assert!(!world.hub.deliver(world.history[2].clone(), 2));
-    assert!(!world.hub.deliver(Vec::new(), 2), "nothing is no revision");
+    assert!(
+        !world
+            .hub
+            .deliver_batch(EventBatch::new(world.history[2].clone()).into(), 2)
+    );
+    assert!(
+        !world
+            .hub
+            .deliver_batch(EventBatch::new(Vec::new()).into(), 2),
+        "nothing is no revision"
+    );
     assert_eq!(world.said(stream), ["0@1: created", "0@2: 2/a=1"]);
 }

@@ -62,9 +62,7 @@ fn issue_20221_nothing_is_sent_below_future_start() {
     world.put("a", "2");
     world.hub.progress_request(stream);
     world.hub.progress_tick(100);
-    world.hub.reset(2);
-    world.write(&[("a", Some("3"))]);
-    world.hub.reset(3);
+    world.put("a", "3");
     world.serve();
     world.hub.progress_request(stream);
     world.hub.progress_tick(200);
@@ -121,38 +119,6 @@ fn issue_17507_progress_is_dropped_while_unsynced() {
     );
     world.hub.progress_request(stream);
     assert_eq!(world.said(stream), ["-1@3: progress"]);
-}
-
-/// etcd 15271: after a snapshot was installed, watches went back in time.
-#[test]
-fn issue_15271_snapshot_install_keeps_events_exact() {
-    let mut world = world();
-    let stream = world.hub.open(0, 0);
-    world.create(stream, &from(one("a"), 0));
-    world.create(stream, &from(one("a"), 5));
-    world.put("a", "2");
-    for value in ["3", "4", "5", "6"] {
-        world.write(&[("a", Some(value))]);
-    }
-    world.hub.reset(6);
-    assert!(
-        !world.hub.deliver(world.history[4].clone(), 6),
-        "older than the jump"
-    );
-    world.put("a", "7");
-    world.serve();
-    world.put("a", "8");
-    let mut said = world.said(stream);
-    said.drain(..2);
-    said.sort();
-    let expected = [
-        "0@2: 2/a=2",
-        "0@7: 3/a=3 4/a=4 5/a=5 6/a=6 7/a=7",
-        "0@8: 8/a=8",
-        "1@7: 5/a=5 6/a=6 7/a=7",
-        "1@8: 8/a=8",
-    ];
-    assert_eq!(said, expected);
 }
 
 /// etcd 22264: one watcher far behind held up everything else.

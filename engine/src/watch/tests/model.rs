@@ -137,12 +137,7 @@ impl Model {
                 self.now_ns += self.random.random_range(0..200);
                 self.world.hub.progress_tick(self.now_ns);
             }
-            97..98 => self.compact(),
-            98..99 => {
-                let delivered = self.world.hub.delivered();
-                let jump = self.random.random_range(delivered..=self.world.settled());
-                self.world.hub.reset(jump);
-            }
+            97..99 => self.compact(),
             _ => {
                 if let Some(job) = self.jobs.pop() {
                     self.world.hub.failed(job.id);

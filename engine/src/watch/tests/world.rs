@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::event::{Event, KeyValue, Previous};
 use crate::ids::Revision;
 use crate::keys::KeyRange;
+use crate::watch::batch::EventBatch;
 use crate::watch::*;
 
 pub struct World {
@@ -88,7 +89,10 @@ impl World {
                 .iter_mut()
                 .for_each(|event| event.prev = Previous::Unknown);
         }
-        assert!(self.hub.deliver(events, self.settled()));
+        assert!(
+            self.hub
+                .deliver_batch(EventBatch::new(events).into(), self.settled())
+        );
     }
 
     /// Writes one revision and delivers all pending ones.

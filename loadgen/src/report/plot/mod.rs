@@ -9,6 +9,7 @@ mod axis;
 mod bars;
 mod percentiles;
 mod rates;
+#[cfg(any(test, feature = "benches"))]
 mod spreads;
 mod svg;
 mod timeline;
@@ -104,6 +105,7 @@ impl Plot {
                 |form| bars::draw(form, title, label, groups),
                 Vec::new(),
             ),
+            #[cfg(any(test, feature = "benches"))]
             Plot::Spreads {
                 title,
                 label,

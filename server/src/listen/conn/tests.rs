@@ -52,7 +52,7 @@ fn silent_connections_time_out_and_oldest_are_evicted() {
         let error = last.await.unwrap().unwrap_err();
         assert_eq!(error.kind(), std::io::ErrorKind::TimedOut);
         settle().await;
-        assert!(server.silent.is_empty());
+        assert_eq!(server.silent.len(), 0);
         assert_eq!(begun.elapsed(), server.node.limits.handshake_timeout);
         // A client that stalls inside the preface also times out.
         let (mut io, ended) = server.connect();

@@ -183,7 +183,6 @@ fn options() -> NodeOptions {
         lanes: 1,
         created_by: version::OWN.to_owned(),
         limits: Limits {
-            quota_bytes: 0,
             checkpoint_bytes: u64::MAX,
             reserve_bytes: 0,
             reserve_checkpoint_bytes: 0,
