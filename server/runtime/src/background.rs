@@ -55,11 +55,8 @@ pub fn spawn_error(error: io::Error) -> io::Error {
 /// The kernel denies the change. The priority is then unchanged.
 pub fn lower_priority() -> io::Result<()> {
     const NICE: i32 = 10;
-    // SAFETY: the call takes no pointers. ID 0 means the calling thread.
-    match unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
+    // On Linux, this is the priority of the calling thread.
+    Ok(rustix::process::setpriority_process(None, NICE)?)
 }
 
 /// CPU time that the calling thread has used.

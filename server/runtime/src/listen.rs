@@ -146,7 +146,7 @@ fn is_connection_error(errno: Errno) -> bool {
     )
 }
 
-/// The executor's clock and timers.
+/// The executor's clock and timers. The clock starts at 0, and copies share that origin.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalTime(Instant);
 

@@ -274,24 +274,13 @@ fn txn_body(rope: &mut RopeWriter, header: &Header<'_>, reply: &TxnReply) {
 
 /// Encoded size of a key-value field with a one-byte tag.
 fn kv_len(kv: &KeyValue) -> usize {
-    field_len(fields(kv).encoded_len())
+    field_len(KvFields::from(kv).encoded_len())
 }
 
 fn put_kv(out: &mut Vec<u8>, tag: u8, kv: &KeyValue) {
-    let fields = fields(kv);
+    let fields = KvFields::from(kv);
     put_len(out, tag, fields.encoded_len());
     fields.write(out);
-}
-
-fn fields(kv: &KeyValue) -> KvFields<'_> {
-    KvFields {
-        key: &kv.key,
-        create_revision: kv.create_revision,
-        mod_revision: kv.mod_revision,
-        version: kv.version,
-        value: &kv.value,
-        lease: kv.lease,
-    }
 }
 
 /// Encoded size of a length-delimited field with a one-byte tag.
@@ -335,7 +324,7 @@ impl RopeWriter {
 
     /// Writes a key-value field without copying a large value.
     fn kv(&mut self, tag: u8, kv: &KeyValue) {
-        let fields = fields(kv);
+        let fields = KvFields::from(kv);
         put_len(&mut self.buf, tag, fields.encoded_len());
         fields.write_before_value(&mut self.buf);
         self.piece(&kv.value);

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use runtime::seam::{Duplex, Time};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
 
 use crate::grpc;
 use crate::grpc::context::Client;
@@ -15,7 +15,6 @@ use crate::grpc::service::Service;
 use crate::http;
 use crate::http::front::{Front, Traffic};
 use crate::net::HANDSHAKE;
-use crate::net::peeked::Begun;
 use crate::net::rejected;
 use crate::net::silent::Silent;
 use crate::tls::Tls;
@@ -85,7 +84,7 @@ pub async fn serve_secured<S, T, H, IO>(
     front: &Rc<Front<S, T, H>>,
     silent: &Silent,
     tls: &Tls,
-    mut io: IO,
+    io: IO,
     peer: Option<SocketAddr>,
 ) -> io::Result<()>
 where
@@ -97,12 +96,12 @@ where
     if !front.takes_plain {
         return serve_tls(front, silent, tls, erase(io), peer).await;
     }
-    match hear(front, silent, io.read_u8()).await? {
-        None => Ok(()),
-        Some(HANDSHAKE) => {
-            serve_tls(front, silent, tls, erase(Begun::new(HANDSHAKE, io)), peer).await
-        }
-        Some(first) => serve(front, silent, erase(Begun::new(first, io)), peer.into()).await,
+    // Only the first byte is buffered: later reads are no smaller than the buffer, and pass it by.
+    let mut io = BufReader::with_capacity(1, io);
+    match hear(front, silent, io.fill_buf()).await? {
+        None | Some([]) => Ok(()),
+        Some([HANDSHAKE]) => serve_tls(front, silent, tls, erase(io), peer).await,
+        Some(_) => serve(front, silent, erase(io), peer.into()).await,
     }
 }
 

@@ -5,7 +5,6 @@ pub mod endpoint;
 pub mod http_body;
 pub mod linger;
 pub mod outgoing;
-pub mod peeked;
 pub mod port;
 pub mod rejected;
 pub mod share;

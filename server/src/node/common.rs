@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use engine::node::shared::Shared;
-use runtime::clock::MonotonicClock;
+use runtime::listen::LocalTime;
 use runtime::watchdog::StallCounts;
 use tuning::Profile;
 
@@ -22,7 +22,7 @@ pub(super) struct Common {
     pub removal: Arc<Removal>,
     pub shared: Shared,
     /// The cores compare their times, so they share its origin.
-    pub clock: MonotonicClock,
+    pub clock: LocalTime,
     /// Random per start, to distinguish two processes running as the same member.
     pub run: u64,
     /// Read once the store exists.

@@ -3,7 +3,7 @@ use super::*;
 
 #[test]
 fn clock_is_monotonic_across_clones() {
-    let clock = MonotonicClock::new();
+    let clock = LocalTime::default();
     let copy = clock;
     let mut last = 0;
     for _ in 0..1000 {

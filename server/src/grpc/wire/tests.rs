@@ -65,7 +65,7 @@ fn range_reply(random: &mut Random) -> (RangeReply, pb::RangeResponse) {
     let mut piece = Vec::new();
     let mut pieces = Vec::new();
     for kv in &kvs {
-        fields(kv).write_entry(&mut piece);
+        KvFields::from(kv).write_entry(&mut piece);
         if random.index(2) == 0 {
             pieces.push(std::mem::take(&mut piece).into());
         }
