@@ -244,6 +244,14 @@ impl MemoryDisk {
         file.is_ok_and(|file| file.borrow_mut().flip(offset, bit))
     }
 
+    /// Makes all reads that cover `offset` fail, as at a bad sector. Returns `false` if the file
+    /// does not exist.
+    pub fn make_unreadable(&self, path: &str, offset: usize) -> bool {
+        let file = self.world.borrow().tree.file(path);
+        file.map(|file| file.borrow_mut().unreadable.push(offset))
+            .is_ok()
+    }
+
     /// The reads and writes since the last call. The first call begins to record them.
     pub fn take_transfers(&self) -> Vec<Transfer> {
         self.world
@@ -429,6 +437,9 @@ impl World {
                 let file = file.borrow();
                 let start = file.live().len().min(offset as usize);
                 let end = file.live().len().min(start + len);
+                if file.unreadable.iter().any(|at| (start..end).contains(at)) {
+                    return Err(io::Error::other("bad sector"));
+                }
                 reply.data = Bytes::copy_from_slice(&file.live()[start..end]);
             }
             Op::Sync(_) if self.ignores(path, SyncKind::File) => {}

@@ -92,13 +92,8 @@ impl<E: Env> HashChecks<E> {
             // One after the other, since the rate is the node's.
             for shard in self.local.shards.all() {
                 checkpoints.scrub_index(shard, rate).await;
-                if self
-                    .local
-                    .shards
-                    .ask(shard, ScrubShard(rate))
-                    .await
-                    .is_err()
-                {
+                let scrub = ScrubShard { rate, only: None };
+                if self.local.shards.ask(shard, scrub).await.is_err() {
                     return;
                 }
             }

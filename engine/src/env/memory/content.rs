@@ -43,6 +43,8 @@ pub(super) struct Content {
     lengths: Vec<(u64, usize)>,
     /// Set by a failed sync. Later syncs report success but make nothing durable.
     failed: bool,
+    /// Offsets that no read can cover.
+    pub(super) unreadable: Vec<usize>,
 }
 
 impl Content {

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
 use super::Pages;
-use super::error::{PageError, log_once};
+use super::error::log_once;
 use super::read::Reader;
 use crate::env::Disk;
 use crate::env::signal::Notify;
@@ -50,16 +50,13 @@ impl<D: Disk> Pages<D> {
 
     /// Verifies some pages from `page` on, even if they are cached. Returns the block of the next,
     /// or `None` if the rest of the file is not needed or has none.
-    ///
-    /// # Errors
-    /// The rest of the file cannot be read.
-    pub async fn verify(&self, page: PageId) -> Result<Option<u32>, PageError> {
+    pub async fn verify(&self, page: PageId) -> Option<u32> {
         let retired = (self.inner.files.borrow().get(&page.file)).map(|file| file.retired);
         if retired != Some(None) {
-            return Ok(None);
+            return None;
         }
         match Reader(&self.inner).read_onward(page).await {
-            Ok((_, next)) => Ok(Some(next)),
+            Ok((_, next)) => Some(next),
             Err(_) => self.next_valid_page(page.file, page.block).await,
         }
     }

@@ -32,6 +32,12 @@ impl PageError {
     }
 }
 
+/// A page that cannot be read is damaged, like one with a bad checksum. Unlike a failed write, that
+/// leaves nothing else in doubt, so the node goes on and repairs it.
+pub(super) fn unreadable(path: &str, offset: u64, error: &std::io::Error) -> Fault {
+    Fault::corrupt(path, offset, format!("cannot read: {error}"))
+}
+
 /// Maximum number of corrupt locations that a core logs, so a failing disk cannot flood the log.
 const LOGGED_MAX: usize = 256;
 

@@ -6,11 +6,10 @@ use std::rc::Rc;
 
 use futures::future::{FutureExt, LocalBoxFuture, Shared, WeakShared};
 
-use super::error::PageError;
+use super::error::{PageError, unreadable};
 use super::read::Reader;
 use super::{Inner, Pages};
 use crate::env::{Disk, OpenMode};
-use crate::format::fault::IoContext;
 use crate::format::page::Page;
 use crate::limits::PAGE_READS_MAX;
 use crate::mvcc::page_cache::PageCache;
@@ -129,7 +128,9 @@ impl<D: Disk> Inner<D> {
         let opened = self.disk.open(&path, OpenMode::READ).await;
         let mut files = self.files.borrow_mut();
         files.get(&file).ok_or(PageError::Gone { file })?;
-        let handle = opened.io_context("open", &path)?;
+        let handle = opened
+            .map_err(|error| unreadable(&path, self.place(page).offset(), &error))
+            .inspect_err(|fault| self.damage.note(page, fault))?;
         self.keep_handle(&mut files, file, handle.clone());
         Ok(handle)
     }

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 
+use super::error::unreadable;
 use super::{Inner, PageError};
 use crate::env::{Disk, DiskFile};
-use crate::format::fault::{Fault, IoContext};
+use crate::format::fault::Fault;
 use crate::format::page::{Page, PageHead};
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_RUN_BYTES};
 use crate::mvcc::version::PageId;
@@ -15,7 +16,7 @@ const RUN_BLOCKS: u32 = (PAGE_RUN_BYTES / BLOCK_BYTES) as u32;
 /// To read across this many unwanted blocks costs less than another read.
 const GAP_BLOCKS: u32 = 2;
 
-/// Consecutive blocks of a file, as they were read.
+/// Consecutive blocks of a file, as they were read. There are none if that failed.
 struct Blocks<F> {
     file: F,
     path: String,
@@ -35,9 +36,7 @@ pub(super) struct Reader<'a, D: Disk>(pub &'a Inner<D>);
 impl<D: Disk> Reader<'_, D> {
     /// Reads one page into a buffer of its own, and records it as damaged if that fails.
     pub(super) async fn read(&self, id: PageId) -> Result<Page, PageError> {
-        let file = self.0.handle(id).await?;
-        let blocks = self.read_blocks(file, id, self.end_of(id)).await;
-        let blocks = blocks.map_err(|fault| self.note_damage(id, fault))?;
+        let blocks = self.read_blocks(id, self.end_of(id)).await?;
         let page = self.page_in(&blocks, id).await?;
         Ok(if page.image().len() < blocks.bytes.len() {
             page.detached()
@@ -78,43 +77,32 @@ impl<D: Disk> Reader<'_, D> {
         first: PageId,
     ) -> Result<(Vec<(PageId, Page)>, u32), PageError> {
         let end = self.0.blocks(first.file).min(first.block + RUN_BLOCKS);
-        let blocks = self
-            .read_blocks(self.0.handle(first).await?, first, end)
-            .await
-            .ok();
-        let mut next = Some(match &blocks {
-            Some(blocks) => self.page_in(blocks, first).await?,
-            None => self.read(first).await?,
-        });
+        let blocks = self.read_blocks(first, end).await?;
+        let mut next = Some(self.page_in(&blocks, first).await?);
         let (mut pages, mut id) = (Vec::new(), first);
         while let Some(page) = next {
             let len = (page.image().len() / BLOCK_BYTES) as u32;
             pages.push((id, page));
             id.block += len;
-            next = blocks.as_ref().and_then(|blocks| {
-                let (mut image, place) = (blocks.from(id), self.0.place(id));
-                image.truncate(PageHead::read(&image, &blocks.path, &place).ok()?.bytes);
-                Page::new(image, &blocks.path, &place).ok()
-            });
+            let (mut image, place) = (blocks.from(id), self.0.place(id));
+            next = PageHead::read(&image, &blocks.path, &place)
+                .ok()
+                .and_then(|head| {
+                    image.truncate(head.bytes);
+                    Page::new(image, &blocks.path, &place).ok()
+                });
         }
         Ok((pages, id.block))
     }
 
     async fn read_run(&self, run: &[PageId]) -> Vec<(PageId, Result<Page, PageError>)> {
-        let blocks = match self.0.handle(run[0]).await {
-            Ok(file) => {
-                self.read_blocks(file, run[0], self.end_of(run[run.len() - 1]))
-                    .await
-            }
-            Err(error) => return run.iter().map(|id| (*id, Err(error.clone()))).collect(),
-        };
+        let end = self.end_of(run[run.len() - 1]);
+        let blocks = self.read_blocks(run[0], end).await;
         let mut pages = Vec::with_capacity(run.len());
         for &id in run {
             let page = match &blocks {
                 Ok(blocks) => self.page_in(blocks, id).await,
-                Err(fault) if run.len() == 1 => Err(self.note_damage(id, fault.clone())),
-                // One bad sector must not fail its neighbours.
-                Err(_) => Box::pin(self.read(id)).await,
+                Err(error) => Err(error.clone()),
             };
             pages.push((id, page));
         }
@@ -131,38 +119,32 @@ impl<D: Disk> Reader<'_, D> {
         (page.block + 1..most).find(is_end).unwrap_or(most)
     }
 
-    async fn read_blocks(
-        &self,
-        file: D::File,
-        first: PageId,
-        end: u32,
-    ) -> Result<Blocks<D::File>, Fault> {
-        let (path, len) = (
-            self.0.path(first.file),
-            (end - first.block) as usize * BLOCK_BYTES,
-        );
-        let bytes = file
-            .read(self.0.place(first).offset(), len)
-            .await
-            .io_context("read", &path)?;
+    async fn read_blocks(&self, first: PageId, end: u32) -> Result<Blocks<D::File>, PageError> {
+        let file = self.0.handle(first).await?;
+        let len = (end - first.block) as usize * BLOCK_BYTES;
+        let read = file.read(self.0.place(first).offset(), len).await;
         Ok(Blocks {
             file,
-            path,
+            path: self.0.path(first.file),
             first: first.block,
-            bytes,
+            bytes: read.unwrap_or_default(),
         })
     }
 
+    /// If `blocks` lack the page, reads just its own, so that a bad sector fails no neighbour.
     async fn page_in(&self, blocks: &Blocks<D::File>, id: PageId) -> Result<Page, PageError> {
         let (path, place, mut image) = (&blocks.path, self.0.place(id), blocks.from(id));
+        let read = async |len| {
+            let read = blocks.file.read(place.offset(), len).await;
+            read.map_err(|error| unreadable(path, place.offset(), &error))
+        };
         let page = async {
+            if image.is_empty() {
+                image = read(BLOCK_BYTES).await?;
+            }
             let len = PageHead::read(&image, path, &place)?.bytes;
             if len > image.len() {
-                image = blocks
-                    .file
-                    .read(place.offset(), len)
-                    .await
-                    .io_context("read", path)?;
+                image = read(len).await?;
             }
             image.truncate(len);
             Page::new(image, path, &place)

@@ -5,10 +5,9 @@ use super::error::PageError;
 use super::read::Reader;
 use super::{PageFile, Pages, SealRecord};
 use crate::env::{Disk, DiskFile};
-use crate::format::fault::IoContext;
 use crate::format::page::{Page, PageHead};
 use crate::ids::Revision;
-use crate::limits::{BLOCK_BYTES, WRITE_BYTES};
+use crate::limits::BLOCK_BYTES;
 use crate::mvcc::version::{Key, PageId, PageSlot};
 
 /// Small files are merged automatically once there are this many.
@@ -81,32 +80,19 @@ impl<D: Disk> Pages<D> {
     }
 
     /// Finds the first block with a valid page header after the corrupt page at `block`. Returns
-    /// `None` if the file has none.
-    ///
-    /// # Errors
-    /// The disk failed.
-    pub async fn next_valid_page(&self, file: u32, block: u32) -> Result<Option<u32>, PageError> {
+    /// `None` if the file has none, is gone or cannot be opened.
+    pub async fn next_valid_page(&self, file: u32, block: u32) -> Option<u32> {
         let (inner, path) = (&self.inner, self.inner.path(file));
-        let blocks = inner.blocks(file);
-        let mut at = block + 1;
-        while at < blocks {
-            let handle = inner.handle(PageId { file, block: at }).await?;
-            let offset = u64::from(at) * BLOCK_BYTES as u64;
-            let len = (u64::from(blocks) * BLOCK_BYTES as u64 - offset).min(WRITE_BYTES as u64);
-            let read = handle.read(offset, len as usize).await;
-            let image = read.io_context("read", &path)?;
-            for piece in image.chunks(BLOCK_BYTES) {
-                let place = inner.place(PageId { file, block: at });
-                if PageHead::read(piece, &path, &place).is_ok() {
-                    return Ok(Some(at));
-                }
-                at += 1;
-            }
-            if image.is_empty() {
-                break;
+        // One block at a time, since a bad sector fails every read that covers it.
+        for block in block + 1..inner.blocks(file) {
+            let page = PageId { file, block };
+            let (handle, place) = (inner.handle(page).await.ok()?, inner.place(page));
+            let read = handle.read(place.offset(), BLOCK_BYTES).await;
+            if read.is_ok_and(|image| PageHead::read(&image, &path, &place).is_ok()) {
+                return Some(block);
             }
         }
-        Ok(None)
+        None
     }
 
     /// Marks `file` as having unreadable live records, so that it is kept until they are no longer

@@ -1,6 +1,6 @@
 //! Serves this member's checkpoint to a lagging peer.
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -10,8 +10,9 @@ use crate::env::{Disk, DiskFile, Env, OpenMode};
 use crate::node::checkpoints::Checkpoints;
 use crate::node::install::{HELD, PART_BYTES};
 use crate::node::local_member::LocalMember;
-use crate::node::message::{CheckpointFile, PeerMessage};
+use crate::node::message::{CheckpointFile, PeerMessage, ScrubShard};
 use crate::node::pacer::Pacer;
+use crate::node::shard::upkeep::verify::DIGEST_RATE;
 use crate::node::transfers::{Outcome, Transfers};
 
 /// A peer's requests are remembered this far back, which covers all that it has in flight.
@@ -23,6 +24,7 @@ pub(crate) struct Sender<E: Env> {
     /// Requests for parts, by member and token, and whether the part has been sent.
     part_requests: RefCell<BTreeMap<(u64, u64), bool>>,
     sends: RefCell<Transfers>,
+    is_scrubbing: Cell<bool>,
 }
 
 impl<E: Env> Sender<E> {
@@ -32,6 +34,7 @@ impl<E: Env> Sender<E> {
             checkpoints: checkpoints.clone(),
             part_requests: RefCell::default(),
             sends: RefCell::default(),
+            is_scrubbing: Cell::default(),
         }
     }
 
@@ -107,7 +110,7 @@ impl<E: Env> Sender<E> {
     }
 
     async fn read_checkpoint(
-        &self,
+        self: &Rc<Self>,
         wanted: u64,
         file: CheckpointFile,
         offset: u64,
@@ -138,8 +141,28 @@ impl<E: Env> Sender<E> {
             Ok(bytes) => (in_force, bytes),
             Err(error) => {
                 tracing::warn!(path, %error, "failed to send checkpoint chunk");
+                E::spawn(self.clone().scrub(file));
                 (0, Bytes::new())
             }
         }
+    }
+
+    /// Finds the damage in a file that could not be read, which starts its repair. The peer may
+    /// have no other source, and asks again.
+    async fn scrub(self: Rc<Self>, file: CheckpointFile) {
+        if self.is_scrubbing.replace(true) {
+            return;
+        }
+        let (rate, shards) = (DIGEST_RATE, &self.local.shards);
+        match file {
+            CheckpointFile::Index(shard) => self.checkpoints.scrub_index(shard, rate).await,
+            CheckpointFile::Pages(shard, number) if shard.0 < self.local.context.shards => {
+                let only = Some(number);
+                // It fails only if the node stops.
+                let _ = shards.ask(shard, ScrubShard { rate, only }).await;
+            }
+            _ => {}
+        }
+        self.is_scrubbing.set(false);
     }
 }

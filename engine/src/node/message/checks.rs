@@ -6,9 +6,14 @@ use bytes::Bytes;
 
 use crate::ids::Revision;
 
-/// Verifies all pages of a shard, reading at most this many bytes per second.
+/// Verifies the pages of a shard.
 #[derive(Clone, Debug)]
-pub struct ScrubShard(pub NonZeroU64);
+pub struct ScrubShard {
+    /// The most bytes to read per second.
+    pub rate: NonZeroU64,
+    /// One page file instead of all.
+    pub only: Option<u32>,
+}
 
 /// Computes a shard's [`Digest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -27,7 +27,7 @@ impl<E: Env> Shard<E> {
                 Box::new(self.hash(at, keep_any).await?).erase()
             }
             ShardRequest::Digest(ask) => self.digest(ask).await?.erase(),
-            ShardRequest::Scrub(scrub) => self.scrub(scrub.0).await?.erase(),
+            ShardRequest::Scrub(scrub) => self.scrub(scrub).await?.erase(),
             ShardRequest::GatherDump(gather) => self.gather_dump(gather).await?.erase(),
             ShardRequest::RewindDump(RewindDump(id)) => self.rewind_dump(id).await?.erase(),
             ShardRequest::ReadDump(ReadDump { id, values }) => {

@@ -14,6 +14,7 @@ use crate::sim::network::is_replication;
 use crate::sim::workload::Request;
 
 mod allocations;
+mod bad_sectors;
 mod bounds;
 mod checkpoints;
 mod damage;

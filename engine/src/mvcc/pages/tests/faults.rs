@@ -67,6 +67,30 @@ fn bit_flip_is_detected_on_load() {
 }
 
 #[test]
+fn a_bad_sector_fails_only_its_page() {
+    let disk = disk();
+    let pages = open(&disk);
+    let slots = [2, 3, 4].map(|main| seal(&disk, &pages, &[record(main, 10)])[0]);
+    assert!(disk.make_unreadable(FIRST, 4096));
+    let pages = reopen(&disk, &pages);
+    let loaded = slots.map(|slot| disk.run(pages.load(slot.page)).unwrap().is_ok());
+    assert_eq!(loaded, [true, false, true]);
+    assert_eq!(pages.damage().pages(), [slots[1].page].into());
+}
+
+#[test]
+fn a_file_that_cannot_be_opened_is_damage() {
+    let disk = disk();
+    let pages = open(&disk);
+    let page = seal(&disk, &pages, &[record(2, 10)])[0].page;
+    let pages = reopen(&disk, &pages);
+    disk.fail_next(FIRST, OpKind::Open);
+    let failed = disk.run(pages.records(0, 0)).unwrap().unwrap_err();
+    assert!(matches!(failed, PageError::Fault(Fault::Corrupt { .. })));
+    assert_eq!(pages.damage().pages(), [page].into());
+}
+
+#[test]
 fn sealing_resumes_after_full_disk() {
     let disk = disk();
     let pages = open(&disk);
@@ -157,15 +181,9 @@ fn rewrite_salvages_pages_around_damage() {
     assert_eq!(first.next, Some(blocks[1]));
     let damaged = disk.run(pages.records(0, blocks[1])).unwrap().unwrap_err();
     assert!(matches!(damaged, PageError::Fault(Fault::Corrupt { .. })));
-    let behind = disk
-        .run(pages.next_valid_page(0, blocks[1]))
-        .unwrap()
-        .unwrap();
+    let behind = disk.run(pages.next_valid_page(0, blocks[1])).unwrap();
     assert_eq!(behind, Some(blocks[2]));
-    let none = disk
-        .run(pages.next_valid_page(0, blocks[2]))
-        .unwrap()
-        .unwrap();
+    let none = disk.run(pages.next_valid_page(0, blocks[2])).unwrap();
     assert_eq!(none, None);
     // The two intact pages were rewritten. The file is skipped until the corrupt one is garbage
     // too.

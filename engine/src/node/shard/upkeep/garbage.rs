@@ -106,7 +106,7 @@ impl<E: Env> Collector<'_, E> {
                 Err(PageError::Fault(error @ Fault::Corrupt { .. })) => {
                     is_damaged = true;
                     tracing::error!(%error, "skipping rewrite of corrupt page");
-                    pages.next_valid_page(file, from).await?
+                    pages.next_valid_page(file, from).await
                 }
                 Err(error) => return Err(error),
             };

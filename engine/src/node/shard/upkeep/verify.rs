@@ -14,7 +14,7 @@ use crate::mvcc::pages::{PageError, Scan};
 use crate::mvcc::version::first_slots;
 use crate::mvcc::{PageId, Value, Version, hash};
 use crate::node::counts;
-use crate::node::message::{Digest, DigestShard};
+use crate::node::message::{Digest, DigestShard, ScrubShard};
 use crate::node::pacer::Pacer;
 use crate::node::shard::Shard;
 
@@ -25,23 +25,19 @@ pub(crate) const DIGEST_RATE: NonZeroU64 = NonZeroU64::new(32 << 20).unwrap();
 const VERSION_COST_BYTES: usize = 256;
 
 impl<E: Env> Shard<E> {
-    /// Reads all pages that exist now from disk, at no more than `rate` bytes per second.
+    /// Reads the pages that exist now from disk.
     ///
     /// # Errors
     /// The node stopped.
-    pub(crate) async fn scrub(&self, rate: NonZeroU64) -> Result<(), Error> {
+    pub(crate) async fn scrub(&self, ScrubShard { rate, only }: ScrubShard) -> Result<(), Error> {
         let pages = self.store.borrow().pages.clone();
         let pacer = &mut Pacer::new(&self.context);
-        for image in pages.files() {
+        let files = pages.files().into_iter();
+        for image in files.filter(|it| only.is_none_or(|only| only == it.number)) {
             let (file, mut block) = (image.number, 0);
             while block < image.blocks {
-                let next = match pages.verify(PageId { file, block }).await {
-                    Ok(Some(next)) => next,
-                    Ok(None) | Err(PageError::Gone { .. }) => break,
-                    Err(error) => {
-                        tracing::warn!(%error, "the scrubber skips the rest of a file");
-                        break;
-                    }
+                let Some(next) = pages.verify(PageId { file, block }).await else {
+                    break;
                 };
                 let bytes = (next - block) as usize * BLOCK_BYTES;
                 counts::add(&self.context.counts.checks.scrubbed_bytes, bytes as u64);

@@ -6,7 +6,7 @@ use crate::sim::cluster::plan::frequent_checks;
 
 impl Cluster {
     /// Starts three members that have one value in a page.
-    fn with_page(&self) -> [&Member; 3] {
+    pub(super) fn with_page(&self) -> [&Member; 3] {
         let members = self.started();
         assert!(self.put(1).is_some());
         self.members().for_each(|member| self.checkpoint(member));
@@ -14,13 +14,13 @@ impl Cluster {
     }
 
     /// Empties the member's cache.
-    fn restart(&self, member: &Member) {
+    pub(super) fn restart(&self, member: &Member) {
         self.crash(member, true);
         self.start(member);
         self.wait(5);
     }
 
-    fn read_value(&self, member: &Member) -> Result<(), Error> {
+    pub(super) fn read_value(&self, member: &Member) -> Result<(), Error> {
         let cores = self.net.serving(member.id).unwrap();
         let mut request = RangeRequest::all(KeyRange::One(key_in(1).into()));
         request.serializable = true;
@@ -45,7 +45,7 @@ fn alter(member: &Member, change: impl Fn(&mut [u8])) -> String {
     path
 }
 
-fn has_file(member: &Member, path: &str) -> bool {
+pub(super) fn has_file(member: &Member, path: &str) -> bool {
     let files = member.disk.borrow().contents();
     files.iter().any(|it| it.0 == path)
 }
