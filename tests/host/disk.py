@@ -4,6 +4,7 @@ The guest's kernel speaks NBD to it over a serial port. No emulated controller i
 drop a write's FUA flag, or to turn it into a flush that would also save other writes.
 """
 
+import math
 import random
 import socket
 import struct
@@ -36,7 +37,8 @@ class Disk:
         self.fua_writes = 0
         # If not, it acknowledges flushes and FUA without doing them.
         self.is_honest = True
-        # Sees each request's data. If it says so, that request and all later ones get no answer.
+        # Sees the data of each request at which there is something to lose. If it says so, that
+        # request and all later ones get no answer.
         self.fails_at: Callable[[bytes], bool] = lambda _: False
         self.has_failed = False
 
@@ -61,17 +63,21 @@ class Disk:
 
     def lose_cache(self, share: float = 1) -> int:
         """Drops this share of the cached blocks at random, and returns how many bytes that was."""
-        lost = 0
+        blocks = [
+            slice(max(start, span.start), min(start + BLOCK, span.stop))
+            for span in self.cached
+            for start in range(span.start - span.start % BLOCK, span.stop, BLOCK)
+        ]
+        lost = random.sample(blocks, math.ceil(share * len(blocks)))
+        for block in lost:
+            self.visible[block] = self.durable[block]
+        self.flush()
+        return sum(block.stop - block.start for block in lost)
+
+    def flush(self) -> None:
         for span in self.cached:
-            for start in range(span.start - span.start % BLOCK, span.stop, BLOCK):
-                block = slice(max(start, span.start), min(start + BLOCK, span.stop))
-                if random.random() < share:
-                    self.visible[block] = self.durable[block]
-                    lost += block.stop - block.start
-                else:
-                    self.durable[block] = self.visible[block]
+            self.durable[span] = self.visible[span]
         self.cached.clear()
-        return lost
 
     def serve(self, port: socket.socket) -> None:
         # Replies have a thread of their own, since socat does not read while it writes.
@@ -92,7 +98,7 @@ class Disk:
                     magic, flags, kind, cookie, offset, size = struct.unpack(">IHHQQI", read(28))
                     expect("the NBD request's magic", magic, REQUEST_MAGIC)
                     span, data = slice(offset, offset + size), read(size if kind == WRITE else 0)
-                    if self.fails_at(data):
+                    if (data or self.cached) and self.fails_at(data):
                         if kind == WRITE:
                             self.execute(WRITE, 0, span, data)
                         self.has_failed = True
@@ -113,7 +119,5 @@ class Disk:
         elif kind != FLUSH:
             raise Failure(f"unexpected NBD request {kind}")
         elif self.is_honest:
-            for cached in self.cached:
-                self.durable[cached] = self.visible[cached]
-            self.cached.clear()
+            self.flush()
         return b""

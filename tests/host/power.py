@@ -142,6 +142,7 @@ def cuts(machine: Machine) -> None:
                 store.write_until_cut(Settings(runtime, durable_writes, lanes), moment)
                 # Every third cut tears and reorders the cached writes.
                 lost = store.disk.lose_cache(0.5 if number % 3 == 2 else 1)
+                expect("the cut dropped something", lost > 0, True)
                 say(
                     f"{file_system}, {runtime}, {durable_writes}, WAL per {lanes}, {moment}: "
                     f"{store.acknowledged() - before} acknowledged, "
