@@ -15,6 +15,6 @@ mod transport;
 pub use dial::{Dialler, Net, Socket};
 pub use endpoint::Endpoint;
 pub use message::frame;
-pub use options::Options;
+pub use options::{Options, read_password};
 pub use status::Status;
 pub use transport::{Body, Keep, Transport, open};

@@ -33,7 +33,38 @@ pub(crate) fn take(data: &mut BytesMut) -> Option<Bytes> {
     Some(data.split_to(complete_len(data)?).freeze())
 }
 
-/// Decodes a frame returned by [`take`].
+/// Where the protobuf fields that have arrived end in `data`, which holds part of one frame.
+pub(crate) fn field_ends(data: &[u8]) -> impl Iterator<Item = usize> {
+    let end_of_next = |at: &usize| {
+        let mut rest = data.get(*at..)?;
+        let mut varint = || prost::decode_length_delimiter(&mut rest).ok();
+        let skipped = match (varint()? & 7, varint()?) {
+            (0, _) => 0,
+            (2, len) => len,
+            _ => return None,
+        };
+        Some(data.len() - rest.len().checked_sub(skipped)?)
+    };
+    std::iter::successors(end_of_next(&PREFIX_BYTES), end_of_next)
+}
+
+/// Like [`take`], but from an incomplete frame it removes the fields that have arrived. Also
+/// returns whether they end the message.
+pub(crate) fn take_fields(data: &mut BytesMut) -> Option<(Bytes, bool)> {
+    if let Some(rest) = take(data) {
+        return Some((rest, true));
+    }
+    let part = Bytes::copy_from_slice(&data[..field_ends(data).last()?]);
+    let taken = part.len() - PREFIX_BYTES;
+    // What is left gets a prefix of its own.
+    data.advance(taken);
+    let mut prefix = &mut data[..PREFIX_BYTES];
+    prefix.put_u8(part[0]);
+    prefix.put_u32((&part[1..]).get_u32() - taken as u32);
+    Some((part, false))
+}
+
+/// Decodes a frame returned by [`take`] or [`take_fields`].
 pub(crate) fn decode<A: Message + Default>(mut frame: Bytes) -> Result<A, Status> {
     if frame[0] != 0 {
         let text = "the response is compressed, which was not requested";
@@ -56,6 +87,32 @@ mod tests {
         let mut data = BytesMut::from(&[&whole[..], &whole[..2]].concat()[..]);
         assert_eq!(take(&mut data).map(decode), Some(Ok("text".to_owned())));
         assert_eq!(data.len(), 2);
+    }
+
+    #[test]
+    fn parts_of_a_message_hold_each_field_once() {
+        #[derive(Clone, PartialEq, Message)]
+        struct List {
+            #[prost(int64, tag = "1")]
+            id: i64,
+            #[prost(string, repeated, tag = "20")]
+            items: Vec<String>,
+        }
+        let items = [0, 200, 3].map(|len| "x".repeat(len)).to_vec();
+        let list = List { id: -1, items };
+        let twice = frame(&mut BytesMut::new(), &list).repeat(2);
+        for step in 1..twice.len() {
+            let (mut data, mut merged, mut read) = (BytesMut::new(), List::default(), Vec::new());
+            for piece in twice.chunks(step) {
+                data.extend_from_slice(piece);
+                while let Some((part, is_last)) = take_fields(&mut data) {
+                    merged.merge(&part[PREFIX_BYTES..]).unwrap();
+                    read.extend(is_last.then(|| std::mem::take(&mut merged)));
+                }
+                assert!(data.len() < PREFIX_BYTES + 204, "{step}");
+            }
+            assert_eq!(read, [list.clone(), list.clone()], "{step}");
+        }
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The connection options that all commands share.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use crate::span;
 use crate::status::Status;
 
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
+const PASSWORD_FILE_BYTES_MAX: usize = 4096;
 
 /// Connection options, named as in etcdctl.
 #[derive(Clone, Debug, clap::Args)]
@@ -38,18 +41,50 @@ pub struct Options<S: Default = ()> {
           require_equals = true, default_value_t = true, default_missing_value = "true",
           value_parser = BoolishValueParser::new())]
     pub insecure_transport: bool,
-    /// User name and password, such as root:secret; only the name with --password
+    /// User name and password, such as root:secret; only the name if the password comes
+    /// from elsewhere
     #[arg(long, value_name = "NAME:PASSWORD")]
     pub user: Option<String>,
     /// Password of --user
     #[arg(long, requires = "user")]
     pub password: Option<String>,
+    /// File whose one line is the password of --user
+    #[arg(long = "password-file", value_name = "FILE", value_parser = read_password)]
+    #[arg(requires = "user", conflicts_with = "password")]
+    pub password_from_file: Option<String>,
     /// Connection timeout, such as 2s; a plain number is milliseconds
     #[arg(long, value_name = "SPAN", default_value = "5s", value_parser = milliseconds)]
     pub dial_timeout: u64,
     // State of the caller's, common to every connection made with these options.
     #[arg(skip)]
     pub shared: S,
+}
+
+/// Reads a password file. It is read once, since it may be a pipe.
+pub fn read_password(path: &str) -> Result<String, String> {
+    let (mut bytes, limit) = (Vec::new(), PASSWORD_FILE_BYTES_MAX);
+    let read = File::open(path).and_then(|it| it.take(limit as u64 + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| error.to_string())? > limit {
+        return Err(format!("the file is larger than {limit} bytes"));
+    }
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units = rest.as_chunks().0.iter().copied().map(unit);
+        char::decode_utf16(units).map(Result::ok).collect()
+    };
+    let text = match &bytes[..] {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
+    };
+    // Spaces may belong to the password.
+    match text
+        .ok_or("the file is not UTF-8")?
+        .trim_matches(['\r', '\n'])
+    {
+        "" => Err("the file is empty".to_owned()),
+        line if line.contains('\n') => Err("the file has more than one line".to_owned()),
+        line => Ok(line.to_owned()),
+    }
 }
 
 fn milliseconds(text: &str) -> Result<u64, String> {
@@ -68,6 +103,7 @@ impl<S: Default> Default for Options<S> {
             insecure_transport: true,
             user: None,
             password: None,
+            password_from_file: None,
             dial_timeout: 5000,
             shared: S::default(),
         }
@@ -106,11 +142,11 @@ impl<S: Default> Options<S> {
         let Some(user) = &self.user else {
             return Ok(None);
         };
-        if let Some(password) = &self.password {
+        if let Some(password) = self.password.as_ref().or(self.password_from_file.as_ref()) {
             return Ok(Some((user.clone(), password.clone())));
         }
         let (name, password) = user.split_once(':').ok_or_else(|| {
-            let text = "--user must be NAME:PASSWORD, or give --password";
+            let text = "--user must be NAME:PASSWORD, or give --password-file or --password";
             Status::new(Status::INVALID_ARGUMENT, text)
         })?;
         Ok(Some((name.to_owned(), password.to_owned())))

@@ -13,7 +13,7 @@ use http2::{Block, Code, Config, Connection, Encoded, Fields, Handler, Role, pol
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::message::{complete_len, decode, take};
+use crate::message::{complete_len, decode, field_ends, take, take_fields};
 use crate::status::Status;
 
 const READ_BYTES: usize = 256 << 10;
@@ -56,6 +56,8 @@ pub enum Keep {
     Whole,
     /// Deliver message by message, with backpressure.
     Messages,
+    /// Deliver messages in parts, so that backpressure holds however large one is.
+    Fields,
 }
 
 /// Receive state of one call.
@@ -87,10 +89,11 @@ impl Call {
         *self.waker.borrow_mut() = Some(cx.waker().clone());
     }
 
-    /// Whether to apply backpressure: the buffer is at its limit and holds a complete message.
+    /// Whether to apply backpressure: the buffer is at its limit and holds something to read.
     fn is_full(&self) -> bool {
         let body = self.body.borrow();
-        body.len() >= HELD_BYTES && complete_len(&body).is_some()
+        let has_field = || self.keep == Keep::Fields && field_ends(&body).next().is_some();
+        body.len() >= HELD_BYTES && (complete_len(&body).is_some() || has_field())
     }
 }
 
@@ -132,7 +135,7 @@ impl Handler for Responses {
         }
         call.body.borrow_mut().extend_from_slice(data);
         call.wake();
-        if call.keep == Keep::Messages && call.is_full() {
+        if call.keep != Keep::Whole && call.is_full() {
             call.held.set(call.held.get() + data.len());
             return Ok(0);
         }
@@ -199,8 +202,8 @@ impl Drop for Transport {
 
 impl Transport {
     /// Sets the authentication token of later calls.
-    pub fn set_token(&self, token: String) {
-        *self.token.borrow_mut() = Some(token);
+    pub fn set_token(&self, token: impl Into<Option<String>>) {
+        *self.token.borrow_mut() = token.into();
         self.last_head.take();
     }
 
@@ -409,6 +412,21 @@ impl Body {
 
     /// Decodes the next message. Returns `None` at the stream's end.
     pub async fn next<A: Message + Default>(&mut self) -> Result<Option<A>, Status> {
+        self.read(take).await?.map(decode).transpose()
+    }
+
+    /// For [`Keep::Fields`]: decodes the fields that have arrived, and tells whether they end their
+    /// message.
+    pub async fn next_fields<A: Message + Default>(&mut self) -> Result<Option<(A, bool)>, Status> {
+        let part = self.read(take_fields).await?;
+        part.map(|(part, is_last)| Ok((decode(part)?, is_last)))
+            .transpose()
+    }
+
+    async fn read<T>(
+        &self,
+        take: impl Fn(&mut BytesMut) -> Option<T>,
+    ) -> Result<Option<T>, Status> {
         let message = poll_fn(|cx| {
             if let Some(message) = take(&mut self.call.body.borrow_mut()) {
                 return Poll::Ready(Ok(Some(message)));
@@ -427,7 +445,7 @@ impl Body {
             self.link.h2.borrow_mut().release(self.call.id.get(), held);
             self.link.wake();
         }
-        message.map(decode).transpose()
+        Ok(message)
     }
 }
 

@@ -53,7 +53,7 @@ impl SnapshotFile {
             return Err(bad("not a regular file".to_owned()));
         }
         let mut len = about.len();
-        let has_hash = len % SECTOR_BYTES == HASH_BYTES;
+        let has_hash = Self::has_hash(len);
         if has_hash {
             len -= HASH_BYTES;
         }
@@ -75,6 +75,11 @@ impl SnapshotFile {
             verdict: OnceLock::new(),
             later: None,
         })
+    }
+
+    /// Whether a file of `len` bytes ends in a hash.
+    pub fn has_hash(len: u64) -> bool {
+        len % SECTOR_BYTES == HASH_BYTES
     }
 
     /// Checks the hash once, or waits for the thread that does.

@@ -1,13 +1,15 @@
 //! What the subcommands share: parsing their arguments, and printing.
 
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 
 use clap::error::ErrorKind;
 use clap::{Arg, Command, Parser};
+use client::Options;
+use console::Term;
 use server::fatal::Exit;
 
-/// The connection options that etcdctl's variables set.
-const VARIABLES: [(&str, &str); 9] = [
+/// The connection options that variables set, with etcdctl's names where it has the option.
+const VARIABLES: [(&str, &str); 10] = [
     ("endpoints", "ETCDCTL_ENDPOINTS"),
     ("cacert", "ETCDCTL_CACERT"),
     ("cert", "ETCDCTL_CERT"),
@@ -19,6 +21,7 @@ const VARIABLES: [(&str, &str); 9] = [
     ("insecure_transport", "ETCDCTL_INSECURE_TRANSPORT"),
     ("user", "ETCDCTL_USER"),
     ("password", "ETCDCTL_PASSWORD"),
+    ("password_from_file", "STOA_PASSWORD_FILE"),
     ("dial_timeout", "ETCDCTL_DIAL_TIMEOUT"),
 ];
 
@@ -32,6 +35,24 @@ pub fn parse<T: Parser>(args: &[String]) -> Result<Option<T>, Exit> {
             Ok(None)
         }
         Err(error) => Err(Exit::BadConfig(one_line(&error, &T::command()))),
+    }
+}
+
+/// On a terminal, asks for the password of a user who has none. Call it before signals are blocked.
+pub fn ask_password(options: &mut Options) {
+    let terminal = Term::stderr();
+    let can_ask = terminal.is_term() && std::io::stdin().is_terminal();
+    if let Some(user) = options
+        .user
+        .as_ref()
+        .filter(|_| can_ask && options.login().is_err())
+    {
+        let _ = write!(
+            &terminal,
+            "Password of {user} at {}: ",
+            options.endpoints.join(",")
+        );
+        options.password = terminal.read_secure_line().ok();
     }
 }
 

@@ -9,7 +9,8 @@ use server::fatal::Exit;
 use super::directory::Directory;
 use super::point::{self, Wanted};
 use super::report::{self, Form};
-use super::session::Settings;
+use super::settings::Settings;
+use super::verify::verify;
 use crate::subcommand;
 
 /// The first argument that selects these subcommands.
@@ -60,11 +61,18 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
         return Ok(());
     };
     let text = match cli.command {
-        Command::Run(settings) => match super::run::run(&settings)? {},
+        Command::Run(mut settings) => {
+            subcommand::ask_password(&mut settings.cluster);
+            match super::run::run(&settings)? {}
+        }
         Command::List { dir, write_out } => {
             report::list(&Directory::read_and_hold(&dir)?.0, write_out)?
         }
-        Command::Verify { dir } => report::verify(&Directory::read_and_hold(&dir)?.0)?,
+        Command::Verify { dir } => {
+            let (directory, _hold) = Directory::read_and_hold(&dir)?;
+            verify(&directory, subcommand::print)?;
+            format!("{} files are intact\n", directory.entries.len())
+        }
         Command::Restore { wanted, args } => point::restore(&args, &wanted)?,
     };
     subcommand::print(&text);

@@ -2,14 +2,15 @@
 //! removed.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use server::fatal::{Exit, lock};
+use server::backup::file::SnapshotFile;
+use server::fatal::lock;
 use server::whole_file;
 
+use super::error::{Error, Refusal};
 use super::moment::Moment;
 
 /// Locked by the one process that writes.
@@ -60,14 +61,14 @@ impl Entry {
         format!("{sequence:08}-t{timeline}-r{revision}-{time}.{extension}")
     }
 
-    fn parse(name: &str) -> Option<Self> {
+    pub fn parse(name: &str) -> Option<Self> {
         let (stem, extension) = name.rsplit_once('.')?;
         let mut parts = stem.splitn(4, '-');
         let entry = Self {
             sequence: parts.next()?.parse().ok()?,
             timeline: parts.next()?.strip_prefix('t')?.parse().ok()?,
             revision: parts.next()?.strip_prefix('r')?.parse().ok()?,
-            time: Moment::parse(&parts.next()?.replacen('.', ":", 2)).ok()?,
+            time: Moment::parse(parts.next()?).ok()?,
             kind: EXTENSIONS.iter().find(|it| it.1 == extension)?.0,
         };
         (entry.name() == name).then_some(entry)
@@ -82,10 +83,10 @@ pub struct Directory {
 }
 
 impl Directory {
-    pub fn read(path: &Path) -> Result<Self, Exit> {
+    pub fn read(path: &Path) -> Result<Self, Error> {
         let mut entries = Vec::new();
-        for found in fs::read_dir(path).map_err(|error| failed(path, &error))? {
-            let name = found.map_err(|error| failed(path, &error))?.file_name();
+        for found in fs::read_dir(path).map_err(|error| Error::io(path, error))? {
+            let name = found.map_err(|error| Error::io(path, error))?.file_name();
             entries.extend(name.to_str().and_then(Entry::parse));
         }
         entries.sort_unstable();
@@ -94,8 +95,8 @@ impl Directory {
     }
 
     /// Reads a directory that must hold a backup. Nothing is pruned until the file is closed.
-    pub fn read_and_hold(path: &Path) -> Result<(Self, File), Exit> {
-        let hold = File::open(path).map_err(|error| failed(path, &error))?;
+    pub fn read_and_hold(path: &Path) -> Result<(Self, File), Error> {
+        let hold = File::open(path).map_err(|error| Error::io(path, error))?;
         // Pruning is brief. A directory that a server has locked, or that has no locks, is read
         // all the same.
         let end = Instant::now() + LOCK_PATIENCE;
@@ -106,8 +107,7 @@ impl Directory {
         }
         let directory = Self::read(path)?;
         if directory.snapshots().next().is_none() {
-            let what = "holds no snapshot made by `stoa backup run`";
-            return Err(Exit::BadConfig(format!("{} {what}", path.display())));
+            return Err(Refusal::NoBackup(path.to_owned()).into());
         }
         Ok((directory, hold))
     }
@@ -117,8 +117,31 @@ impl Directory {
     }
 
     pub fn bytes(&self) -> u64 {
-        let sizes = self.entries.iter().map(|it| self.file(it).metadata());
-        sizes.flatten().map(|about| about.len()).sum()
+        self.entries.iter().map(|it| self.size(it)).sum()
+    }
+
+    /// Zero if the file is gone.
+    pub fn size(&self, entry: &Entry) -> u64 {
+        self.file(entry).metadata().map_or(0, |about| about.len())
+    }
+
+    /// Checks a snapshot's length and first pages, but not its hash.
+    pub fn open_snapshot(&self, entry: &Entry) -> Result<SnapshotFile, Error> {
+        let (path, size) = (self.file(entry), self.size(entry));
+        if !SnapshotFile::has_hash(size) {
+            return Err(Error::damaged(
+                &path,
+                format!("the snapshot is cut short at {size} bytes"),
+            ));
+        }
+        // Otherwise a failure would cost a pass over the file.
+        SnapshotFile::open_unverified(&path, true, false)?;
+        Ok(SnapshotFile::open_unverified(&path, false, true)?)
+    }
+
+    /// The snapshots that [`Self::open_snapshot`] accepts.
+    pub fn whole_snapshots(&self) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.snapshots().filter(|it| self.open_snapshot(it).is_ok())
     }
 
     pub fn snapshots(&self) -> impl DoubleEndedIterator<Item = &Entry> {
@@ -131,6 +154,12 @@ impl Directory {
         segments.retain(|it| it.kind == Kind::Changes && it.timeline == snapshot.timeline);
         let is_before = |it: &Entry| it < snapshot && it.revision <= snapshot.revision;
         segments.split_off(segments.iter().rposition(is_before).unwrap_or(0))
+    }
+
+    /// The paths and sizes of `snapshot` and the segments after it.
+    pub fn needed_by(&self, snapshot: &Entry) -> Vec<(PathBuf, u64)> {
+        let files = self.segments_after(snapshot).into_iter().chain([*snapshot]);
+        files.map(|it| (self.file(&it), self.size(&it))).collect()
     }
 
     /// The name for a new file.
@@ -154,7 +183,7 @@ impl Directory {
     }
 
     /// Durably marks the newest timeline, if there is one, as `Replaced` or `Suspect`.
-    pub fn mark(&mut self, kind: Kind) -> Result<(), Exit> {
+    pub fn mark(&mut self, kind: Kind) -> Result<(), Error> {
         let newest = self.snapshots().next_back().map(|it| it.timeline);
         let Some(timeline) = newest.filter(|it| self.find(kind, *it).is_none()) else {
             return Ok(());
@@ -163,17 +192,17 @@ impl Directory {
         let path = self.file(&entry);
         let made = whole_file::create(&path).and_then(|_| whole_file::sync(&self.path));
         self.entries.push(entry);
-        made.map_err(|error| failed(&path, &error))
+        made.map_err(|error| Error::io(&path, error))
     }
 
-    pub fn remove<'a>(&self, entries: impl IntoIterator<Item = &'a Entry>) -> Result<(), Exit> {
+    pub fn remove<'a>(&self, entries: impl IntoIterator<Item = &'a Entry>) -> Result<(), Error> {
         let mut paths = entries.into_iter().map(|it| self.file(it));
-        paths.try_for_each(|path| fs::remove_file(&path).map_err(|error| failed(&path, &error)))
+        paths.try_for_each(|path| fs::remove_file(&path).map_err(|error| Error::io(&path, error)))
     }
 }
 
 /// Creates the directory if need be, and locks out other writers until the file is closed.
-pub fn lock_for_writing(path: &Path) -> Result<File, Exit> {
+pub fn lock_for_writing(path: &Path) -> Result<File, Error> {
     let take = || {
         let mut made = fs::DirBuilder::new();
         made.recursive(true).mode(0o700).create(path)?;
@@ -182,21 +211,9 @@ pub fn lock_for_writing(path: &Path) -> Result<File, Exit> {
         let file = whole_file::create(&path.join(LOCK))?;
         Ok(lock::hold(&file, LOCK_PATIENCE)?.then_some(file))
     };
-    let held = take().map_err(|error| failed(path, &error))?;
-    let what = "is in use by another `stoa backup run`; give each its own directory";
-    let held = held.ok_or_else(|| Exit::BadConfig(format!("{} {what}", path.display())))?;
+    let held = take().map_err(|error| Error::io(path, error))?;
+    let held = held.ok_or_else(|| Refusal::InUse(path.to_owned()))?;
     // Left by a killed process, if it exists.
     let _ = fs::remove_file(path.join(PART));
     Ok(held)
-}
-
-pub fn failed(path: &Path, error: &io::Error) -> Exit {
-    match error.kind() {
-        ErrorKind::NotFound
-        | ErrorKind::NotADirectory
-        | ErrorKind::AlreadyExists
-        | ErrorKind::PermissionDenied
-        | ErrorKind::ReadOnlyFilesystem => Exit::BadConfig(format!("{}: {error}", path.display())),
-        _ => Exit::of_io(&path.display().to_string(), error),
-    }
 }

@@ -5,9 +5,12 @@ use std::collections::HashMap;
 use crc32c::{crc32c, crc32c_append};
 use engine::format::kv_wire::KvFields;
 use engine::mvcc::hash::{HashFold, HashRecord};
+use proto::mvccpb::Event;
 use server::backup::etcd;
 use server::backup::file::SnapshotFile;
 use server::fatal::Exit;
+
+use super::replay;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hashed {
@@ -18,11 +21,16 @@ pub struct Hashed {
 /// Verifies `file`, and hashes it at its last revision as if it were compacted at `compacted`,
 /// which must not be below its own compaction revision.
 pub fn of(file: &SnapshotFile, compacted: i64) -> Result<Hashed, Exit> {
+    with_events(file, &[], compacted)
+}
+
+/// Like [`of`], as if `events` followed the file's records.
+pub fn with_events(file: &SnapshotFile, events: &[Event], compacted: i64) -> Result<Hashed, Exit> {
     file.verify()?;
     // The versions that the compaction left: those still current by key, and the others.
     let (mut current, mut replaced) = (HashMap::<Box<[u8]>, HashRecord>::new(), Vec::new());
     let (mut later, mut keys_added, mut last) = (Vec::new(), 0, compacted.max(1));
-    file.records(&mut |key, value| {
+    let mut visit = |key: &[u8], value: &[u8]| {
         let read = etcd::read_revision(key).zip(KvFields::read(value));
         let ((revision, is_delete), fields) = read.ok_or_else(|| file.bad_record(key))?;
         last = last.max(revision.main);
@@ -44,7 +52,9 @@ pub fn of(file: &SnapshotFile, compacted: i64) -> Result<Hashed, Exit> {
             current.insert(fields.key.into(), record);
         }
         Ok(())
-    })?;
+    };
+    file.records(&mut visit)?;
+    replay::as_records(events, &mut visit)?;
     let mut earlier = match (current.len() + replaced.len()) as i64 + keys_added {
         0 => replaced,
         _ => current.into_values().collect(),

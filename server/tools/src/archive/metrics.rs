@@ -12,6 +12,7 @@ use server::fatal::Exit;
 use server::metrics::page::Page;
 
 use super::directory::{Directory, Entry};
+use super::error::Error;
 use super::moment::Moment;
 
 /// Requests that are served at a time, each by a thread.
@@ -24,6 +25,8 @@ pub struct Metrics {
     revision: AtomicI64,
     complete_ms: AtomicU64,
     failures: AtomicU64,
+    verified_ms: AtomicU64,
+    faults: AtomicU64,
 }
 
 impl Metrics {
@@ -35,29 +38,31 @@ impl Metrics {
     }
 
     /// All up to `revision` is durable, which includes all that was written before `complete`.
-    pub fn archived(&self, revision: i64, complete: Moment) {
+    pub fn archived(&self, revision: i64, complete: Option<Moment>) {
         self.revision.store(revision, SeqCst);
-        self.complete_ms.fetch_max(complete.0, SeqCst);
+        if let Some(time) = complete {
+            self.complete_ms.store(time.0, SeqCst);
+        }
+    }
+
+    pub fn verified(&self, faults: usize) {
+        self.faults.store(faults as u64, SeqCst);
+        self.verified_ms.store(Moment::now().0, SeqCst);
     }
 
     /// Counts and logs a failure.
-    pub fn failed(&self, error: &Exit) {
-        let error = match error {
-            // The advice is for a server.
-            Exit::NoSpace(what) => format!("no space left for {what}"),
-            Exit::Corruption(what) => what.clone(),
-            other => other.to_string(),
-        };
-        tracing::warn!(error, "backup failed; will retry");
+    pub fn failed(&self, error: &Error) {
+        tracing::warn!(%error, "backup failed; will retry");
         self.failures.fetch_add(1, SeqCst);
     }
 
     /// Reads the directory, so that a snapshot counts only while it is there.
     fn page(&self) -> String {
         let directory = Directory::read(&self.dir).ok();
-        let snapshots = || directory.iter().flat_map(Directory::snapshots);
+        let snapshots = || directory.iter().flat_map(Directory::whole_snapshots);
         let time = |entry: Option<&Entry>| entry.map_or(0.0, |it| it.time.seconds());
-        let timeline = snapshots().next_back().map_or(0, |it| it.timeline);
+        let newest = directory.as_ref().and_then(|it| it.snapshots().next_back());
+        let timeline = newest.map_or(0, |it| it.timeline);
         let mut page = Page::default();
         page.gauge(
             "stoa_backup_last_success_timestamp_seconds",
@@ -87,6 +92,17 @@ impl Metrics {
             "stoa_backup_failures_total",
             "Failed snapshots and interruptions of the archive.",
             self.failures.load(SeqCst),
+        );
+        page.gauge(
+            "stoa_backup_last_verification_timestamp_seconds",
+            "When this process last finished verifying all files, or 0.",
+            Moment(self.verified_ms.load(SeqCst)).seconds(),
+        );
+        let help = "Faults that the last verification found.";
+        page.gauge(
+            "stoa_backup_verification_faults",
+            help,
+            self.faults.load(SeqCst),
         );
         page.finish()
     }

@@ -1,26 +1,19 @@
 //! `stoa backup restore`: finds the snapshot and the changes for a revision or a moment.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use clap::{Args, value_parser};
-use engine::auth::{Accounts, ROOT};
-use engine::node::shared::alarms::ALARM_CORRUPT;
+use engine::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
 use server::backup::records;
 use server::backup::restore::{self, RestoreArgs};
-use server::fatal::Exit;
 
 use super::directory::{Directory, Entry};
+use super::error::{Error, Refusal};
+use super::later::Later;
 use super::moment::Moment;
 use super::replay::{self, Replay};
-use super::snapshot::{AuthState, auth_state};
+use super::sighting::{self, Sighting};
 use super::{report, timelines};
-
-/// A moment is refused if the cluster was last seen this long before, and has changed since.
-const UNSEEN_MAX: Duration = Duration::from_secs(3);
-
-/// For a lease that ended before the backup could ask for its TTL.
-const UNKNOWN_TTL_S: i64 = 60;
 
 /// What to restore.
 #[derive(Debug, Args)]
@@ -40,20 +33,38 @@ pub struct Wanted {
     compact_revision: Option<i64>,
 }
 
-/// Restores from the newest snapshot that serves, and returns a summary.
-pub fn restore(args: &RestoreArgs, wanted: &Wanted) -> Result<String, Exit> {
-    let (directory, _hold) = Directory::read_and_hold(&args.file)?;
-    let (timeline, revision) = wanted.find(&directory)?;
-    if wanted.compact_revision > Some(revision) {
-        let what = format!("--compact-revision is above the revision to restore, {revision}");
-        return Err(Exit::BadConfig(what));
+/// Where in a backup that is.
+#[derive(Clone, Copy)]
+struct Point {
+    timeline: u32,
+    revision: i64,
+    moment: Option<(Moment, Sighting)>,
+}
+
+impl Point {
+    fn follows(&self, snapshot: &Entry) -> bool {
+        let is_later = |(time, seen): (Moment, Sighting)| {
+            snapshot.sequence <= seen.place.0 || snapshot.time <= time
+        };
+        snapshot.timeline == self.timeline
+            && snapshot.revision <= self.revision
+            && self.moment.is_none_or(is_later)
     }
-    let mut warnings = wanted.check_latest(&directory, timeline, revision)?;
-    warnings.extend(timelines::suspicion(&directory, timeline));
+}
+
+/// Restores from the newest snapshot that serves, and returns a summary.
+pub fn restore(args: &RestoreArgs, wanted: &Wanted) -> Result<String, Error> {
+    let (directory, _hold) = Directory::read_and_hold(&args.file)?;
+    let mut warnings = Vec::new();
+    let point = wanted.find(&directory, &mut warnings)?;
+    if wanted.compact_revision > Some(point.revision) {
+        return Err(Refusal::CompactsAhead(point.revision).into());
+    }
+    warnings.extend(wanted.check_latest(&directory, point.timeline, point.revision)?);
+    warnings.extend(timelines::suspicion(&directory, point.timeline));
     let mut skipped = Vec::new();
-    let serves = |it: &&Entry| it.timeline == timeline && wanted.may_use(it);
-    for snapshot in directory.snapshots().rev().filter(serves) {
-        match wanted.restore_from(args, &directory, snapshot, revision) {
+    for snapshot in directory.snapshots().rev().filter(|it| point.follows(it)) {
+        match wanted.restore_from(args, &directory, snapshot, point) {
             Ok((summary, more)) => {
                 let warnings = warnings
                     .iter()
@@ -62,21 +73,15 @@ pub fn restore(args: &RestoreArgs, wanted: &Wanted) -> Result<String, Exit> {
                 let notes = skipped.iter().map(|why| format!("skipped {why}\n"));
                 return Ok(notes.chain([summary]).chain(warnings).collect());
             }
-            Err(Exit::BadSnapshot(why)) => skipped.push(why),
+            Err(error) if error.is_damage() => skipped.push(error.to_string()),
             Err(other) => return Err(other),
         }
     }
     skipped.dedup();
-    Err(Exit::BadSnapshot(skipped.join("; ")))
+    Err(Error::Faults(skipped))
 }
 
 impl Wanted {
-    fn may_use(&self, snapshot: &Entry) -> bool {
-        self.timeline.is_none_or(|it| it == snapshot.timeline)
-            && self.revision.is_none_or(|it| it >= snapshot.revision)
-            && self.time.is_none_or(|it| it >= snapshot.time)
-    }
-
     /// If the latest state is wanted, which is `revision` of timeline `latest`: warns of the
     /// timelines that it has replaced, and fails if one of them got further.
     fn check_latest(
@@ -84,7 +89,7 @@ impl Wanted {
         directory: &Directory,
         latest: u32,
         revision: i64,
-    ) -> Result<Vec<String>, Exit> {
+    ) -> Result<Vec<String>, Refusal> {
         if self.revision.is_some() || self.time.is_some() || self.timeline.is_some() {
             return Ok(Vec::new());
         }
@@ -94,9 +99,11 @@ impl Wanted {
                  {timeline}; for the data from before that, give --timeline {timeline}"
             );
             match last > revision {
-                true => Err(Exit::BadConfig(format!(
-                    "{what}; for its later data, at revision {revision}, give --timeline {latest}"
-                ))),
+                true => Err(Refusal::WentBack {
+                    what,
+                    timeline: latest,
+                    revision,
+                }),
                 false => Ok(what),
             }
         };
@@ -107,28 +114,11 @@ impl Wanted {
             .collect()
     }
 
-    /// The timeline and the revision.
-    fn find(&self, directory: &Directory) -> Result<(u32, i64), Exit> {
-        let usable = directory.snapshots().filter(|it| self.may_use(it));
-        let newest: BTreeMap<_, _> = usable.map(|it| (it.timeline, it)).collect();
-        let mut found = Vec::new();
-        for (timeline, snapshot) in newest.into_iter().rev() {
-            let mut replay = Replay::after(directory, snapshot);
-            match self.seek(&mut replay) {
-                // Damage that ended an earlier timeline does not stand in the way of a later one.
-                Err(Exit::BadSnapshot(_)) if !found.is_empty() => {}
-                Err(Exit::BadSnapshot(why)) => {
-                    return Err(Exit::BadSnapshot(format!(
-                        "{why}; the last before that is --timeline {timeline} --revision {}",
-                        replay.revision
-                    )));
-                }
-                revision => found.extend(revision?.map(|revision| (timeline, revision))),
-            }
-            if self.revision.is_none() {
-                break;
-            }
-        }
+    fn find(&self, directory: &Directory, warnings: &mut Vec<String>) -> Result<Point, Error> {
+        let found = match self.time {
+            Some(time) => Vec::from_iter(self.find_moment(directory, time, warnings)?),
+            None => self.find_revision(directory)?,
+        };
         let what = match (&found[..], self.revision, self.time) {
             ([only], ..) => return Ok(*only),
             ([], Some(revision), _) => format!("revision {revision} is not in the backup"),
@@ -136,20 +126,64 @@ impl Wanted {
             ([], ..) => "there is no such timeline".to_owned(),
             _ => "several timelines have this revision, so choose one with --timeline".to_owned(),
         };
-        let windows = report::windows(directory)?;
-        let windows: Vec<_> = windows.iter().map(ToString::to_string).collect();
-        Err(Exit::BadConfig(format!("{what}; {}", windows.join("; "))))
+        let windows = report::windows(directory)?
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        Err(Refusal::Outside { what, windows }.into())
     }
 
-    /// The wanted revision, if `replay` reaches it.
-    fn seek(&self, replay: &mut Replay<'_>) -> Result<Option<i64>, Exit> {
-        let revision = match (self.revision, self.time) {
-            (None, None) => return replay.finish().map(|()| Some(replay.revision)),
-            (None, Some(time)) => revision_at(replay, time)?,
-            (revision, _) => revision,
+    fn may_use(&self, snapshot: &Entry) -> bool {
+        self.timeline.is_none_or(|it| it == snapshot.timeline)
+            && self.revision.is_none_or(|it| it >= snapshot.revision)
+            && self.time.is_none_or(|it| it >= snapshot.time)
+    }
+
+    /// The wanted revision in each timeline that has it, or else the latest.
+    fn find_revision(&self, directory: &Directory) -> Result<Vec<Point>, Error> {
+        let usable = directory.snapshots().filter(|it| self.may_use(it));
+        let newest: BTreeMap<_, _> = usable.map(|it| (it.timeline, it)).collect();
+        let (mut found, wanted) = (Vec::new(), self.revision.unwrap_or(i64::MAX));
+        for (timeline, snapshot) in newest.into_iter().rev() {
+            let point = |revision| Point {
+                timeline,
+                revision,
+                moment: None,
+            };
+            match seek(directory, snapshot, |it| it.revision >= wanted) {
+                // Damage that ended an earlier timeline does not stand in the way of a later one.
+                Err(error) if error.is_damage() && !found.is_empty() => {}
+                last if self.revision.is_none() => return Ok(vec![point(last?)]),
+                last => found.extend((last? >= wanted).then(|| point(wanted))),
+            }
+        }
+        Ok(found)
+    }
+
+    fn find_moment(
+        &self,
+        directory: &Directory,
+        time: Moment,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<Point>, Error> {
+        let seen = sighting::at(directory, time, self.timeline, warnings);
+        let Ok(Some(seen)) = seen else {
+            // Damage may be the cause.
+            if let Some(snapshot) = directory.snapshots().rfind(|it| self.may_use(it)) {
+                seek(directory, snapshot, |it| it.time >= time)?;
+            }
+            return seen.map(|_| None);
         };
-        while Some(replay.revision) < revision && replay.next()?.is_some() {}
-        Ok(revision.filter(|it| *it <= replay.revision))
+        let point = Point {
+            timeline: seen.timeline,
+            revision: seen.revision,
+            moment: Some((time, seen)),
+        };
+        let Some(snapshot) = directory.snapshots().rfind(|it| point.follows(it)) else {
+            return Ok(None);
+        };
+        let last = seek(directory, snapshot, |it| it.revision >= seen.revision)?;
+        Ok((last >= seen.revision).then_some(point))
     }
 
     /// Returns a summary and warnings.
@@ -158,144 +192,84 @@ impl Wanted {
         args: &RestoreArgs,
         directory: &Directory,
         snapshot: &Entry,
-        revision: i64,
-    ) -> Result<(String, Vec<String>), Exit> {
+        Point {
+            timeline,
+            revision,
+            moment,
+        }: Point,
+    ) -> Result<(String, Vec<String>), Error> {
         let file = replay::open_at(directory, snapshot, revision)?;
         let saved = records::read_end(&file)?;
         if self.compact_revision.is_some_and(|it| it < saved.compacted) {
-            return Err(file.bad(&format!("it is compacted at {}", saved.compacted)));
+            return Err(file
+                .bad(&format!("it is compacted at {}", saved.compacted))
+                .into());
         }
-        let later = Later::read(Replay::after(directory, snapshot), revision, self.time)?;
+        let later = Later::read(
+            Replay::after(directory, snapshot),
+            &saved.leases,
+            revision,
+            moment,
+        )?;
         let (is_enabled, mut warnings) = later.authentication(&saved.accounts);
+        let is_exact = moment.is_none_or(|(time, seen)| time == seen.time);
+        let leases = later
+            .leases
+            .settle(&file, is_exact.then_some(revision), &mut warnings)?;
         let mut summary = restore::run_from(args, &file, |end| {
-            end.accounts.is_enabled = is_enabled;
+            (end.accounts.is_enabled, end.leases) = (is_enabled, leases);
             let compacted = self.compact_revision.unwrap_or(later.compacted);
             if compacted > end.compacted.max(0) {
                 end.compacted = compacted;
             }
-            let mut leases: BTreeMap<_, _> = end.leases.drain(..).collect();
-            for id in &later.leases {
-                let ttl = later.ttls.get(id).or(leases.get(id)).copied();
-                leases.insert(*id, ttl.unwrap_or(UNKNOWN_TTL_S));
-            }
-            end.leases.extend(leases);
         })?;
-        let (timeline, name) = (snapshot.timeline, snapshot.name());
+        let name = snapshot.name();
         summary += &format!("restored revision {revision} of timeline {timeline}, from {name}\n");
-        if saved.alarms.iter().any(|it| it.1 == ALARM_CORRUPT) {
-            let what = "that snapshot was taken under a CORRUPT alarm, so writes are refused; \
-                        check the data, then run `etcdctl alarm disarm`";
+        if self.revision.is_none() && moment.is_none() && later.reached > revision {
+            let reached = later.reached;
+            warnings.push(format!(
+                "the cluster had reached revision {reached} when the backup ended"
+            ));
+        }
+        if later.is_unconfirmed {
+            let what = "the last changes come from a member with damaged pages, which could not \
+                        prove by its hash that it had the same history";
             warnings.push(what.to_owned());
+        }
+        for (alarm, name) in [(ALARM_CORRUPT, "CORRUPT"), (ALARM_NO_SPACE, "NOSPACE")] {
+            if saved.alarms.iter().any(|it| it.1 == alarm) {
+                warnings.push(format!(
+                    "that snapshot was taken under a {name} alarm, so writes are refused; check \
+                     the data, then run `etcdctl alarm disarm`"
+                ));
+            }
         }
         Ok((summary, warnings))
     }
 }
 
-/// The revision at which the cluster was last seen up to `time`. `None` if the timeline ends first.
-fn revision_at(replay: &mut Replay<'_>, time: Moment) -> Result<Option<i64>, Exit> {
-    let (mut seen, mut revision) = (replay.time, replay.revision);
-    while seen < time {
-        let Some(batch) = replay.next()? else {
-            return Ok(None);
-        };
-        if replay.time <= time {
-            (seen, revision) = (replay.time, revision.max(batch.revision));
-        } else if batch.revision <= revision || time.since(seen) <= UNSEEN_MAX {
-            break;
-        } else {
-            return Err(Exit::BadConfig(format!(
-                "the backup did not see the cluster between {seen} (revision {revision}) and {} \
-                 (revision {}); give one of these times, or a --revision",
-                replay.time, batch.revision
-            )));
+/// Reads the changes after `snapshot` until `is_there` or their end, and returns the last revision.
+fn seek(
+    directory: &Directory,
+    snapshot: &Entry,
+    is_there: impl Fn(&Replay<'_>) -> bool,
+) -> Result<i64, Error> {
+    let mut replay = Replay::after(directory, snapshot);
+    while !is_there(&replay) {
+        match replay.next() {
+            Ok(Some(_)) => {}
+            Ok(None) => break,
+            Err(cause) if cause.is_damage() => {
+                let (cause, timeline, revision) =
+                    (cause.into(), snapshot.timeline, replay.revision);
+                return Err(Error::EndsEarly {
+                    cause,
+                    timeline,
+                    revision,
+                });
+            }
+            Err(other) => return Err(other),
         }
     }
-    Ok(Some(revision))
-}
-
-/// What changed after a snapshot, beside the keys.
-#[derive(Default)]
-struct Later {
-    compacted: i64,
-    /// As in `Batch`: when last seen, and when next seen if the state in question lies between.
-    auth: Vec<(u64, Option<bool>)>,
-    /// The leases of the keys that were written since and still exist.
-    leases: BTreeSet<i64>,
-    ttls: BTreeMap<i64, i64>,
-}
-
-impl Later {
-    /// The last state that was seen up to `revision` and `time`.
-    fn read(mut replay: Replay<'_>, revision: i64, time: Option<Moment>) -> Result<Self, Exit> {
-        let (mut later, mut attached) = (Self::default(), HashMap::new());
-        // Stands for the snapshot.
-        later.auth.push((0, Some(false)));
-        while replay.revision <= revision {
-            let (is_behind, seen) = (replay.revision < revision, replay.time);
-            let batch = match replay.next() {
-                Ok(Some(batch)) => batch,
-                Err(error) if replay.revision < revision => return Err(error),
-                _ => break,
-            };
-            let auth = (batch.auth_revision, batch.auth_enabled);
-            let is_unseen = time.is_some_and(|time| time.since(seen) > UNSEEN_MAX);
-            if batch.revision <= revision && time.is_none_or(|time| replay.time <= time) {
-                later.compacted = later.compacted.max(batch.compacted);
-                later.auth = vec![auth];
-            } else if is_behind || is_unseen || (time.is_none() && batch.events.is_empty()) {
-                later.auth.push(auth);
-            }
-            let pairs = batch.events.iter().filter_map(|event| event.kv.as_ref());
-            for kv in pairs.take_while(|kv| kv.mod_revision <= revision) {
-                match kv.lease {
-                    0 => attached.remove(&kv.key[..]),
-                    lease => attached.insert(kv.key.to_vec(), lease),
-                };
-                later.ttls.extend(batch.leases.get_key_value(&kv.lease));
-            }
-        }
-        later.leases = attached.into_values().collect();
-        Ok(later)
-    }
-
-    /// Whether to enable authentication over the snapshot's users, and what that gets wrong.
-    fn authentication(&self, saved: &Accounts) -> (bool, Vec<String>) {
-        let then = auth_state(saved);
-        // The first batches may be older than the snapshot.
-        let state = |it: &(u64, Option<bool>)| then.max((it.0, it.1.unwrap_or(then.1)));
-        let states: Vec<AuthState> = self.auth.iter().map(state).collect();
-        let is_unknown = |it: &(u64, Option<bool>)| {
-            it.1.is_none() && (it.0 == 0 || it.0 > then.0 || saved.users.contains_key(ROOT))
-        };
-        // In doubt, it is on.
-        let was_on = states.iter().any(|it| it.1);
-        let root = saved.users.get(ROOT);
-        let can_be_on = root.is_some_and(|it| it.roles.iter().any(|role| role == ROOT));
-        let is_on = was_on && (then.1 || can_be_on);
-        let warnings = [
-            (
-                states.iter().any(|it| it.0 > then.0),
-                "users and roles are that snapshot's, and had changed since",
-            ),
-            (
-                was_on && !is_on,
-                "authentication was on, but is OFF, since that snapshot has no root user; add one \
-                 and run `etcdctl auth enable` before clients connect",
-            ),
-            (
-                is_on != then.1,
-                match is_on {
-                    true => "authentication is on: it was enabled after that snapshot",
-                    false => "authentication is off: it was disabled after that snapshot",
-                },
-            ),
-            (
-                !was_on && self.auth.last().is_some_and(is_unknown),
-                "authentication is off as in that snapshot; the backup does not know whether it \
-                 was enabled since",
-            ),
-        ];
-        let warnings = warnings.into_iter().filter(|it| it.0);
-        (is_on, warnings.map(|it| it.1.to_owned()).collect())
-    }
+    Ok(replay.revision)
 }

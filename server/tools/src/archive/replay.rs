@@ -9,8 +9,9 @@ use server::backup::file::{SnapshotFile, Visit};
 use server::fatal::Exit;
 
 use super::directory::{Directory, Entry};
+use super::error::Error;
 use super::moment::Moment;
-use super::segment::{Batch, Reader};
+use super::segment::{Batch, Place, Reader};
 
 pub struct Replay<'a> {
     directory: &'a Directory,
@@ -41,22 +42,17 @@ impl<'a> Replay<'a> {
     ///
     /// # Errors
     /// Revisions are damaged or missing, and no later segment has them again.
-    pub fn next(&mut self) -> Result<Option<Batch>, Exit> {
+    pub fn next(&mut self) -> Result<Option<Batch>, Error> {
         let mut read = self.read();
         loop {
-            if matches!(read, Ok(Some(_)) | Err(Exit::NewerFormat { .. })) {
+            if matches!(read, Ok(Some(_)) | Err(Error::NewerFormat { .. })) {
                 return read;
             }
             let Some(next) = self.segments.as_slice().first().copied() else {
                 return read;
             };
             let Some(entry) = self.segments.find(|it| it.revision <= self.revision) else {
-                let (file, first) = (self.directory.file(&next), self.revision + 1);
-                return read.and(Err(Exit::BadSnapshot(format!(
-                    "revisions {first} to {} are missing before {}",
-                    next.revision,
-                    file.display()
-                ))));
+                return read.and(Err(self.missing(next.revision)));
             };
             read = Reader::open(self.directory, &entry).and_then(|reader| {
                 self.reader = Some(reader);
@@ -65,17 +61,27 @@ impl<'a> Replay<'a> {
         }
     }
 
+    /// That of the last batch.
+    pub fn place(&self) -> Place {
+        self.reader.as_ref().map_or((0, 0), Reader::place)
+    }
+
+    fn missing(&self, last: i64) -> Error {
+        let (dir, first) = (self.directory.path.clone(), self.revision + 1);
+        Error::Missing { dir, first, last }
+    }
+
     /// Reads on to the end of the timeline.
-    pub fn finish(&mut self) -> Result<(), Exit> {
+    pub fn finish(&mut self) -> Result<(), Error> {
         while self.next()?.is_some() {}
         Ok(())
     }
 
-    fn read(&mut self) -> Result<Option<Batch>, Exit> {
+    fn read(&mut self) -> Result<Option<Batch>, Error> {
         let Some(reader) = &mut self.reader else {
             return Ok(None);
         };
-        let Some(mut batch) = reader.next()? else {
+        let Some(mut batch) = reader.next_batch()? else {
             return Ok(None);
         };
         batch.events.retain(|it| revision_of(it) > self.revision);
@@ -86,45 +92,47 @@ impl<'a> Replay<'a> {
             }
             last = revision;
         }
-        (self.revision, self.time) = (last, self.time.max(Moment(batch.time_ms)));
+        (self.revision, self.time) = (last, Moment(batch.time_ms));
         Ok(Some(batch))
     }
 
-    /// Visits the changes up to `last` as the records that etcd would have stored.
     fn records(mut self, last: i64, visit: Visit<'_>) -> Result<(), Exit> {
-        let (mut at, mut value) = (Revision::default(), Vec::new());
         while self.revision < last {
-            let Some(batch) = self.next()? else {
-                let (first, path) = (self.revision + 1, self.directory.path.display());
-                let what = format!("revisions {first} to {last} are missing in {path}");
-                return Err(Exit::BadSnapshot(what));
-            };
-            for event in batch.events {
-                let is_delete = event.r#type() == EventType::Delete;
-                let Some(kv) = event.kv.filter(|kv| kv.mod_revision <= last) else {
-                    break;
-                };
-                at = match kv.mod_revision == at.main {
-                    true => Revision::new(at.main, at.sub + 1),
-                    false => Revision::new(kv.mod_revision, 0),
-                };
-                value.clear();
-                let fields = KvFields {
-                    key: &kv.key,
-                    create_revision: kv.create_revision,
-                    // A stored delete has only its key.
-                    mod_revision: if is_delete { 0 } else { kv.mod_revision },
-                    version: kv.version,
-                    value: &kv.value,
-                    lease: kv.lease,
-                };
-                fields.write(&mut value);
-                let (key, len) = etcd::revision_key(at, is_delete);
-                visit(&key[..len], &value)?;
-            }
+            let mut batch = self.next()?.ok_or_else(|| self.missing(last))?;
+            batch.events.retain(|it| revision_of(it) <= last);
+            as_records(&batch.events, visit)?;
         }
         Ok(())
     }
+}
+
+/// Visits the events of whole revisions as the records that etcd would have stored.
+pub fn as_records(events: &[Event], visit: Visit<'_>) -> Result<(), Exit> {
+    let (mut at, mut value) = (Revision::default(), Vec::new());
+    for event in events {
+        let is_delete = event.r#type() == EventType::Delete;
+        let Some(kv) = &event.kv else {
+            break;
+        };
+        at = match kv.mod_revision == at.main {
+            true => Revision::new(at.main, at.sub + 1),
+            false => Revision::new(kv.mod_revision, 0),
+        };
+        value.clear();
+        let fields = KvFields {
+            key: &kv.key,
+            create_revision: kv.create_revision,
+            // A stored delete has only its key.
+            mod_revision: if is_delete { 0 } else { kv.mod_revision },
+            version: kv.version,
+            value: &kv.value,
+            lease: kv.lease,
+        };
+        fields.write(&mut value);
+        let (key, len) = etcd::revision_key(at, is_delete);
+        visit(&key[..len], &value)?;
+    }
+    Ok(())
 }
 
 /// Opens `snapshot`, still unverified, with the changes up to `revision` after its records.
@@ -132,8 +140,8 @@ pub fn open_at(
     directory: &Directory,
     snapshot: &Entry,
     revision: i64,
-) -> Result<SnapshotFile, Exit> {
-    let file = SnapshotFile::open_unverified(&directory.file(snapshot), false, true)?;
+) -> Result<SnapshotFile, Error> {
+    let file = directory.open_snapshot(snapshot)?;
     let (directory, snapshot) = (directory.clone(), *snapshot);
     let changes =
         move |visit: Visit<'_>| Replay::after(&directory, &snapshot).records(revision, visit);

@@ -1,19 +1,16 @@
-//! `stoa backup list` and `stoa backup verify`: what a directory can restore.
+//! `stoa backup list`: what a directory can restore.
 
 use std::fmt;
 
 use clap::ValueEnum;
 use serde_json::json;
-use server::backup::records;
-use server::fatal::Exit;
 
-use super::directory::{Directory, Entry, Kind};
+use super::directory::{Directory, Entry};
+use super::error::Error;
 use super::moment::Moment;
-use super::replay::{self, Replay};
-use super::segment::Reader;
-use super::{hash, timelines};
+use super::replay::Replay;
+use super::timelines;
 use crate::snapshot::status;
-use crate::subcommand::print;
 
 /// Output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -31,7 +28,7 @@ pub struct Window {
     last_revision: i64,
     last_time: Moment,
     /// Why it ends before its timeline does, or may hold wrong data.
-    damage: Option<String>,
+    pub damage: Option<String>,
 }
 
 impl fmt::Display for Window {
@@ -45,10 +42,10 @@ impl fmt::Display for Window {
     }
 }
 
-/// Reads all changes, but no snapshot.
-pub fn windows(directory: &Directory) -> Result<Vec<Window>, Exit> {
+/// Reads all changes, but of the snapshots only the beginning.
+pub fn windows(directory: &Directory) -> Result<Vec<Window>, Error> {
     let mut windows: Vec<Window> = Vec::new();
-    for snapshot in directory.snapshots() {
+    for snapshot in directory.whole_snapshots() {
         if let Some(last) = windows.last_mut()
             && last.snapshots[0].timeline == snapshot.timeline
             && last.last_revision >= snapshot.revision
@@ -68,18 +65,23 @@ pub fn windows(directory: &Directory) -> Result<Vec<Window>, Exit> {
 }
 
 /// Tells damage, after which a report goes on, from other errors.
-fn damage(result: Result<(), Exit>) -> Result<Option<String>, Exit> {
+pub fn damage(result: Result<(), Error>) -> Result<Option<String>, Error> {
     match result {
-        Err(Exit::BadSnapshot(why) | Exit::DiskFailed(why)) => Ok(Some(why)),
+        Err(error) if error.is_damage() => Ok(Some(error.to_string())),
         other => other.map(|()| None),
     }
 }
 
-pub fn list(directory: &Directory, form: Form) -> Result<String, Exit> {
+pub fn list(directory: &Directory, form: Form) -> Result<String, Error> {
     let (windows, bytes) = (windows(directory)?, directory.bytes());
+    let damaged = directory
+        .snapshots()
+        .filter_map(|it| directory.open_snapshot(it).err());
+    let damaged: Vec<_> = damaged.map(|it| it.to_string()).collect();
     if form == Form::Json {
         let windows: Vec<_> = windows.iter().map(to_json).collect();
-        return Ok(json!({ "windows": windows, "bytes": bytes }).to_string() + "\n");
+        let list = json!({ "windows": windows, "damaged_snapshots": damaged, "bytes": bytes });
+        return Ok(list.to_string() + "\n");
     }
     let (mut text, replaced) = (String::new(), timelines::replaced(directory));
     for (at, window) in windows.iter().enumerate() {
@@ -95,6 +97,7 @@ pub fn list(directory: &Directory, form: Form) -> Result<String, Exit> {
             text += &format!("gap: nothing between {from} and {to} can be restored\n");
         }
     }
+    text.extend(damaged.iter().map(|it| format!("damaged: {it}\n")));
     Ok(text + &format!("{} in all\n", status::human(bytes)))
 }
 
@@ -109,54 +112,4 @@ fn to_json(window: &Window) -> serde_json::Value {
         "snapshots": window.snapshots.iter().map(Entry::name).collect::<Vec<_>>(),
         "damage": window.damage,
     })
-}
-
-/// Reads every file, and checks that the changes lead from each snapshot to the next.
-pub fn verify(directory: &Directory) -> Result<String, Exit> {
-    let (mut faults, mut previous) = (Vec::new(), None);
-    for entry in &directory.entries {
-        let checked = match entry.kind {
-            Kind::Snapshot => check_snapshot(directory, entry, &mut previous),
-            Kind::Changes => Reader::open(directory, entry).and_then(|mut reader| {
-                while reader.next()?.is_some() {}
-                Ok(())
-            }),
-            Kind::Replaced | Kind::Suspect => Ok(()),
-        };
-        faults.extend(damage(checked)?);
-    }
-    let windows = windows(directory)?;
-    faults.extend(windows.iter().filter_map(|it| it.damage.clone()));
-    faults.sort();
-    faults.dedup();
-    match faults.is_empty() {
-        true => Ok(format!("{} files are intact\n", directory.entries.len())),
-        false => Err(Exit::BadSnapshot(faults.join("; "))),
-    }
-}
-
-/// `previous` is the last intact snapshot, and is updated.
-fn check_snapshot(
-    directory: &Directory,
-    entry: &Entry,
-    previous: &mut Option<Entry>,
-) -> Result<(), Exit> {
-    let file = replay::open_at(directory, entry, entry.revision)?;
-    file.verify()?;
-    let compacted = records::read_end(&file)?.compacted;
-    let found = hash::of(&file, compacted)?;
-    if found.revision != entry.revision {
-        return Err(file.bad(&format!("it holds revision {}", found.revision)));
-    }
-    let (name, hash) = (entry.name(), found.hash);
-    print(&format!("{name}: hash {hash}, compacted at {compacted}\n"));
-    let previous = previous.replace(*entry);
-    if let Some(previous) = previous.filter(|it| it.timeline == entry.timeline) {
-        let replayed = replay::open_at(directory, &previous, entry.revision)?;
-        if hash::of(&replayed, compacted)? != found {
-            let what = format!("it differs from {} with its changes", previous.name());
-            return Err(file.bad(&what));
-        }
-    }
-    Ok(())
 }

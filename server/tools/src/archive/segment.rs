@@ -11,9 +11,9 @@
 //! the changes follow (8). Each other one is a [`Batch`] in protobuf. A frame that is cut short, or
 //! ends in zeros from a sector's start to the end of the file, is a torn write and is ignored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
@@ -21,10 +21,10 @@ use bytes::{Buf, Bytes};
 use crc32c::crc32c;
 use prost::Message;
 use proto::mvccpb::Event;
-use server::fatal::Exit;
 use server::whole_file;
 
-use super::directory::{Directory, Entry, Kind, failed};
+use super::directory::{Directory, Entry, Kind};
+use super::error::Error;
 
 const MAGIC: &[u8] = b"STOACHNG";
 const VERSION: u32 = 1;
@@ -49,13 +49,48 @@ pub struct Batch {
     /// In the order of revisions and sub-revisions.
     #[prost(message, repeated, tag = "5")]
     pub events: Vec<Event>,
-    /// The granted TTLs of the events' leases, unless those were gone already.
+    /// The granted TTLs of new leases and of the events', unless those were gone already.
     #[prost(btree_map = "int64, int64", tag = "6")]
     pub leases: BTreeMap<i64, i64>,
     /// Whether authentication is enabled. etcd 3.4 does not tell, and earlier builds did not ask.
     #[prost(bool, optional, tag = "7")]
     pub auth_enabled: Option<bool>,
+    #[prost(message, optional, tag = "8")]
+    pub listing: Option<Listing>,
+    /// By how much the clock was set since this process made its last batch.
+    #[prost(sint64, tag = "9")]
+    pub clock_step_ms: i64,
+    /// No member could confirm by its hash that it continues the timeline.
+    #[prost(bool, tag = "10")]
+    pub is_unconfirmed: bool,
 }
+
+/// The IDs of the cluster's leases, as their difference from the last listing.
+#[derive(Clone, PartialEq, Message)]
+pub struct Listing {
+    /// `added` has all of them.
+    #[prost(bool, tag = "1")]
+    pub is_whole: bool,
+    #[prost(int64, repeated, tag = "2")]
+    pub added: Vec<i64>,
+    #[prost(int64, repeated, tag = "3")]
+    pub ended: Vec<i64>,
+}
+
+impl Listing {
+    pub fn apply(&self, leases: &mut BTreeSet<i64>) {
+        if self.is_whole {
+            leases.clear();
+        }
+        leases.extend(&self.added);
+        for id in &self.ended {
+            leases.remove(id);
+        }
+    }
+}
+
+/// Orders batches, whatever the clock did: the file's sequence number, and an offset in it.
+pub type Place = (u64, u64);
 
 fn header(entry: &Entry) -> Vec<u8> {
     let (timeline, revision) = (entry.timeline.to_le_bytes(), entry.revision.to_le_bytes());
@@ -76,7 +111,7 @@ pub struct Writer {
 
 impl Writer {
     /// Creates a segment for the changes after `revision`.
-    pub fn create(directory: &Directory, timeline: u32, revision: i64) -> Result<Self, Exit> {
+    pub fn create(directory: &Directory, timeline: u32, revision: i64) -> Result<Self, Error> {
         let entry = directory.next(Kind::Changes, timeline, revision);
         let path = directory.file(&entry);
         let create = || {
@@ -87,68 +122,87 @@ impl Writer {
         };
         let file = create().map_err(|error| {
             let _ = fs::remove_file(&path);
-            failed(&path, &error)
+            Error::io(&path, error)
         })?;
         Ok(Self { path, file })
     }
 
-    pub fn append(&self, batch: &Batch) -> Result<(), Exit> {
-        write_frame(&self.file, &batch.encode_to_vec()).map_err(|error| failed(&self.path, &error))
+    pub fn append(&self, batch: &Batch) -> Result<(), Error> {
+        let append = || match (&self.file).stream_position()? == self.file.metadata()?.len() {
+            true => write_frame(&self.file, &batch.encode_to_vec()),
+            false => Err(io::Error::other("another program has changed the file")),
+        };
+        append().map_err(|error| Error::io(&self.path, error))
     }
 
     /// Makes the batches durable. Fails if the file was deleted or replaced meanwhile.
-    pub fn sync(&self) -> Result<(), Exit> {
+    pub fn sync(&self) -> Result<(), Error> {
         let sync = || match self.path.metadata()?.ino() == self.file.metadata()?.ino() {
             true => self.file.sync_data(),
             false => Err(io::Error::other("the file was replaced")),
         };
-        sync().map_err(|error| failed(&self.path, &error))
+        sync().map_err(|error| Error::io(&self.path, error))
     }
 }
 
 /// Reads a segment up to where it ended when it was opened.
-pub struct Reader {
+pub struct Reader<R = BufReader<File>> {
     path: PathBuf,
-    file: io::Take<BufReader<File>>,
+    file: io::Take<R>,
+    sequence: u64,
     offset: u64,
 }
 
 impl Reader {
-    pub fn open(directory: &Directory, entry: &Entry) -> Result<Self, Exit> {
+    pub fn open(directory: &Directory, entry: &Entry) -> Result<Self, Error> {
         let path = directory.file(entry);
         let opened = File::open(&path).and_then(|file| Ok((file.metadata()?.len(), file)));
-        let (len, file) = opened.map_err(|error| failed(&path, &error))?;
+        let (len, file) = opened.map_err(|error| Error::io(&path, error))?;
+        Self::new(
+            path,
+            BufReader::with_capacity(64 << 10, file).take(len),
+            entry,
+        )
+    }
+}
+
+impl<R: BufRead> Reader<R> {
+    /// `file` must have as many bytes as its limit.
+    pub fn new(path: PathBuf, file: io::Take<R>, entry: &Entry) -> Result<Self, Error> {
         let mut reader = Self {
             path,
-            file: BufReader::with_capacity(64 << 10, file).take(len),
+            file,
+            sequence: entry.sequence,
             offset: 0,
         };
         let Some(found) = reader.frame()?.filter(|found| *found != header(entry)) else {
             return Ok(reader);
         };
         match found.strip_prefix(MAGIC).map(|mut it| it.try_get_u32_le()) {
-            Some(Ok(version)) if version > VERSION => Err(Exit::NewerFormat {
-                file: reader.path.display().to_string(),
-                what: format!(
-                    "format {version}, and this build reads up to {VERSION}; use the version that \
-                     wrote it"
-                ),
+            Some(Ok(version)) if version > VERSION => Err(Error::NewerFormat {
+                path: reader.path,
+                version,
             }),
             _ => Err(reader.damaged("the header does not match the file's name")),
         }
     }
 
-    pub fn next(&mut self) -> Result<Option<Batch>, Exit> {
+    /// Just after the last batch.
+    pub fn place(&self) -> Place {
+        (self.sequence, self.offset)
+    }
+
+    pub fn next_batch(&mut self) -> Result<Option<Batch>, Error> {
         let batch = self.frame()?.map(|it| Batch::decode(Bytes::from(it)));
         let invalid = |_| self.damaged(&format!("invalid batch before offset {}", self.offset));
         batch.transpose().map_err(invalid)
     }
 
-    pub fn damaged(&self, what: &str) -> Exit {
-        Exit::BadSnapshot(format!("{}: {what}", self.path.display()))
+    pub fn damaged(&self, what: &str) -> Error {
+        Error::damaged(&self.path, what)
     }
 
-    fn frame(&mut self) -> Result<Option<Vec<u8>>, Exit> {
+    fn frame(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let Some(head) = self.read(HEAD_BYTES)? else {
             return Ok(None);
         };
@@ -165,25 +219,25 @@ impl Reader {
     }
 
     /// `None`, now and from then on, if the file has fewer bytes left.
-    fn read(&mut self, len: usize) -> Result<Option<Vec<u8>>, Exit> {
+    fn read(&mut self, len: usize) -> Result<Option<Vec<u8>>, Error> {
         if self.file.limit() < len as u64 {
             self.file.set_limit(0);
             return Ok(None);
         }
         let mut bytes = vec![0; len];
         let read = self.file.read_exact(&mut bytes);
-        read.map_err(|error| failed(&self.path, &error))?;
+        read.map_err(|error| Error::damaged(&self.path, error.to_string()))?;
         self.offset += len as u64;
         Ok(Some(bytes))
     }
 
     /// Reads to the end, and fails unless a power loss explains the wrong checksum of `last`.
-    fn check_is_torn(&mut self, last: &[u8]) -> Result<(), Exit> {
+    fn check_is_torn(&mut self, last: &[u8]) -> Result<(), Error> {
         let in_sector = ((self.offset - 1) % SECTOR_BYTES + 1) as usize;
         let mut is_blank = last.iter().rev().take(in_sector).all(|byte| *byte == 0);
         while is_blank {
             let more = self.file.fill_buf();
-            let more = more.map_err(|error| failed(&self.path, &error))?;
+            let more = more.map_err(|error| Error::damaged(&self.path, error.to_string()))?;
             let len = more.len();
             if len == 0 {
                 return Ok(());

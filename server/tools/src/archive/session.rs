@@ -1,28 +1,27 @@
-//! Archives changes and takes the snapshots that are due, while the connection and the cluster's
-//! term last, and no member is found corrupt. After that the member may have other data, and `run`
-//! checks it again.
+//! Archives changes and takes the snapshots that are due, while the connection lasts and no member
+//! is found corrupt. After that the member may have other data, and `run` checks it again.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use client::Status;
-use futures::future::try_join_all;
 use futures::try_join;
 use prost::Message;
-use proto::etcdserverpb as pb;
 use runtime::timer::within;
-use server::config::duration;
-use server::fatal::Exit;
 
-use super::directory::{Directory, Entry};
+use super::directory::Directory;
+use super::error::Error;
+use super::listing::Lister;
 use super::metrics::Metrics;
-use super::moment::Moment;
+use super::moment::{Clock, Moment};
+use super::position::Position;
+use super::schedule::Schedule;
 use super::segment::{Batch, Writer};
+use super::settings::Settings;
 use super::snapshot::{AuthState, Job, Taken};
-use crate::remote::{Changes, Member, Members, Remote};
+use crate::remote::{self, Changes, Member, Members, Remote, needs_root};
 
 /// The least time between batches, and so the precision of a restore to a moment.
 const BATCH_TIME: Duration = Duration::from_millis(100);
@@ -31,65 +30,8 @@ const BATCH_BYTES: usize = 4 << 20;
 /// The time between syncs, and between the batches of an idle cluster.
 const SYNC_TIME: Duration = Duration::from_secs(1);
 
-const LEASE_CALLS_MAX: usize = 64;
-
-/// Changes of users and roles cause at most this many further snapshots in an interval.
-const EARLY_SNAPSHOTS_MAX: u32 = 4;
-
-/// The arguments of `stoa backup run`.
-#[derive(Debug, clap::Args)]
-pub struct Settings {
-    /// The backup directory; created if it is missing.
-    pub dir: PathBuf,
-    /// Time between snapshots.
-    #[arg(long, env = "STOA_BACKUP_INTERVAL", value_name = "TIME")]
-    #[arg(default_value = "1h", value_parser = at_least_a_second)]
-    pub interval: Duration,
-    /// How far back a restore must be able to go.
-    #[arg(long, env = "STOA_BACKUP_RETENTION", value_name = "TIME")]
-    #[arg(default_value = "24h", value_parser = at_least_a_second)]
-    pub retention: Duration,
-    /// Serve /metrics on this address.
-    #[arg(long, env = "STOA_BACKUP_LISTEN_METRICS", value_name = "HOST:PORT")]
-    pub listen_metrics: Option<String>,
-    #[command(flatten)]
-    pub cluster: client::Options,
-}
-
-fn at_least_a_second(text: &str) -> Result<Duration, String> {
-    let time = match text.strip_suffix('d').map(str::parse::<u16>) {
-        Some(Ok(days)) => Duration::from_hours(24 * u64::from(days)),
-        _ => duration::parse(text)?,
-    };
-    let time = Some(time).filter(|time| time.as_secs() > 0);
-    time.ok_or_else(|| "must be at least 1s".to_owned())
-}
-
-/// The end of a timeline, which the cluster is known to continue.
-pub struct Position {
-    /// The member to follow, as it was before that was checked.
-    pub member: Member,
-    /// The members that were found to have other data.
-    pub differing: Vec<u64>,
-    /// The newest snapshot, and its users.
-    pub snapshot: Entry,
-    pub auth: AuthState,
-    /// The last revision in the backup.
-    pub revision: i64,
-}
-
-impl Position {
-    fn check_same(&self, now: &pb::ResponseHeader) -> Result<(), Status> {
-        let known = (self.member.header.cluster_id, self.member.header.raft_term);
-        match (now.cluster_id, now.raft_term) == known {
-            true => Ok(()),
-            false => Err(Status::unavailable("the cluster's leader has changed")),
-        }
-    }
-}
-
 enum NextSnapshot {
-    NotBefore(Instant),
+    Waiting,
     Running(Job),
     /// Waits for the changes to reach its revision.
     Taken(Taken),
@@ -98,6 +40,8 @@ enum NextSnapshot {
 pub struct Session<'a> {
     settings: &'a Settings,
     metrics: &'a Metrics,
+    schedule: &'a mut Schedule,
+    clock: &'a mut Clock,
     remote: Rc<Remote>,
     at: Position,
     segment: Writer,
@@ -106,33 +50,45 @@ pub struct Session<'a> {
     auth: Option<AuthState>,
     /// The last batch that was written, without its events.
     written: Option<Batch>,
-    /// When a change of users may next cause a snapshot.
-    early_from: Instant,
-    /// The wait after the next failed snapshot.
-    retry_after: Duration,
+    lister: Lister,
+    /// The files that a restore of the latest state needs, with sizes that they have had.
+    needed: Vec<(PathBuf, u64)>,
+    /// The backup has all that was written before this time.
+    pub complete: Option<Moment>,
 }
 
 impl<'a> Session<'a> {
-    pub fn new(settings: &'a Settings, metrics: &'a Metrics, at: Position) -> Result<Self, Exit> {
+    pub fn new(
+        settings: &'a Settings,
+        metrics: &'a Metrics,
+        schedule: &'a mut Schedule,
+        clock: &'a mut Clock,
+        at: Position,
+    ) -> Result<Self, Error> {
         let directory = Directory::read(&settings.dir)?;
         Ok(Self {
             segment: Writer::create(&directory, at.snapshot.timeline, at.revision)?,
             settings,
             metrics,
             remote: at.member.remote.clone(),
+            schedule,
+            clock,
+            lister: Lister::new(&at.leases),
+            needed: directory.needed_by(&at.snapshot),
             at,
             compacted: 0,
             auth: None,
             written: None,
-            early_from: Instant::now(),
-            retry_after: SYNC_TIME,
+            complete: None,
         })
     }
 
-    pub async fn run(mut self) -> Result<Infallible, Exit> {
+    pub async fn run(&mut self) -> Result<Infallible, Error> {
         let ended = self.follow().await;
         // The first error is the one to report.
-        if let Some(mut last) = self.written.filter(|_| self.remote.is_locked_out()) {
+        if let Err(Error::Remote(remote::Error::Call { status, .. })) = &ended
+            && let Some(mut last) = self.written.take_if(|_| needs_root(status))
+        {
             // A restore of the latest state must not turn authentication off in silence.
             last.auth_enabled = Some(true);
             let _ = self.segment.append(&last);
@@ -141,33 +97,39 @@ impl<'a> Session<'a> {
         ended
     }
 
-    async fn follow(&mut self) -> Result<Infallible, Exit> {
+    async fn follow(&mut self) -> Result<Infallible, Error> {
         let remote = self.remote.clone();
-        let lost = |status: Status| remote.exit(&status);
+        let lost = |status: Status| remote.error(&status);
         let stream = Member::connect(self.at.member.options.clone()).await?;
         self.at.check_same(&stream.header).map_err(lost)?;
         let changes = Changes::through(stream.remote, remote.clone(), self.at.revision);
         let mut last_auth = None;
         let mut sync_at = Instant::now();
-        let mut next = NextSnapshot::NotBefore(sync_at);
+        let mut next = NextSnapshot::Waiting;
         // A revision that the cluster had and the backup lacks, with its time.
-        let (mut awaited, mut complete) = (None, Moment::default());
+        let mut awaited = None;
         loop {
             let mut batch = self.gather(&changes, sync_at).await.map_err(lost)?;
             self.describe(&mut batch).await.map_err(lost)?;
             self.segment.append(&batch)?;
             let seen = (batch.revision, Moment(batch.time_ms));
-            (batch.events, batch.leases) = Default::default();
+            (
+                batch.events,
+                batch.leases,
+                batch.listing,
+                batch.clock_step_ms,
+            ) = Default::default();
             self.written = Some(batch);
             for (revision, time) in awaited.take().into_iter().chain([seen]) {
                 match revision <= self.at.revision {
-                    true => complete = time,
+                    true => self.complete = Some(time),
                     false => awaited = awaited.or(Some((revision, time))),
                 }
             }
             if Instant::now() >= sync_at {
                 self.segment.sync()?;
-                self.metrics.archived(self.at.revision, complete);
+                self.metrics.archived(self.at.revision, self.complete);
+                self.check_files();
                 self.check_alarms().await?;
                 let auth = self.auth;
                 // Users are mostly changed by several calls in a row.
@@ -202,21 +164,11 @@ impl<'a> Session<'a> {
 
     /// Adds what a watch does not tell.
     async fn describe(&mut self, batch: &mut Batch) -> Result<(), Status> {
-        let pairs = batch.events.iter().filter_map(|event| event.kv.as_ref());
-        let leases: BTreeSet<_> = pairs.map(|kv| kv.lease).filter(|id| *id != 0).collect();
-        let read_leases = async {
-            for ids in Vec::from_iter(leases).chunks(LEASE_CALLS_MAX) {
-                let ttls = try_join_all(ids.iter().map(|id| self.remote.granted_ttl(*id))).await?;
-                let known = ids.iter().zip(ttls).filter_map(|it| Some((*it.0, it.1?)));
-                batch.leases.extend(known);
-            }
-            Ok(())
-        };
-        let (compacted, auth) = (
+        (self.compacted, self.auth, ()) = try_join!(
             self.remote.compacted(self.compacted),
             self.remote.auth_status(),
-        );
-        (self.compacted, self.auth, ()) = try_join!(compacted, auth, read_leases)?;
+            self.lister.describe(&self.remote, batch)
+        )?;
         // Last, so that it vouches for all the rest.
         let header = self.remote.header().await?;
         self.at.check_same(&header)?;
@@ -226,7 +178,8 @@ impl<'a> Session<'a> {
         if header.revision < self.at.revision {
             return Err(Status::unavailable("the cluster's revision has fallen"));
         }
-        batch.time_ms = Moment::now().0;
+        (Moment(batch.time_ms), batch.clock_step_ms) = self.clock.read();
+        batch.is_unconfirmed = self.at.is_unconfirmed;
         batch.revision = header.revision;
         batch.compacted = self.compacted;
         batch.auth_revision = self.auth.map_or(0, |auth| auth.0);
@@ -234,62 +187,68 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
+    /// Asks for a snapshot if a file is gone or has shrunk.
+    fn check_files(&mut self) {
+        let is_lost = |it: &mut (PathBuf, u64)| it.0.metadata().map_or(0, |now| now.len()) < it.1;
+        for (path, _) in self.needed.extract_if(.., is_lost) {
+            self.metrics
+                .failed(&Error::damaged(&path, "the file is gone or cut short"));
+            self.schedule.hurry();
+        }
+    }
+
     /// Fails on a new CORRUPT alarm for any member, since an earlier session may have followed it.
-    async fn check_alarms(&mut self) -> Result<(), Exit> {
+    async fn check_alarms(&mut self) -> Result<(), Error> {
         let now = self.remote.corrupt_members().await;
-        let now = now.map_err(|status| self.remote.exit(&status))?;
+        let now = now.map_err(|status| self.remote.error(&status))?;
         if let Some(id) = now.iter().find(|it| !self.at.member.corrupt.contains(it)) {
-            return Err(Exit::Corruption(format!(
-                "member {id:x} has got a CORRUPT alarm"
-            )));
+            return Err(Error::NewAlarm(*id));
         }
         self.at.member.corrupt = now;
         Ok(())
     }
 
     /// Moves the next snapshot on by one step. The segment must be synced.
-    fn advance(&mut self, next: NextSnapshot, has_new_users: bool) -> Result<NextSnapshot, Exit> {
+    fn advance(&mut self, next: NextSnapshot, has_new_users: bool) -> Result<NextSnapshot, Error> {
         let (settings, timeline) = (self.settings, self.at.snapshot.timeline);
-        let now = Instant::now();
-        // A snapshot from the future means that the clock was set back.
-        let age = Duration::from_millis(Moment::now().0.abs_diff(self.at.snapshot.time.0));
         // Authentication needs a snapshot with its root user.
-        let is_secured = !self.at.auth.1 && self.auth.is_some_and(|it| it.1);
-        let is_early = has_new_users && (is_secured || now >= self.early_from);
-        let is_due = age >= settings.interval || is_early;
+        if has_new_users && !self.at.auth.1 && self.auth.is_some_and(|it| it.1) {
+            self.schedule.hurry();
+        }
         Ok(match next {
-            NextSnapshot::NotBefore(from) if is_due && now >= from => {
+            NextSnapshot::Waiting if self.schedule.is_due(has_new_users) => {
                 // What came before the snapshot can then expire as whole files.
                 let directory = Directory::read(&settings.dir)?;
                 self.segment = Writer::create(&directory, timeline, self.at.revision)?;
                 let left_out = [&self.at.differing[..], &[self.at.member.id()]].concat();
                 let others = Members::except(&settings.cluster, &left_out);
                 let source = self.at.member.options.clone();
-                let job = Job::start(source, others, &settings.dir, settings.retention);
+                let job = Job::start(source, others, settings, self.schedule.saved_at);
                 NextSnapshot::Running(job?)
             }
             NextSnapshot::Running(mut job) => match job.finished() {
                 None => NextSnapshot::Running(job),
                 Some(Ok(taken)) => self.advance(NextSnapshot::Taken(taken), has_new_users)?,
-                Some(Err(error @ Exit::Corruption(_))) => return Err(error),
+                Some(Err(error)) if error.is_corruption() => return Err(error),
                 Some(Err(error)) => {
                     self.metrics.failed(&error);
-                    self.retry_after = (2 * self.retry_after).min(settings.interval / 4);
-                    NextSnapshot::NotBefore(now + self.retry_after)
+                    self.schedule.failed();
+                    NextSnapshot::Waiting
                 }
             },
             NextSnapshot::Taken(taken) => {
                 let same = self.at.check_same(&taken.header);
-                same.map_err(|status| self.remote.exit(&status))?;
+                same.map_err(|status| self.remote.error(&status))?;
                 if taken.revision > self.at.revision {
                     return Ok(NextSnapshot::Taken(taken));
                 }
-                if age < settings.interval {
-                    self.early_from = now + settings.interval / EARLY_SNAPSHOTS_MAX;
-                }
-                (self.at.auth, self.retry_after) = (taken.auth, SYNC_TIME);
-                self.at.snapshot = taken.keep(&Directory::read(&settings.dir)?, timeline)?;
-                NextSnapshot::NotBefore(now)
+                let directory = Directory::read(&settings.dir)?;
+                (self.at.auth, self.at.is_unconfirmed) = (taken.auth, false);
+                self.at.snapshot = taken.keep(&directory, timeline)?;
+                self.needed = directory.needed_by(&self.at.snapshot);
+                self.schedule.saved();
+                self.lister.begin_again();
+                NextSnapshot::Waiting
             }
             waiting => waiting,
         })

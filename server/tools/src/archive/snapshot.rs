@@ -1,9 +1,8 @@
 //! Downloads and verifies a snapshot on a thread of its own, so that archiving goes on meanwhile.
 
-use std::path::Path;
 use std::pin::pin;
 use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::time::Instant;
 
 use client::Options;
 use engine::auth::Accounts;
@@ -15,7 +14,9 @@ use server::fatal::Exit;
 use server::whole_file;
 
 use super::compare::{Copied, Verdict};
-use super::directory::{Directory, Entry, Kind, PART, failed};
+use super::directory::{Directory, Entry, Kind, PART};
+use super::error::Error;
+use super::settings::Settings;
 use super::timelines;
 use crate::remote::{self, Member, Members};
 
@@ -34,36 +35,37 @@ pub struct Taken {
     pub header: ResponseHeader,
     pub revision: i64,
     pub auth: AuthState,
+    pub leases: Vec<(i64, i64)>,
 }
 
 impl Taken {
     /// Makes the snapshot a part of `timeline`.
-    pub fn keep(self, directory: &Directory, timeline: u32) -> Result<Entry, Exit> {
+    pub fn keep(self, directory: &Directory, timeline: u32) -> Result<Entry, Error> {
         let entry = directory.next(Kind::Snapshot, timeline, self.revision);
         let path = directory.file(&entry);
         let kept = self.part.persist(&path).map_err(|failed| failed.error);
         let kept = kept.and_then(|()| whole_file::sync(&directory.path));
-        kept.map_err(|error| failed(&path, &error))?;
+        kept.map_err(|error| Error::io(&path, error))?;
         tracing::info!(file = %path.display(), revision = entry.revision, "saved a snapshot");
         Ok(entry)
     }
 }
 
-/// Makes room by pruning, then takes a snapshot of `source`. Fails with `Corruption` if some of the
-/// `others` have other data, and none has the same.
+/// Makes room by pruning, then takes a snapshot of `source`. Fails if some of the `others` have
+/// other data, and none has the same.
 pub async fn take(
     source: &Member,
     others: Members,
-    dir: &Path,
-    retention: Duration,
-) -> Result<Taken, Exit> {
-    let (remote, header) = (&source.remote, source.header);
-    if let Err(error) = timelines::prune(&Directory::read(dir)?, retention) {
+    settings: &Settings,
+    saved_at: Instant,
+) -> Result<Taken, Error> {
+    let (remote, header, dir) = (&source.remote, source.header, &settings.dir);
+    if let Err(error) = timelines::prune(settings, saved_at) {
         tracing::warn!(%error, "failed to remove expired backup files");
     }
     let mut name = tempfile::Builder::new();
     let part = name.prefix(PART).rand_bytes(0).tempfile_in(dir);
-    let (out, part) = part.map_err(|error| failed(dir, &error))?.into_parts();
+    let (out, part) = part.map_err(|error| Error::io(dir, error))?.into_parts();
     remote::download(remote, &out, &part, |_, _| ()).await?;
     // So that the check reads the disk, not the cache.
     let _ = rustix::fs::fadvise(&out, 0, None, rustix::fs::Advice::DontNeed);
@@ -71,7 +73,7 @@ pub async fn take(
     let revision = copied.hash(copied.saved.compacted)?.revision;
     if revision < header.revision {
         let what = format!("the snapshot's revision {revision} is behind the cluster's");
-        return Err(Exit::BadSnapshot(what));
+        return Err(Error::damaged(&part, what));
     }
     confirm(&mut copied, revision, source, others).await?;
     Ok(Taken {
@@ -79,6 +81,7 @@ pub async fn take(
         header,
         revision,
         auth: auth_state(&copied.saved.accounts),
+        leases: copied.saved.leases,
     })
 }
 
@@ -87,7 +90,7 @@ async fn confirm(
     revision: i64,
     source: &Member,
     mut others: Members,
-) -> Result<(), Exit> {
+) -> Result<(), Error> {
     let mut differing = Vec::new();
     while let Some(other) = others.next().await {
         match copied.compare(revision, &other.remote).await? {
@@ -102,15 +105,16 @@ async fn confirm(
     {
         return Ok(());
     }
-    Err(Exit::Corruption(format!(
-        "at revision {revision}, member {:x} has another hash than {differing:x?}",
-        source.id()
-    )))
+    Err(Error::Contradicted {
+        revision,
+        member: source.id(),
+        others: differing,
+    })
 }
 
 /// A thread that runs [`take`]. Dropping it cancels the download and waits for the thread.
 pub struct Job {
-    thread: Option<JoinHandle<Result<Taken, Exit>>>,
+    thread: Option<JoinHandle<Result<Taken, Error>>>,
     cancel: flume::Sender<()>,
 }
 
@@ -118,19 +122,20 @@ impl Job {
     pub fn start(
         source: Options,
         others: Members,
-        dir: &Path,
-        retention: Duration,
-    ) -> Result<Self, Exit> {
-        let ((cancel, cancelled), dir) = (flume::bounded(1), dir.to_owned());
+        settings: &Settings,
+        saved_at: Instant,
+    ) -> Result<Self, Error> {
+        let ((cancel, cancelled), settings) = (flume::bounded(1), settings.clone());
         let work = move || {
             // A member may share this host.
             let _ = background::lower_priority();
             remote::block_on(async {
-                let work =
-                    async { take(&Member::connect(source).await?, others, &dir, retention).await };
+                let work = async {
+                    take(&Member::connect(source).await?, others, &settings, saved_at).await
+                };
                 match select(pin!(work), cancelled.recv_async()).await {
                     Either::Left((taken, _)) => taken,
-                    Either::Right(_) => Err(Exit::Unavailable("cancelled".to_owned())),
+                    Either::Right(_) => Err(remote::Error::NoMember.into()),
                 }
             })
         };
@@ -140,7 +145,7 @@ impl Job {
     }
 
     /// The result, once.
-    pub fn finished(&mut self) -> Option<Result<Taken, Exit>> {
+    pub fn finished(&mut self) -> Option<Result<Taken, Error>> {
         let ended = self.thread.take_if(|it| it.is_finished())?.join();
         Some(ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
-use std::time::Duration;
+use std::time::Instant;
 
 use server::backup::file::SnapshotFile;
-use server::fatal::Exit;
 
-use super::directory::{Directory, Entry, Kind, failed};
-use super::moment::Moment;
+use super::directory::{Directory, Entry, Kind};
+use super::error::Error;
 use super::replay::Replay;
+use super::settings::Settings;
 
 /// The timelines that the cluster left for another history, each with its last revision. Their
 /// ends may be the only copy of the real data.
@@ -37,11 +37,19 @@ pub fn suspicion(directory: &Directory, timeline: u32) -> Option<String> {
     ))
 }
 
-/// Removes what no restore within `retention` needs: all before the newest snapshot that is at
-/// least that old and still intact, except the ends of [`replaced`] timelines.
-pub fn prune(directory: &Directory, retention: Duration) -> Result<(), Exit> {
-    let is_old = |it: &&Entry| Moment::now().since(it.time) >= retention;
-    let old: Vec<_> = directory.snapshots().take_while(is_old).collect();
+/// Removes what no restore within the retention needs: all before the newest snapshot that is at
+/// least that old and still intact, except the ends of [`replaced`] timelines. No snapshot is newer
+/// than `saved_at`.
+pub fn prune(settings: &Settings, saved_at: Instant) -> Result<(), Error> {
+    let directory = &Directory::read(&settings.dir)?;
+    let (mut old, mut age) = (Vec::from_iter(directory.snapshots()), saved_at.elapsed());
+    // The clock may have been wrong for any of them, so each counts for an interval at most.
+    while age < settings.retention
+        && let Some(newer) = old.pop()
+        && let Some(older) = old.last()
+    {
+        age += newer.time.since(older.time).min(settings.interval);
+    }
     let Some(first) = newest_intact(directory, &old) else {
         return Ok(());
     };
@@ -57,7 +65,7 @@ pub fn prune(directory: &Directory, retention: Duration) -> Result<(), Exit> {
             expired.retain(|it| it.timeline != timeline || !is_end(it));
         }
     }
-    let readers = File::open(&directory.path).map_err(|error| failed(&directory.path, &error))?;
+    let readers = File::open(&directory.path).map_err(|error| Error::io(&directory.path, error))?;
     if expired.is_empty() || matches!(readers.try_lock(), Err(TryLockError::WouldBlock)) {
         return Ok(());
     }

@@ -107,6 +107,7 @@ impl Clusters {
             cert: self.to_cert.or(same.cert),
             key: self.to_key.or(same.key),
             password: same.password.filter(|_| self.to_user.is_none()),
+            password_from_file: same.password_from_file.filter(|_| self.to_user.is_none()),
             user: self.to_user.or(same.user),
             ..same
         };

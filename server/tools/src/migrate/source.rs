@@ -41,7 +41,9 @@ pub struct Source {
 
 impl Source {
     pub fn new(options: Options) -> Result<Self, Exit> {
-        Remote::new(options).map(|remote| Self { remote })
+        Ok(Self {
+            remote: Remote::new(options)?,
+        })
     }
 
     pub fn exit(&self, status: &Status) -> Exit {
@@ -49,7 +51,7 @@ impl Source {
             Status::OUT_OF_RANGE => {
                 Exit::MigrationFailed(format!("etcd: {}; {BEGIN_AGAIN}", status.message))
             }
-            _ => self.remote.exit(status),
+            _ => self.remote.error(status).into(),
         }
     }
 

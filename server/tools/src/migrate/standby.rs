@@ -121,7 +121,7 @@ impl Standby {
                 "raise its --quota-backend-bytes or free its disk, disarm its alarm, and run `stoa \
                  migrate follow`",
             ),
-            _ => self.remote.exit(status),
+            _ => self.remote.error(status).into(),
         }
     }
 }

@@ -16,7 +16,8 @@ use runtime::timer::Sleep;
 use server::net::outgoing::within;
 use server::rpc::method::Method;
 
-use super::cluster::{Remote, is_transient, start};
+use super::cluster::{Remote, start};
+use super::error::is_transient;
 
 /// After this silence the member has to show that it is not cut off.
 const SILENT_MAX: Duration = Duration::from_secs(2);
@@ -115,7 +116,8 @@ impl Watcher {
 
     /// Returns once calls have moved to another connection.
     async fn watch_on(&mut self, link: &Rc<Transport>) -> Result<(), Status> {
-        // Without fragments, which take etcd quadratic time.
+        // Without fragments, which take etcd quadratic time. One response may then hold 1,000
+        // revisions, so it is read in parts.
         let create = pb::WatchCreateRequest {
             key: Bytes::from_static(b"\0"),
             range_end: Bytes::from_static(b"\0"),
@@ -124,39 +126,44 @@ impl Watcher {
         };
         let request_union = Some(RequestUnion::CreateRequest(create));
         let request = pb::WatchRequest { request_union };
-        let mut body = start(link, Method::Watch, &request, Keep::Messages)?;
+        let mut body = start(link, Method::Watch, &request, Keep::Fields)?;
+        let mut batch = Vec::new();
         while self.stream.uses(link) {
-            let Ok(first) = within(SILENT_MAX, body.next().map(Ok)).await else {
+            let Ok(first) = within(SILENT_MAX, body.next_fields().map(Ok)).await else {
                 self.remote.revision().await?;
                 continue;
             };
-            let mut batch = Vec::new();
-            let mut bytes = self.gather(first?, &mut batch)?;
+            let (mut bytes, mut is_whole) = self.gather(first?, &mut batch)?;
             while bytes < BATCH_BYTES
-                && let Some(more) = body.next().now_or_never()
+                && let Some(more) = body.next_fields().now_or_never()
             {
-                bytes += self.gather(more?, &mut batch)?;
+                let more = self.gather(more?, &mut batch)?;
+                (bytes, is_whole) = (bytes + more.0, more.1);
             }
+            let unfinished = batch.pop_if(|_| !is_whole);
             if let Some(newest) = batch.last() {
                 self.last = newest.number;
                 // The receiver is dropped together with this task.
                 let _ = self.out.send_async(Ok(batch)).await;
             }
+            batch = Vec::from_iter(unfinished);
         }
         Ok(())
     }
 
-    /// Adds a response's events to `batch` and returns their size.
+    /// Adds the events of a response's part to `batch`. Returns their size, and whether it ends.
     fn gather(
         &self,
-        response: Option<pb::WatchResponse>,
+        response: Option<(pb::WatchResponse, bool)>,
         batch: &mut Vec<Revision>,
-    ) -> Result<usize, Status> {
-        let response = response.ok_or_else(|| Status::unavailable("the server ended the watch"))?;
+    ) -> Result<(usize, bool), Status> {
+        let (response, is_last) =
+            response.ok_or_else(|| Status::unavailable("the server ended the watch"))?;
         if response.compact_revision > 0 {
             return Err(compacted(self.last + 1));
         }
-        if response.canceled {
+        // The reason may come in the next part.
+        if response.canceled && is_last || !response.cancel_reason.is_empty() {
             let code = match response.cancel_reason.contains("permission denied") {
                 true => Status::PERMISSION_DENIED,
                 false => Status::UNAVAILABLE,
@@ -179,7 +186,7 @@ impl Watcher {
                 }
             }
         }
-        Ok(bytes)
+        Ok((bytes, is_last))
     }
 }
 

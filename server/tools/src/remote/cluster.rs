@@ -1,18 +1,23 @@
 //! Calls a cluster through one member at a time, and moves on to the next when that one fails.
 
 use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use client::{Body, Keep, Options, Status, Transport, frame};
-use engine::error::{AuthError, Error};
+use engine::error::{AuthError, Error as StoreError};
+use futures::future::select;
+use futures::lock::Mutex;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use server::fatal::Exit;
+use runtime::timer::Sleep;
 use server::net::outgoing::{OnExecutor, within};
 use server::rpc::method::Method;
+
+use super::error::{Error, is_leader_change, is_token_stale, is_transient};
 
 /// Longer than a server waits for a leader, so that its own error arrives first.
 const CALL_MAX: Duration = Duration::from_secs(15);
@@ -20,20 +25,12 @@ const CALL_MAX: Duration = Duration::from_secs(15);
 /// For calls that read all data.
 const LONG_CALL_MAX: Duration = Duration::from_secs(1800);
 
-/// Whether the call may succeed later or on another member.
-pub fn is_transient(status: &Status) -> bool {
-    matches!(
-        status.code,
-        Status::UNAVAILABLE
-            | Status::DEADLINE_EXCEEDED
-            | Status::CANCELLED
-            | Status::UNAUTHENTICATED
-    ) || status.message == Error::TooManyRequests.to_string()
-        || status.message == AuthError::OldRevision.to_string()
-        // Older releases of etcd send these without their codes.
-        || status.code == Status::UNKNOWN && status.message.contains("context ")
-        || status.message.ends_with("not supported for learner")
-}
+/// During such a call, the member has to show this often that it still runs.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
+
+/// How often a call is repeated on its connection, after a new login or a change of leader.
+const REPEATS_MAX: usize = 3;
+const REPEAT_AFTER: Duration = Duration::from_millis(100);
 
 /// A cluster. Calls may be repeated, so they must be idempotent.
 pub struct Remote {
@@ -42,22 +39,23 @@ pub struct Remote {
     /// The number of the endpoint to connect to next.
     next: Cell<usize>,
     cluster_id: Cell<Option<u64>>,
-    is_locked_out: Cell<bool>,
+    /// When the token was last renewed.
+    renewed: Mutex<Instant>,
 }
 
 impl Remote {
     /// Checks the options. The first call connects.
-    pub fn new(options: Options) -> Result<Rc<Self>, Exit> {
-        options.parsed_endpoints().map_err(Exit::BadConfig)?;
+    pub fn new(options: Options) -> Result<Rc<Self>, Error> {
+        options.parsed_endpoints().map_err(Error::Options)?;
         options
             .login()
-            .map_err(|status| Exit::BadConfig(status.message))?;
+            .map_err(|status| Error::Options(status.message))?;
         Ok(Rc::new(Self {
             options,
             link: RefCell::default(),
             next: Cell::new(0),
             cluster_id: Cell::new(None),
-            is_locked_out: Cell::new(false),
+            renewed: Mutex::new(Instant::now()),
         }))
     }
 
@@ -71,24 +69,10 @@ impl Remote {
         self.next.get()
     }
 
-    /// Whether a call has failed because authentication is on, and this client lacks the root role.
-    pub fn is_locked_out(&self) -> bool {
-        self.is_locked_out.get()
-    }
-
-    /// The exit for a call that failed.
-    pub fn exit(&self, status: &Status) -> Exit {
-        let needs_root = status.message.ends_with("user name is empty")
-            || status.message.ends_with("permission denied");
-        self.is_locked_out.update(|was| was || needs_root);
-        let text = format!("{}: {}", self.options.endpoints.join(","), status.message);
-        match (is_transient(status), needs_root) {
-            (true, _) => Exit::Unavailable(text),
-            (_, true) => Exit::BadConfig(format!(
-                "{text}; give a --user or --cert with the root role"
-            )),
-            _ => Exit::BadConfig(text),
-        }
+    /// The error for a call that failed.
+    pub fn error(&self, status: &Status) -> Error {
+        let (endpoints, status) = (self.options.endpoints.join(","), status.clone());
+        Error::Call { endpoints, status }
     }
 
     /// Accepts any cluster again.
@@ -106,13 +90,40 @@ impl Remote {
         let mut tries_left = self.options.endpoints.len();
         loop {
             let link = self.link().await?;
-            match unary(&link, method, request).await {
+            match self.call_on(&link, method, request).await {
                 Err(status) if self.leave_after(&link, &status) && tries_left > 0 => {
                     tries_left -= 1
                 }
                 done => return done,
             }
         }
+    }
+
+    /// Repeats a call that failed through no fault of the member or the connection.
+    async fn call_on<A: Message + Default>(
+        &self,
+        link: &Rc<Transport>,
+        method: Method,
+        request: &impl Message,
+    ) -> Result<A, Status> {
+        for _ in 0..REPEATS_MAX {
+            // Waits for a login that is under way.
+            drop(self.renewed.lock().await);
+            let sent = Instant::now();
+            match unary(link, method, request).await {
+                Err(status) if self.needs_login(&status) => {
+                    // One login serves all calls that had the old token.
+                    let mut renewed = self.renewed.lock().await;
+                    if *renewed <= sent {
+                        self.log_in(link).await?;
+                        *renewed = Instant::now();
+                    }
+                }
+                Err(status) if is_leader_change(&status) => Sleep::new(REPEAT_AFTER).await,
+                done => return done,
+            }
+        }
+        unary(link, method, request).await
     }
 
     /// The cluster's current revision and term, confirmed by a quorum.
@@ -131,7 +142,7 @@ impl Remote {
             .call::<pb::RangeResponse>(Method::KvRange, &probe(revision))
             .await
         {
-            Err(status) if status.message == Error::Compacted.to_string() => Ok(true),
+            Err(status) if status.message == StoreError::Compacted.to_string() => Ok(true),
             done => done.map(|_| false),
         }
     }
@@ -251,28 +262,40 @@ impl Remote {
 
     /// Gives up `link` if another member or a new login may help against `status`.
     pub(super) fn leave_after(&self, link: &Rc<Transport>, status: &Status) -> bool {
-        // Authentication may have been enabled since the connection was made.
-        let needs_login = self.options.user.is_some() && status.message.ends_with("name is empty");
-        let helps = needs_login || is_transient(status);
+        let helps = self.needs_login(status) || is_transient(status);
         if helps && self.uses(link) {
             self.link.take();
         }
         helps
     }
 
-    async fn connect(&self, number: usize) -> Result<Rc<Transport>, Status> {
-        let endpoint = self.options.endpoint(number)?;
-        let dialler = client::Dialler::new(endpoint.clone(), &self.options)?;
-        let link = dialler.connect::<OnExecutor>().await?;
+    fn needs_login(&self, status: &Status) -> bool {
+        // Authentication may have been enabled since the connection was made.
+        let lacks_token = status.message.ends_with("name is empty");
+        self.options.user.is_some() && (lacks_token || is_token_stale(status))
+    }
+
+    async fn log_in(&self, link: &Rc<Transport>) -> Result<(), Status> {
         if let Some((name, password)) = self.options.login()? {
+            // Older releases of etcd refuse a login that carries an expired token.
+            link.set_token(None);
             let login = pb::AuthenticateRequest { name, password };
-            match unary::<pb::AuthenticateResponse>(&link, Method::Authenticate, &login).await {
+            match unary::<pb::AuthenticateResponse>(link, Method::Authenticate, &login).await {
                 Err(status) if status.message == AuthError::NotEnabled.to_string() => {}
                 answer => link.set_token(answer?.token),
             }
         }
-        let status: pb::StatusResponse =
-            unary(&link, Method::Status, &pb::StatusRequest {}).await?;
+        Ok(())
+    }
+
+    async fn connect(&self, number: usize) -> Result<Rc<Transport>, Status> {
+        let endpoint = self.options.endpoint(number)?;
+        let dialler = client::Dialler::new(endpoint.clone(), &self.options)?;
+        let link = dialler.connect::<OnExecutor>().await?;
+        self.log_in(&link).await?;
+        let status: pb::StatusResponse = self
+            .call_on(&link, Method::Status, &pb::StatusRequest {})
+            .await?;
         let found = status.header.unwrap_or_default().cluster_id;
         if let Some(expected) = self.cluster_id.get().filter(|id| *id != found) {
             let text = format!("{endpoint} belongs to cluster {found:x}, not to {expected:x}");
@@ -300,11 +323,31 @@ async fn unary<A: Message + Default>(
     method: Method,
     request: &impl Message,
 ) -> Result<A, Status> {
-    let limit = match method {
-        Method::HashKv => LONG_CALL_MAX,
-        _ => CALL_MAX,
+    let body = start(link, method, request, Keep::Whole)?;
+    match method {
+        Method::HashKv => long_call(link, body.unary()).await,
+        _ => within(CALL_MAX, body.unary()).await,
+    }
+}
+
+/// Waits for a call that reads all data, unless the member stops answering others.
+pub(super) async fn long_call<T>(
+    link: &Rc<Transport>,
+    call: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let hangs = async {
+        loop {
+            Sleep::new(PROBE_EVERY).await;
+            // This reads no data. Any answer will do, and a closing connection takes no new call.
+            if let Ok(probe) = start(link, Method::MemberList, &(), Keep::Length) {
+                within(CALL_MAX, async { Ok(probe.end().await.ok()) }).await?;
+            }
+        }
     };
-    within(limit, start(link, method, request, Keep::Whole)?.unary()).await
+    select(pin!(within(LONG_CALL_MAX, call)), pin!(hangs))
+        .await
+        .factor_first()
+        .0
 }
 
 /// The cheapest linearizable read at `revision`.

@@ -5,9 +5,9 @@ use std::rc::Rc;
 
 use client::{Options, Status};
 use proto::etcdserverpb::ResponseHeader;
-use server::fatal::Exit;
 
 use super::cluster::Remote;
+use super::error::Error;
 
 /// One endpoint, and what it said when it was first called.
 pub struct Member {
@@ -22,13 +22,13 @@ pub struct Member {
 }
 
 impl Member {
-    /// Fails with `Corruption` if a CORRUPT alarm concerns the member.
-    pub async fn connect(options: Options) -> Result<Self, Exit> {
+    /// Fails if a CORRUPT alarm concerns the member.
+    pub async fn connect(options: Options) -> Result<Self, Error> {
         let remote = Remote::new(options.clone())?;
         let lost = |status: Status| match status.code {
             // This passes without a change of the options.
-            Status::DATA_LOSS => Exit::Unavailable(status.message),
-            _ => remote.exit(&status),
+            Status::DATA_LOSS => remote.error(&Status::unavailable(status.message)),
+            _ => remote.error(&status),
         };
         // A member that is cut off would serve old data.
         let header = remote.header().await.map_err(lost)?;
@@ -37,8 +37,10 @@ impl Member {
         let id = header.member_id;
         if corrupt.contains(&id) || corrupt.contains(&0) {
             let endpoint = options.endpoints.join(",");
-            let what = format!("{endpoint}: member {id:x} is under a CORRUPT alarm");
-            return Err(Exit::Corruption(what));
+            return Err(Error::Alarmed {
+                endpoint,
+                member: id,
+            });
         }
         Ok(Self {
             options,
@@ -59,7 +61,7 @@ pub struct Members {
     options: Options,
     left: std::vec::IntoIter<String>,
     seen: Vec<u64>,
-    failure: Option<Exit>,
+    failure: Option<Error>,
 }
 
 impl Members {
@@ -90,15 +92,14 @@ impl Members {
     }
 
     /// Notes why a member did not serve. That one is down says least.
-    pub fn note(&mut self, why: Exit) {
-        if matches!(self.failure, None | Some(Exit::Unavailable(_))) {
+    pub fn note(&mut self, why: Error) {
+        if self.failure.as_ref().is_none_or(Error::is_transient) {
             self.failure = Some(why);
         }
     }
 
     /// Why no member served.
-    pub fn failure(self) -> Exit {
-        let none = || Exit::Unavailable("no member is left to ask".to_owned());
-        self.failure.unwrap_or_else(none)
+    pub fn failure(self) -> Error {
+        self.failure.unwrap_or(Error::NoMember)
     }
 }

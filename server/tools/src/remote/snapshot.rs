@@ -8,12 +8,12 @@ use std::time::Duration;
 use client::{Keep, Status};
 use proto::etcdserverpb as pb;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
-use server::fatal::Exit;
 use server::net::outgoing::within;
 use server::rpc::method::Method;
 use server::whole_file;
 
-use super::cluster::{Remote, start};
+use super::cluster::{Remote, long_call, start};
+use super::error::Error;
 
 /// A server may read all its data before it sends the first part.
 const SILENT_MAX: Duration = Duration::from_secs(300);
@@ -27,17 +27,14 @@ pub async fn save_snapshot(
     remote: &Remote,
     path: &Path,
     progress: impl FnMut(u64, u64),
-) -> Result<u64, Exit> {
+) -> Result<u64, Error> {
     let dir = path
         .parent()
         .filter(|dir| *dir != Path::new(""))
         .unwrap_or(Path::new("."));
-    let cannot = |error: io::Error| Exit::cannot_create(path, &error);
+    let cannot = |error: io::Error| Error::Create(path.into(), error);
     if path.metadata().is_ok_and(|found| !found.is_file()) {
-        return Err(Exit::BadConfig(format!(
-            "{} is not a regular file",
-            path.display()
-        )));
+        return Err(Error::NotAFile(path.into()));
     }
     let mut name = tempfile::Builder::new();
     let name = name
@@ -46,7 +43,7 @@ pub async fn save_snapshot(
     let part = name.tempfile_in(dir).map_err(cannot)?;
     let bytes = download(remote, part.as_file(), path, progress).await?;
     part.persist(path).map_err(|failed| cannot(failed.error))?;
-    whole_file::sync(dir).map_err(|error| Exit::of_io(&dir.display().to_string(), &error))?;
+    whole_file::sync(dir).map_err(|error| Error::Write(dir.into(), error))?;
     Ok(bytes)
 }
 
@@ -56,13 +53,16 @@ pub async fn download(
     mut file: &File,
     path: &Path,
     mut progress: impl FnMut(u64, u64),
-) -> Result<u64, Exit> {
-    let link = remote.link().await.map_err(|status| remote.exit(&status))?;
+) -> Result<u64, Error> {
+    let link = remote
+        .link()
+        .await
+        .map_err(|status| remote.error(&status))?;
     let lost = |status: Status| {
         remote.leave_after(&link, &status);
-        remote.exit(&status)
+        remote.error(&status)
     };
-    let failed = |error| Exit::of_io(&path.display().to_string(), &error);
+    let failed = |error| Error::Write(path.into(), error);
     let body = start(
         &link,
         Method::Snapshot,
@@ -73,9 +73,12 @@ pub async fn download(
     // The last bytes are the hash of those before them.
     let (mut hash, mut tail) = (Context::new(&SHA256), Vec::new());
     let (mut bytes, mut synced) = (0, 0);
-    while let Some(part) = within(SILENT_MAX, body.next::<pb::SnapshotResponse>())
-        .await
-        .map_err(lost)?
+    while let Some(part) = within(
+        SILENT_MAX,
+        long_call(&link, body.next::<pb::SnapshotResponse>()),
+    )
+    .await
+    .map_err(lost)?
     {
         file.write_all(&part.blob).map_err(failed)?;
         tail.extend_from_slice(&part.blob);
@@ -91,8 +94,7 @@ pub async fn download(
         progress(bytes, bytes.saturating_add(part.remaining_bytes));
     }
     if hash.finish().as_ref() != tail {
-        let what = "SHA-256 mismatch: the server's snapshot arrived damaged or incomplete";
-        return Err(Exit::BadSnapshot(what.to_owned()));
+        return Err(Error::DamagedDownload);
     }
     file.sync_all().map_err(failed)?;
     Ok(bytes)

@@ -8,6 +8,7 @@ use server::fatal::Exit;
 
 use super::{status, stopped};
 use crate::remote::{self, Members, Remote};
+use crate::subcommand::ask_password;
 
 /// The arguments of `stoa snapshot save`.
 #[derive(Debug, Args)]
@@ -25,7 +26,7 @@ pub struct SaveArgs {
 }
 
 /// Saves the snapshot and returns a summary.
-pub fn run(args: SaveArgs) -> Result<String, Exit> {
+pub fn run(mut args: SaveArgs) -> Result<String, Exit> {
     let mut warning = String::new();
     let bytes = match &args.data_dir {
         Some(dir) => {
@@ -34,20 +35,23 @@ pub fn run(args: SaveArgs) -> Result<String, Exit> {
             stopped::save(dir, wal, &args.file)?
         }
         None => remote::block_on(async {
+            ask_password(&mut args.cluster);
             let any = Remote::new(args.cluster.clone())?;
             let mut members = Members::except(&args.cluster, &[]);
             let remote = match members.next().await.ok_or_else(|| members.failure()) {
                 Ok(member) => member.remote,
-                Err(Exit::Corruption(why)) => {
+                Err(why @ remote::Error::Alarmed { .. }) => {
                     warning = format!("warning: {why}, so the snapshot may hold wrong data\n");
                     // A member that is cut off would serve old data.
-                    any.revision().await.map_err(|status| any.exit(&status))?;
+                    any.revision().await.map_err(|status| any.error(&status))?;
                     any
                 }
-                Err(other) => return Err(other),
+                Err(other) => return Err(other.into()),
             };
             let progress = Progress::new("saving", 0);
-            remote::save_snapshot(&remote, &args.file, |done, all| progress.set(done, all)).await
+            remote::save_snapshot(&remote, &args.file, |done, all| progress.set(done, all))
+                .await
+                .map_err(Exit::from)
         })?,
     };
     let size = status::human(bytes);
