@@ -14,9 +14,9 @@ use rustix::process::{Signal, getpid, kill_process};
 
 use crate::fatal::{self, Exit};
 
-/// Proof that SIGTERM and SIGINT are blocked and can be received synchronously.
+/// The stop signals, which are blocked and can be received synchronously.
 #[derive(Debug)]
-pub struct Signals(());
+pub struct Signals(Vec<libc::c_int>);
 
 /// How often `exit_on_signal_during` checks whether its work has finished.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -48,22 +48,49 @@ pub fn ignore_unused_signals() {
     // `SIGRTMIN` already excludes the real-time signals that the C library reserves.
     let real_time = libc::SIGRTMIN() + 1..=libc::SIGRTMAX();
     for signal in UNUSED_SIGNALS.into_iter().chain(real_time) {
-        // SAFETY: `SIG_IGN` installs no handler and affects no other signal. The call fails only
-        // for invalid signal numbers.
-        unsafe { libc::signal(signal, libc::SIG_IGN) };
+        ignore(signal);
     }
 }
 
+/// Keeps a terminal from suspending the process, by Ctrl-Z or for its output.
+pub fn ignore_job_control() {
+    ignore(libc::SIGTSTP);
+    ignore(libc::SIGTTOU);
+}
+
+/// Returns whether the signal was ignored already.
+fn ignore(signal: libc::c_int) -> bool {
+    // SAFETY: `SIG_IGN` installs no handler and affects no other signal. The call fails only for
+    // invalid signal numbers.
+    unsafe { libc::signal(signal, libc::SIG_IGN) == libc::SIG_IGN }
+}
+
 impl Signals {
-    /// Blocks both signals in this thread and the threads it spawns later. Call it first in `main`.
+    /// Blocks SIGTERM and SIGINT in this thread and the threads it spawns later. Call it first in
+    /// `main`.
     pub fn block() -> io::Result<Self> {
-        let set = stop_set();
+        Self::block_with(cfg!(debug_assertions).then(reexec_signal))
+    }
+
+    /// Like [`Self::block`], for a command that must clean up however it is stopped. SIGQUIT stops
+    /// it too, and so does SIGHUP unless that is ignored, as under `nohup`.
+    pub fn block_for_cleanup() -> io::Result<Self> {
+        ignore_unused_signals();
+        ignore(reexec_signal());
+        // Linux queues a blocked signal even while it is ignored.
+        let hangup = (!ignore(libc::SIGHUP)).then_some(libc::SIGHUP);
+        Self::block_with(hangup.into_iter().chain([libc::SIGQUIT]))
+    }
+
+    fn block_with(others: impl IntoIterator<Item = libc::c_int>) -> io::Result<Self> {
+        let signals = Vec::from_iter(others.into_iter().chain([libc::SIGTERM, libc::SIGINT]));
+        let set = set_of(&signals);
         // SAFETY: `set` is an initialised signal set that outlives the call, and a null pointer
         // for the old mask is allowed.
         let status =
             unsafe { libc::pthread_sigmask(libc::SIG_BLOCK, &raw const set, std::ptr::null_mut()) };
         match status {
-            0 => Ok(Self(())),
+            0 => Ok(Self(signals)),
             errno => Err(io::Error::from_raw_os_error(errno)),
         }
     }
@@ -78,7 +105,7 @@ impl Signals {
                 fatal::exit(&Exit::ExecutorsFailed(why))
             });
             while !working.is_finished() {
-                if let Some(signal) = wait_for_signal(LOOK_EVERY) {
+                if let Some(signal) = wait_for_signal(&self.0, LOOK_EVERY) {
                     tracing::info!(signal, "received signal; shutting down");
                     fatal::exit_cleanly();
                 }
@@ -91,7 +118,7 @@ impl Signals {
     /// Runs `work` on the caller's executor. Drops it and returns `None` if a stop signal arrives.
     pub async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let stopped = async {
-            while wait_for_signal(Duration::ZERO).is_none() {
+            while wait_for_signal(&self.0, Duration::ZERO).is_none() {
                 Sleep::new(POLL_EVERY).await;
             }
         };
@@ -110,7 +137,11 @@ impl Signals {
         stop: impl FnOnce(&str) + Send + 'static,
     ) -> io::Result<()> {
         let watch = move || {
-            let first = wait();
+            let first = loop {
+                if let Some(signal) = wait_for_signal(&self.0, Duration::from_secs(3600)) {
+                    break signal;
+                }
+            };
             // A signal that stays pending also stops a re-execution that is under way.
             let _ = kill_process(getpid(), Signal::TERM);
             tracing::info!(signal = first, "received signal; shutting down");
@@ -126,18 +157,10 @@ impl Signals {
     }
 }
 
-fn wait() -> &'static str {
-    loop {
-        if let Some(signal) = wait_for_signal(Duration::from_secs(3600)) {
-            return signal;
-        }
-    }
-}
-
 /// Waits up to `time` for a stop signal and returns etcd's name for it. `None` on timeout or if
 /// another signal's handler interrupts the wait.
-fn wait_for_signal(time: Duration) -> Option<&'static str> {
-    let set = stop_set();
+fn wait_for_signal(signals: &[libc::c_int], time: Duration) -> Option<&'static str> {
+    let set = set_of(signals);
     let limit = libc::timespec {
         tv_sec: time.as_secs() as libc::time_t,
         tv_nsec: libc::c_long::from(time.subsec_nanos() as i32),
@@ -147,21 +170,21 @@ fn wait_for_signal(time: Duration) -> Option<&'static str> {
     match unsafe { libc::sigtimedwait(&raw const set, std::ptr::null_mut(), &raw const limit) } {
         libc::SIGTERM => Some("terminated"),
         libc::SIGINT => Some("interrupt"),
+        libc::SIGHUP => Some("hangup"),
+        libc::SIGQUIT => Some("quit"),
         other if other == reexec_signal() => crate::reexec::request(None),
         _ => None,
     }
 }
 
-fn stop_set() -> libc::sigset_t {
+fn set_of(signals: &[libc::c_int]) -> libc::sigset_t {
     let mut set = MaybeUninit::uninit();
     // SAFETY: `sigemptyset` initialises the set it is given; `sigaddset` gets an initialised set
     // and signal numbers that exist.
     unsafe {
         libc::sigemptyset(set.as_mut_ptr());
-        libc::sigaddset(set.as_mut_ptr(), libc::SIGTERM);
-        libc::sigaddset(set.as_mut_ptr(), libc::SIGINT);
-        if cfg!(debug_assertions) {
-            libc::sigaddset(set.as_mut_ptr(), reexec_signal());
+        for signal in signals {
+            libc::sigaddset(set.as_mut_ptr(), *signal);
         }
         set.assume_init()
     }
