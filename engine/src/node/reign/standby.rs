@@ -122,7 +122,8 @@ impl<E: Env> Standby<E> {
             Action::Compact(revision) if revision > self.term.context.order.oldest_readable() => {
                 // Its hash takes long, and revisions need not wait for it.
                 drop(turn);
-                let physical = false;
+                // The sender may need the space for its next step.
+                let physical = true;
                 self.term
                     .context
                     .ask_node(CompactHistory { revision, physical })
