@@ -6,7 +6,7 @@ use std::process::Command;
 
 use testkit::{node, peer};
 
-fn run(scenario: &str) {
+pub fn run(scenario: &str) {
     run_with(scenario, &[]);
 }
 

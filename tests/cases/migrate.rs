@@ -2,18 +2,30 @@
 //! the manual.
 #![allow(clippy::unwrap_used)]
 
+mod backlog;
+mod faults;
 mod fence;
 mod interrupted;
+mod pause;
+mod relay;
 
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
 
 use testkit::client::{self, Client, delete_op, pair, pb, put_op, txn};
 use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::peer;
+use testkit::process::Process;
 use testkit::target::{Kind, Target};
 use tests::migration::{Migration, wait_following};
 use tests::snapshots::{command, said};
+
+use self::relay::{Fate, Seen, relay};
+
+/// So many bytes from an almost empty etcd end within its snapshot.
+const IN_SNAPSHOT: usize = 12_000;
 
 const CUT: [&str; 2] = ["cut", "--max-pause=180s"];
 const SHARDS: [&str; 1] = ["--shards=3"];
@@ -25,6 +37,35 @@ fn migration(release: &str, members: usize) -> Migration {
         etcd: vec![Target::start(etcd, &flags).unwrap()],
         stoa: Target::prepare_cluster(&Kind::Stoa(3), members).unwrap(),
         flags: Vec::new(),
+    }
+}
+
+fn with_standby(members: usize) -> Migration {
+    let mut it = migration("3.7", members);
+    drop(it.start().unwrap());
+    it.restore(&SHARDS).unwrap();
+    it
+}
+
+/// Waits for a command's end, and returns what it printed.
+fn outcome(command: &mut Process) -> std::io::Result<String> {
+    match command.wait_exit(WAIT_TIMEOUT)?.success() {
+        true => Ok(command.log_text()),
+        false => Err(std::io::Error::other(command.log_text())),
+    }
+}
+
+fn takes_writes(server: &Target) -> bool {
+    match with(server, async |server| server.put_pair("count", "v").await) {
+        Ok(_) => true,
+        Err(status)
+            if ["corrupt", "standby"]
+                .iter()
+                .any(|it| status.message.contains(it)) =>
+        {
+            false
+        }
+        Err(status) => panic!("{status}"),
     }
 }
 
@@ -196,7 +237,7 @@ fn keys_history_and_leases_carry_over_from_every_release() {
 }
 
 /// The last revision that a waiting `start` has reported to keep.
-fn kept_until(start: &testkit::process::Process) -> i64 {
+fn kept_until(start: &Process) -> i64 {
     let log = start.log_text();
     let last = log
         .rsplit_once("changes up to revision ")
@@ -236,7 +277,9 @@ fn users_that_change_meanwhile_carry_over() {
         ] {
             as_root(&it, words);
         }
-        it.run(&CUT).unwrap();
+        std::fs::write(it.etcd[0].home().join("secret"), "r\n").unwrap();
+        let login = ["--to-user=root", "--to-password-file=secret"];
+        it.run(&[CUT, login].concat()).unwrap();
         it.stoa[0].restart().unwrap();
         ctl(&it.stoa[0], "--user ann:a put k v").unwrap();
         fails(
@@ -374,4 +417,10 @@ fn under_kube_apiserver() {
 #[ignore = "tests/run release"]
 fn under_patroni() {
     run("migration_under_patroni");
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn etcd_is_lost_for_good() {
+    crate::manual::run("migration_that_loses_etcd");
 }

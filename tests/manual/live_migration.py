@@ -11,7 +11,16 @@ from pathlib import Path
 from typing import Any
 
 from hosts import DEADLINE, Host, check, wait
-from scenarios import Pages, configured, covers, installed, on_all, stop
+from scenarios import (
+    Pages,
+    check_cluster,
+    configured,
+    covers,
+    installed,
+    on_all,
+    status,
+    stop,
+)
 from stand_ins import LOG_FILE
 
 ETCD = (
@@ -52,8 +61,7 @@ class Move:
         on_all(self.members, restore)
         wait("Stoa follows", lambda: b"following etcd" in (old.home / LOG_FILE).read_bytes())
         make_progress()
-        # An election on a busy machine cancels a cut.
-        wait("the cut is made", lambda: old.run(cut))
+        old.run(cut)
         stop(self.server)
         self.server = old.serve(forward)
         check(follower.wait(DEADLINE) == 0, "`start` ends by itself")
@@ -171,3 +179,37 @@ def migration_under_patroni(pages: Pages) -> None:
     check(not host.put("back", b"1"), "etcd refuses writes after a restart too")
     host.run(pages["migrate-live#the-way-back"][0])
     host.sh("etcdctl put back 1")
+
+
+@covers("migrate-live#if-etcd-is-lost")
+def migration_that_loses_etcd(pages: Pages) -> None:
+    """etcd dies before the standby runs, from where the manual leads through the later phases."""
+    move = Move(pages)
+    old, members = move.old, move.members
+    begin, restore = pages["migrate-live#start-the-standby"]
+
+    def wait_for_line(line: str) -> None:
+        wait(line, lambda: line in (old.home / LOG_FILE).read_text())
+
+    old.run(pages["migrate-live#rehearse"][0])
+    follower = old.serve(begin)
+    wait_for_line("saved seed.db")
+    old.sh("etcdctl put kept value")
+    wait_for_line("keeping changes up to revision 2")
+    move.server.kill()
+
+    for member in members:
+        shutil.copy(old.home / "seed.db", member.home)
+    on_all(members, restore)
+    wait_for_line("copied the kept changes")
+    said = old.attempt("stoa migrate status").stdout
+    check("Stoa: revision 2, refuses writes" in said, f"Stoa's state without etcd, not {said}")
+    stop(follower)
+
+    members[0].run(pages["migrate-live#if-etcd-is-lost"][0])
+    for member in members[1:]:
+        shutil.copy(members[0].home / "saved.db", member.home)
+    for block in pages["recovery#set-data-aside"] + pages["recovery#restore-from-a-snapshot"]:
+        on_all(members, block)
+    check(status(members[0])["header"]["revision"] > 2, "no revision of etcd's is used again")
+    check_cluster(members)

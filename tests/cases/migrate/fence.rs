@@ -8,7 +8,7 @@ use super::*;
 
 const QUOTA: usize = 1_000_000;
 
-fn with_standby(release: &str) -> Migration {
+fn with_quota(release: &str) -> Migration {
     let mut it = migration(release, 1);
     it.etcd[0].set_extra(&[&format!("--quota-backend-bytes={QUOTA}")]);
     it.etcd[0].restart().unwrap();
@@ -31,7 +31,7 @@ fn alarm(server: &Target, action: AlarmAction, kind: pb::AlarmType, member_id: u
 #[test]
 #[ignore = "tests/run release"]
 fn a_put_over_the_quota_does_not_undo_the_cut() {
-    let it = with_standby("3.5");
+    let it = with_quota("3.5");
     let (etcd, stoa) = (&it.etcd[0], &it.stoa[0]);
     // A cut that fails leaves no alarm behind.
     alarm(stoa, Activate, Nospace, 1);
@@ -53,7 +53,7 @@ fn a_put_over_the_quota_does_not_undo_the_cut() {
 #[test]
 #[ignore = "tests/run release"]
 fn an_alarm_that_is_not_enforced_is_reported_and_raised_anew() {
-    let it = with_standby("3.5");
+    let it = with_quota("3.5");
     let (etcd, stoa) = (&it.etcd[0], &it.stoa[0]);
     // A killed cut has left its alarm, and then etcd ran out of space.
     let header = client::run(stoa.status()).unwrap().header.unwrap();

@@ -1,77 +1,28 @@
 //! Migrations whose commands or servers are killed.
 
-use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
-
 use super::*;
 
-/// Relays one connection. Each call takes one from `calls_left`. The call that takes the last still
-/// reaches the server, but nothing else passes from then on.
-fn relay(to: SocketAddr, calls_left: &Arc<AtomicI64>) -> String {
-    const PREFACE_BYTES: u64 = 24;
-    const DATA: u8 = 0;
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, left) = (listener.local_addr().unwrap(), calls_left.clone());
-    std::thread::spawn(move || {
-        let (client, server) = (&listener.accept()?.0, &TcpStream::connect(to)?);
-        client.set_nodelay(true)?;
-        server.set_nodelay(true)?;
-        let responses = || {
-            let mut bytes = [0; 4096];
-            while let Ok(len @ 1..) = { server }.read(&mut bytes)
-                && left.load(SeqCst) > 0
-            {
-                let _ = { client }.write_all(&bytes[..len]);
-            }
-        };
-        let requests = || -> std::io::Result<()> {
-            std::io::copy(&mut client.take(PREFACE_BYTES), &mut { server })?;
-            loop {
-                let mut frame = vec![0; 9];
-                { client }.read_exact(&mut frame)?;
-                let len = u32::from_be_bytes([0, frame[0], frame[1], frame[2]]);
-                client.take(len.into()).read_to_end(&mut frame)?;
-                if left.fetch_sub((frame[3] == DATA).into(), SeqCst) > 0 {
-                    { server }.write_all(&frame)?;
-                }
-            }
-        };
-        std::thread::scope(|scope| {
-            scope.spawn(responses);
-            let _ = requests();
-            server.shutdown(Shutdown::Both)
-        })
-    });
-    address.to_string()
-}
-
-fn takes_writes(server: &Target) -> bool {
-    match with(server, async |server| server.put_pair("count", "v").await) {
-        Ok(_) => true,
-        Err(status)
-            if ["corrupt", "standby"]
-                .iter()
-                .any(|it| status.message.contains(it)) =>
-        {
-            false
+/// Each call takes one from `calls_left`. The call that takes the last still reaches the server,
+/// but nothing else passes from then on.
+fn counting(server: &Target, calls_left: &Arc<AtomicI64>) -> String {
+    let left = calls_left.clone();
+    relay(server, move |seen| {
+        match left.fetch_sub(matches!(seen, Seen::Request(_)).into(), SeqCst) {
+            1.. => Fate::Pass,
+            _ => Fate::Hang,
         }
-        Err(status) => panic!("{status}"),
-    }
+    })
 }
 
 #[test]
 #[ignore = "tests/run compat"]
 fn a_cut_killed_after_any_call_loses_nothing() {
-    let mut it = migration("3.7", 1);
-    drop(it.start().unwrap());
-    it.restore(&SHARDS).unwrap();
+    let it = with_standby(1);
     let (etcd, stoa) = (&it.etcd[0], &it.stoa[0]);
     let (mut acknowledged, mut paused) = (0, 0);
     for calls in 1..1000 {
         let left = Arc::new(AtomicI64::new(calls));
-        let [from, to] = [etcd, stoa].map(|server| relay(server.addr(), &left));
+        let [from, to] = [etcd, stoa].map(|server| counting(server, &left));
         let mut cut = it
             .spawn(&["cut", "--endpoints", &from, "--to", &to])
             .unwrap();
@@ -112,9 +63,7 @@ fn a_cut_killed_after_any_call_loses_nothing() {
 #[test]
 #[ignore = "tests/run compat"]
 fn a_failed_cut_lets_etcd_go_on_and_a_killed_one_is_finished() {
-    let mut it = migration("3.7", 1);
-    drop(it.start().unwrap());
-    it.restore(&SHARDS).unwrap();
+    let mut it = with_standby(1);
     let (etcd, stoa) = (&it.etcd[0], &it.stoa[0]);
     let raise = |server, member_id, alarm: pb::AlarmType| {
         let request = pb::AlarmRequest {
@@ -175,8 +124,7 @@ fn following_survives_kills_of_itself_and_of_both_sides() {
         it.run(&["status"])
             .is_ok_and(|said| said.contains("is 0 revisions behind"))
     });
-    // An election on a busy machine cancels a cut.
-    eventually(|| it.run(&CUT).is_ok());
+    it.run(&CUT).unwrap();
     let expected = contents(&it.etcd[0], 2);
     for member in &it.stoa {
         assert!(contents(member, 2) == expected);

@@ -8,17 +8,22 @@ use client::Options;
 use server::backup::restore::{self, RestoreArgs};
 use server::config::duration;
 use server::fatal::{Exit, UNAVAILABLE_AFTER};
-use server::shutdown::Signals;
+use server::shutdown::{Signals, ignore_job_control};
 
-use super::follower::Follower;
+use super::error::{Error, Result, Usage};
+use super::pair::Pair;
 use super::source::Source;
 use super::standby::{self, Standby};
-use super::{cut, rehearse, start};
+use super::{cut, follow, rehearse, start, status};
 use crate::remote::block_on;
-use crate::subcommand::{self, print};
+use crate::subcommand::{self, ask_password, print};
 
 /// The first argument that selects these subcommands.
 pub const WORD: &str = "migrate";
+
+/// How long `status` and `abort` wait for a cluster: enough for an election and for a restart.
+const STATUS_PATIENCE: Duration = Duration::from_secs(5);
+const ABORT_PATIENCE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Parser)]
 #[command(
@@ -94,75 +99,78 @@ struct Clusters {
     /// Login for Stoa, if the password has changed in etcd [default: --user]
     #[arg(long, value_name = "NAME:PASSWORD")]
     to_user: Option<String>,
+    /// File whose one line is the password of --to-user
+    #[arg(long = "to-password-file", value_name = "FILE", requires = "to_user")]
+    #[arg(value_parser = client::read_password)]
+    to_password: Option<String>,
     #[command(flatten)]
     etcd: Options,
 }
 
 impl Clusters {
-    fn follower(self, patience: Duration) -> Result<Follower, Exit> {
+    fn pair(mut self, patience: Duration) -> Result<Pair> {
+        ask_password(&mut self.etcd);
         let same = self.etcd.clone();
-        let stoa = Options {
+        let mut stoa = Options {
             endpoints: self.to,
             cacert: self.to_cacert.or(same.cacert),
             cert: self.to_cert.or(same.cert),
             key: self.to_key.or(same.key),
-            password: same.password.filter(|_| self.to_user.is_none()),
-            password_from_file: same.password_from_file.filter(|_| self.to_user.is_none()),
-            user: self.to_user.or(same.user),
             ..same
         };
-        Ok(Follower::new(
-            Source::new(self.etcd)?,
-            Standby::new(stoa)?,
-            patience,
-        ))
+        if self.to_user.is_some() {
+            (stoa.user, stoa.password) = (self.to_user, None);
+            stoa.password_from_file = self.to_password;
+            ask_password(&mut stoa);
+        }
+        let (etcd, stoa) = (Source::new(self.etcd)?, Standby::new(stoa)?);
+        Ok(Pair::new(etcd, stoa, patience))
     }
 }
 
 /// Runs the subcommand in `args`, which begin with [`WORD`].
 pub fn run(args: &[String]) -> Result<(), Exit> {
-    let Some(cli) = subcommand::parse::<Cli>(args)? else {
-        return Ok(());
-    };
-    let unchanged = "etcd is unchanged";
-    let resume = "etcd is unchanged, and `stoa migrate follow` goes on once the standby runs";
-    match cli.command {
+    let cli = subcommand::parse::<Cli>(args)?;
+    Ok(cli.map_or(Ok(()), |cli| execute(cli.command))?)
+}
+
+fn execute(command: Command) -> Result<()> {
+    match command {
         Command::Restore { args, without_auth } => restore_standby(&args, without_auth),
-        Command::Rehearse { dir, etcd } => {
-            until_stopped(unchanged, rehearse::rehearse(Source::new(etcd)?, &dir))
+        Command::Rehearse { dir, mut etcd } => {
+            ask_password(&mut etcd);
+            let etcd = Source::new(etcd)?;
+            until_stopped(Error::Unchanged, rehearse::rehearse(etcd, &dir))
         }
-        Command::Start { file, clusters } => until_stopped(
-            resume,
-            start::start(&clusters.follower(Duration::MAX)?, &file),
-        ),
-        Command::Follow(clusters) => until_stopped(resume, async {
-            let pair = clusters.follower(Duration::MAX)?;
-            pair.bind().await?;
-            pair.follow().await
-        }),
-        Command::Cut { max_pause, .. } if max_pause.is_zero() => Err(Exit::BadConfig(
-            "--max-pause: give a duration above 0".to_owned(),
-        )),
+        Command::Start { file, clusters } => {
+            let pair = clusters.pair(UNAVAILABLE_AFTER)?;
+            until_stopped(Error::Resumable, start::start(&pair, &file))
+        }
+        Command::Follow(clusters) => {
+            let pair = clusters.pair(UNAVAILABLE_AFTER)?;
+            until_stopped(Error::Resumable, follow::follow(&pair))
+        }
+        Command::Cut { max_pause, .. } if max_pause.is_zero() => Err(Usage::NoPause.into()),
         Command::Cut {
             max_pause,
             clusters,
         } => {
-            let signals = block_signals()?;
-            block_on(cut::cut(
-                &clusters.follower(UNAVAILABLE_AFTER)?,
-                max_pause,
-                &signals,
-            ))
+            let (pair, signals) = (clusters.pair(UNAVAILABLE_AFTER)?, block_signals()?);
+            ignore_job_control();
+            block_on(cut::cut(&pair, max_pause, &signals))
         }
-        Command::Status(clusters) => block_on(cut::status(&clusters.follower(Duration::ZERO)?)),
-        Command::Abort(clusters) => block_on(cut::abort(&clusters.follower(Duration::ZERO)?)),
+        Command::Status(clusters) => block_on(status::status(&clusters.pair(STATUS_PATIENCE)?)),
+        Command::Abort(clusters) => {
+            // Writes wait for this command, so no signal stops it.
+            let (pair, _) = (clusters.pair(ABORT_PATIENCE)?, block_signals()?);
+            block_on(cut::abort(&pair))
+        }
     }
 }
 
-fn restore_standby(args: &RestoreArgs, without_auth: bool) -> Result<(), Exit> {
+fn restore_standby(args: &RestoreArgs, without_auth: bool) -> Result<()> {
     if args.bump_revision > 0 || args.mark_compacted {
-        let text = "a standby keeps etcd's revisions; remove --bump-revision and --mark-compacted";
-        return Err(Exit::BadConfig(text.to_owned()));
+        return Err(Usage::BumpedRevision.into());
     }
     print(&restore::run(args, |end| {
         standby::mark(end);
@@ -172,18 +180,16 @@ fn restore_standby(args: &RestoreArgs, without_auth: bool) -> Result<(), Exit> {
     Ok(())
 }
 
-fn block_signals() -> Result<Signals, Exit> {
-    Signals::block().map_err(|error| Exit::ExecutorsFailed(error.to_string()))
+fn block_signals() -> Result<Signals> {
+    Signals::block_for_cleanup().map_err(Error::Thread)
 }
 
 /// Runs `work`. A stop signal drops it, which removes its temporary files, and reports `outcome`.
-fn until_stopped(outcome: &str, work: impl Future<Output = Result<(), Exit>>) -> Result<(), Exit> {
+fn until_stopped(
+    outcome: fn(Box<Error>) -> Error,
+    work: impl Future<Output = Result<()>>,
+) -> Result<()> {
     let signals = block_signals()?;
-    let interrupted = || Err(Exit::MigrationFailed(format!("interrupted; {outcome}")));
-    block_on(async {
-        signals
-            .unless_stopped(work)
-            .await
-            .unwrap_or_else(interrupted)
-    })
+    let interrupted = outcome(Error::Interrupted.into());
+    block_on(async { signals.unless_stopped(work).await.ok_or(interrupted)? })
 }

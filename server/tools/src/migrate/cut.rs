@@ -1,222 +1,225 @@
-//! The cut, its cancellation, and where it stands. At no moment do both clusters take writes:
-//! etcd's alarm is raised before Stoa is promoted, and cleared only once that promotion has become
-//! impossible.
+//! The cut and its cancellation. At no moment do both clusters take writes: a session registers
+//! with Stoa once, then raises an alarm of its own in etcd, and then promotes Stoa. That alarm is
+//! cleared only once its session cannot promote.
 
-use std::convert::Infallible;
+use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use engine::node::message::migration::Action;
 use proto::etcdserverpb::AlarmType::{self, Corrupt, Nospace};
 use proto::etcdserverpb::alarm_request::AlarmAction::{Activate, Deactivate};
-use runtime::timer::Sleep;
-use server::fatal::Exit;
+use runtime::timer::within;
 use server::shutdown::Signals;
 
-use super::follower::{Follower, during};
-use super::source::{alarm_id, is_alarm_for};
-use super::standby::BEGIN_AGAIN;
+use super::copy::copying;
+use super::error::{Error, HOW_TO_FINISH, Result, Transient};
+use super::pair::{HASTY_CALL_MAX, Pair};
+use super::status::{CUT_OVER, report_no_space};
+use super::verify::{Members, verify};
 
-const HOW_TO_FINISH: &str =
-    "run `stoa migrate cut` to finish, or `stoa migrate abort` to stay with etcd";
-const CUT_OVER: &str = "Stoa takes writes and etcd refuses them; stop etcd, whose reads are now \
-                        stale, and send its clients to Stoa";
-const BOTH: &str = "Stoa takes writes, and so does etcd in spite of its alarm; stop etcd at \
-                    once, since Stoa lacks what it has taken since the cut";
+/// How long a failed cut tries to let etcd take writes again. No signal shortens that.
+const UNDO_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Cuts over. If that fails, is interrupted or takes longer than `pause_max`, etcd goes on.
-pub async fn cut(pair: &Follower, pause_max: Duration, signals: &Signals) -> Result<(), Exit> {
-    let alarms = pair.etcd.alarms(Corrupt).await?;
-    let state = pair.stoa.step(Action::Look).await?;
-    if let Some(member) = alarms.iter().find(|id| !is_own(pair, **id)) {
-        return Err(Exit::MigrationFailed(format!(
-            "etcd has a CORRUPT alarm for member {member:x}: its members differ, or it was cut \
-             over to another cluster; nothing was changed"
-        )));
-    }
-    if state.standby || alarms.is_empty() {
-        pair.bind().await?;
-        let work = during(pair.copy_changes(), cut_over(pair, pause_max));
-        let interrupted = || Err(Exit::MigrationFailed("interrupted".to_owned()));
-        if let Err(why) = signals
-            .unless_stopped(work)
-            .await
-            .unwrap_or_else(interrupted)
-        {
-            let outcome = match pair.retry(async || cancel(pair).await).await {
-                Ok(true) => Some("etcd takes writes, and Stoa is still a standby".to_owned()),
-                Ok(false) => None,
-                Err(next) => Some(format!("etcd may refuse writes ({next}); {HOW_TO_FINISH}")),
-            };
-            if let Some(outcome) = outcome {
-                return Err(Exit::MigrationFailed(format!("{why}; {outcome}")));
-            }
+pub async fn cut(pair: &Pair, pause_max: Duration, signals: &Signals) -> Result<()> {
+    let is_due = signals.unless_stopped(pair.retry(async || is_due(pair).await));
+    // A killed cut must not pause writes while this one prepares.
+    if is_due
+        .await
+        .ok_or(Error::Unchanged(Error::Interrupted.into()))??
+        && cancel(pair).await?
+    {
+        let cut = Cut {
+            pair,
+            raised: RefCell::default(),
+            may_promote: Cell::new(false),
+        };
+        let done = signals.unless_stopped(copying(pair, cut.run(pause_max)));
+        if let Err(cause) = done.await.unwrap_or(Err(Error::Interrupted)) {
+            cut.undo(cause.into()).await?;
         }
-    } else if !pair.etcd.is_fenced().await? {
-        return Err(Exit::MigrationFailed(BOTH.to_owned()));
     }
+    pair.progress.mute(false);
     pair.progress.step(CUT_OVER);
     Ok(())
 }
 
-async fn cut_over(pair: &Follower, pause_max: Duration) -> Result<(), Exit> {
-    // An earlier cut may have been killed.
-    pair.retry(async || pair.stoa.step(Action::CancelCut).await)
-        .await?;
-    // All that is slow happens while etcd still takes writes.
-    pair.verify().await?;
-    pair.retry(async || pair.copy_accounts(false).await).await?;
-    pair.retry(async || pair.copy_leases(false).await).await?;
-    pair.catch_up().await?;
-    pair.progress.step(&format!(
-        "making etcd refuse writes; if this command is killed, {HOW_TO_FINISH}"
-    ));
-    pair.retry(async || pair.stoa.change(Action::BeginCut).await)
-        .await?;
-    let begun = Instant::now();
-    let late = async {
-        Sleep::new(pause_max).await;
-        Err::<Infallible, _>(Exit::MigrationFailed(format!(
-            "the cut took longer than --max-pause ({pause_max:?})"
-        )))
-    };
-    let revision = during(late, pair.retry(async || switch(pair).await)).await?;
-    let pause_ms = begun.elapsed().as_millis();
-    pair.progress.step(&format!(
-        "cut over at revision {revision}; writes paused for {pause_ms} ms"
-    ));
-    Ok(())
-}
-
-async fn switch(pair: &Follower) -> Result<i64, Exit> {
-    let failed = |why: &str| Err(Exit::MigrationFailed(why.to_owned()));
-    let alarm = fence(pair).await?;
-    let revision = pair.catch_up().await?;
-    pair.copy_leases(true).await?;
-    pair.copy_accounts(true).await?;
-    let last = pair.etcd.header().await?;
-    let has_alarm = pair.etcd.alarms(Corrupt).await?.contains(&alarm);
-    if last.revision != revision || !has_alarm || !pair.etcd.is_fenced().await? {
-        return failed("something disarmed etcd's alarm during the cut");
-    }
-    if last.raft_term > pair.stoa.state().header.unwrap_or_default().raft_term {
-        return failed("Stoa's Raft term is below etcd's; set the clocks and begin again");
-    }
-    match pair.stoa.step(Action::Promote(revision)).await?.standby {
-        true => failed("Stoa's leader changed, or another command cancelled the cut"),
-        false => Ok(revision),
-    }
-}
-
-/// Makes etcd refuse writes, and returns the ID of the alarm.
-async fn fence(pair: &Follower) -> Result<u64, Exit> {
-    let (etcd, stoa) = (&pair.etcd, &pair.stoa);
-    let id = alarm_id(stoa.remote.cluster_id().unwrap_or(0), stoa.session);
-    if etcd.enforces_one_alarm().await? {
-        // While this one stays, NOSPACE can neither appear nor disappear, whatever the quota does.
-        etcd.alarm(Activate, Nospace, id).await?;
-        let earlier = etcd.alarms(Corrupt).await?;
-        // A killed cut has left one that is not enforced, so CORRUPT has to appear anew.
-        if !earlier.is_empty() && !etcd.is_fenced().await? {
-            disarm(pair, Corrupt, &earlier).await?;
-        }
-    }
-    etcd.alarm(Activate, Corrupt, id).await?;
-    Ok(id)
-}
-
-/// Disarms those of `alarms` that a cut to this standby has raised.
-async fn disarm(pair: &Follower, kind: AlarmType, alarms: &[u64]) -> Result<(), Exit> {
-    for id in alarms.iter().filter(|id| is_own(pair, **id)) {
-        pair.etcd.alarm(Deactivate, kind, *id).await?;
-    }
-    Ok(())
-}
-
-/// Lets etcd take writes again. Returns false, and changes nothing, if Stoa has been promoted.
-async fn cancel(pair: &Follower) -> Result<bool, Exit> {
-    // The lists come first, so that the alarms of a cut that begins after the cancellation stay.
-    let full = pair.etcd.alarms(Nospace).await?;
+/// Whether there is a standby to promote. False after a finished cut.
+async fn is_due(pair: &Pair) -> Result<bool> {
+    let is_standby = pair.stoa.step(Action::Look).await?.standby;
     let alarms = pair.etcd.alarms(Corrupt).await?;
-    match pair.stoa.step(Action::CancelCut).await {
-        Ok(state) if !state.standby => return Ok(false),
-        Err(Exit::Unavailable(why)) if !alarms.is_empty() => {
-            return Err(Exit::Unavailable(format!(
-                "cannot tell whether Stoa takes writes: {why}; start it, or stop it for good \
-                 and run `etcdctl alarm disarm` on etcd"
-            )));
-        }
-        Err(exit) if !alarms.is_empty() => return Err(exit),
-        Ok(_) | Err(_) => {}
+    if let Some(&member) = alarms.iter().find(|id| !pair.stoa.owns(**id)) {
+        return Err(Error::Alarmed { member });
     }
-    disarm(pair, Corrupt, &alarms).await?;
-    disarm(pair, Nospace, &full).await?;
-    Ok(true)
+    if is_standby || alarms.is_empty() {
+        pair.bind().await?;
+    } else if !pair.etcd.is_fenced().await? {
+        return Err(Error::BothWritable);
+    }
+    Ok(is_standby)
 }
 
-pub async fn abort(pair: &Follower) -> Result<(), Exit> {
-    if !cancel(pair).await? {
-        let text = "Stoa takes writes, so etcd was left as it is; \
-                    docs/operate/migrate-live.md has the way back";
-        return Err(Exit::MigrationFailed(text.to_owned()));
+struct Cut<'a> {
+    pair: &'a Pair,
+    /// The alarms that etcd was asked to raise, whether or not it answered.
+    raised: RefCell<Vec<(AlarmType, u64)>>,
+    /// Whether the current session has asked for the promotion.
+    may_promote: Cell<bool>,
+}
+
+impl Cut<'_> {
+    async fn run(&self, pause_max: Duration) -> Result<()> {
+        let pair = self.pair;
+        // All that is slow happens while etcd still takes writes.
+        verify(pair, Members::All).await?;
+        let prepare = async || {
+            pair.copy_accounts(false).await?;
+            pair.copy_leases(false).await?;
+            self.check_term(pair.etcd.header().await?.raft_term)?;
+            pair.etcd.fencing_alarms().await
+        };
+        let kinds = pair.retry(prepare).await?;
+        pair.catch_up().await?;
+        let text = format!("making etcd refuse writes; if this command is killed, {HOW_TO_FINISH}");
+        pair.progress.step(&text);
+        pair.progress.mute(true);
+        self.register().await?;
+        let begun = Instant::now();
+        let paused = within(pause_max, async {
+            loop {
+                let id = pair.stoa.alarm_id();
+                for &kind in kinds {
+                    self.raised.borrow_mut().push((kind, id));
+                    pair.retry(async || pair.etcd.alarm(Activate, kind, id).await)
+                        .await?;
+                }
+                match pair.retry(async || self.promote().await).await? {
+                    Some(revision) => return Ok::<_, Error>(revision),
+                    None => self.register().await?,
+                }
+            }
+        });
+        let revision = paused.await.ok_or(Error::PauseExceeded(pause_max))??;
+        let pause_ms = begun.elapsed().as_millis();
+        let text = format!("cut over at revision {revision}; writes paused for {pause_ms} ms");
+        pair.progress.mute(false);
+        pair.progress.step(&text);
+        Ok(())
     }
-    if let Some(member) = pair.etcd.alarms(Corrupt).await?.first() {
-        let text = format!(
-            "etcd still refuses writes: it has another CORRUPT alarm, for member {member:x}"
-        );
-        return Err(Exit::MigrationFailed(text));
+
+    async fn register(&self) -> Result<()> {
+        let pair = self.pair;
+        pair.retry(async || pair.stoa.begin_cut().await).await?;
+        self.may_promote.set(false);
+        Ok(())
+    }
+
+    /// Copies the rest and returns the last revision, or `None` if Stoa has lost the registration.
+    async fn promote(&self) -> Result<Option<i64>> {
+        let pair @ Pair { etcd, stoa, .. } = self.pair;
+        let revision = pair.catch_up().await?;
+        pair.copy_leases(true).await?;
+        pair.copy_accounts(true).await?;
+        let last = etcd.header().await?;
+        let has_alarm = etcd.alarms(Corrupt).await?.contains(&stoa.alarm_id());
+        if last.revision != revision || !has_alarm || !etcd.is_fenced().await? {
+            return Err(Error::Disarmed);
+        }
+        // Last of all, so that a standby that has died by now leaves no doubt.
+        if stoa.change(Action::Look).await?.cutting == 0 {
+            return Ok(None);
+        }
+        self.check_term(last.raft_term)?;
+        self.may_promote.set(true);
+        match stoa.step(Action::Promote(revision)).await?.standby {
+            true => Err(Transient::Overtaken.into()),
+            false => Ok(Some(revision)),
+        }
+    }
+
+    /// Stoa's term continues from the clock at its restore.
+    fn check_term(&self, etcd: u64) -> Result<()> {
+        match self.pair.stoa.state().header.unwrap_or_default().raft_term {
+            stoa if stoa < etcd => Err(Error::TermBehind { etcd, stoa }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Lets etcd go on, and fails with `cause`, unless Stoa has been promoted after all.
+    async fn undo(&self, cause: Box<Error>) -> Result<()> {
+        let (pair, raised) = (self.pair, self.raised.take());
+        pair.patience.set(UNDO_PATIENCE);
+        let lift = async {
+            if !raised.is_empty() && (!self.may_promote.get() || unregister(pair).await?) {
+                disarm(pair, &raised).await?;
+            }
+            Ok(())
+        };
+        let lifted: Result<()> = lift.await;
+        // If this fails, the command that follows etcd does it.
+        within(HASTY_CALL_MAX, pair.stoa.step(Action::CancelCut)).await;
+        Err(match lifted.map_err(Box::new) {
+            _ if !pair.stoa.state().standby => return Ok(()),
+            Err(obstacle) => Error::NotUndone { cause, obstacle },
+            _ if raised.is_empty() && matches!(*cause, Error::GaveUp(_)) => Error::Unchanged(cause),
+            _ => Error::Undone(cause),
+        })
+    }
+}
+
+pub async fn abort(pair: &Pair) -> Result<()> {
+    if !cancel(pair).await? {
+        return Err(Error::Promoted);
     }
     pair.progress.step("etcd takes writes");
-    report_no_space(pair, &pair.etcd.alarms(Nospace).await?);
+    let full = pair.retry(async || pair.etcd.alarms(Nospace).await).await?;
+    report_no_space(pair, &full);
     Ok(())
 }
 
-fn report_no_space(pair: &Follower, alarms: &[u64]) {
-    if let Some(member) = alarms.iter().find(|id| !is_own(pair, **id)) {
-        let text = format!("etcd has a NOSPACE alarm for member {member:x}, which refuses puts");
-        pair.progress.step(&text);
+/// Undoes every cut to this standby. Returns false, and changes nothing, if Stoa has been promoted.
+async fn cancel(pair: &Pair) -> Result<bool> {
+    // The lists come first, so that the alarms of a cut that begins after the cancellation stay.
+    let mut alarms = Vec::new();
+    for kind in [Nospace, Corrupt] {
+        let ids = pair.hurry(&pair.etcd.remote, async || pair.etcd.alarms(kind).await);
+        alarms.extend(ids.await?.into_iter().map(|id| (kind, id)));
+    }
+    match unregister(pair).await {
+        Ok(false) => return Ok(false),
+        Err(error) if alarms.iter().any(|it| it.0 == Corrupt) => return Err(error),
+        Err(_) => return Ok(true),
+        Ok(true) => alarms.retain(|it| pair.stoa.owns(it.1)),
+    }
+    disarm(pair, &alarms).await.map(|()| true)
+}
+
+/// Ensures that no session so far can promote Stoa. Returns false if one has.
+async fn unregister(pair: &Pair) -> Result<bool> {
+    let step = async || pair.stoa.step(Action::CancelCut).await;
+    match pair.hurry(&pair.stoa.remote, step).await {
+        Err(Error::GaveUp(error)) => Err(Error::InDoubt(error)),
+        state => Ok(state?.standby),
     }
 }
 
-pub async fn status(pair: &Follower) -> Result<(), Exit> {
-    let show = |name: &str, revision: i64, takes: bool| {
-        let verb = if takes { "takes" } else { "refuses" };
-        pair.progress
-            .step(&format!("{name}: revision {revision}, {verb} writes"));
+/// Disarms `alarms`, the last first, and fails if etcd still has a CORRUPT alarm.
+async fn disarm(pair: &Pair, alarms: &[(AlarmType, u64)]) -> Result<()> {
+    let attempt = async || {
+        for &(kind, id) in alarms.iter().rev() {
+            pair.etcd.alarm(Deactivate, kind, id).await?;
+        }
+        for kind in [Nospace, Corrupt] {
+            let left = pair.etcd.alarms(kind).await?;
+            // The call that raised it was still on its way.
+            if left.iter().any(|id| alarms.contains(&(kind, *id))) {
+                return Err(Transient::Overtaken.into());
+            }
+            if let (Corrupt, Some(&member)) = (kind, left.first()) {
+                return Err(Error::StillAlarmed { member });
+            }
+        }
+        Ok(())
     };
-    // Either cluster is reported even if the other is down.
-    let state = pair.stoa.step(Action::Look).await;
-    let own = pair.stoa.revision();
-    let state = state.inspect(|state| show("Stoa", own, !state.standby));
-    let (etcd, alarms) = (pair.etcd.header().await?, pair.etcd.alarms(Corrupt).await?);
-    pair.check_distinct()?;
-    let is_fenced = !alarms.is_empty() && pair.etcd.is_fenced().await?;
-    show("etcd", etcd.revision, !is_fenced);
-    let full = pair.etcd.alarms(Nospace).await?;
-    report_no_space(pair, &full);
-    let state = state?;
-    let is_lost = pair.etcd.remote.is_compacted(own).await == Ok(true);
-    let is_frozen = alarms.iter().chain(&full).any(|id| is_own(pair, *id));
-    pair.progress.step(&match (state.standby, is_frozen) {
-        (false, true) => if is_fenced { CUT_OVER } else { BOTH }.to_owned(),
-        (false, false) => "Stoa is not a standby, and the two clusters are independent".to_owned(),
-        _ if ![0, etcd.cluster_id].contains(&state.source) => {
-            format!("the standby follows another cluster, {:x}", state.source)
-        }
-        _ if is_frozen || state.cutting != 0 => {
-            format!("a cut has begun; if it was killed, {HOW_TO_FINISH}")
-        }
-        _ if is_lost => format!(
-            "the standby cannot catch up unless `start` still has the changes that etcd has \
-             compacted; otherwise {BEGIN_AGAIN}"
-        ),
-        _ => format!("the standby is {} revisions behind", etcd.revision - own),
-    });
-    Ok(())
-}
-
-fn is_own(pair: &Follower, alarm: u64) -> bool {
-    pair.stoa
-        .remote
-        .cluster_id()
-        .is_some_and(|cluster| is_alarm_for(cluster, alarm))
+    pair.hurry(&pair.etcd.remote, attempt).await
 }

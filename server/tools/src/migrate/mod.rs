@@ -1,11 +1,17 @@
 //! `stoa migrate`: turns a running etcd cluster into a running Stoa cluster. The commands keep no
 //! state of their own, so any of them can be killed and run again (protocol.md, "Standby").
 
+mod backlog;
 pub mod cli;
+mod copy;
 mod cut;
-mod follower;
+mod error;
+mod follow;
+mod pair;
 mod progress;
 mod rehearse;
 mod source;
 mod standby;
 mod start;
+mod status;
+mod verify;

@@ -11,10 +11,15 @@ use crate::subcommand::print;
 /// How often the state is printed when stderr is not a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
+/// How long a trouble hides the ordinary state.
+const TROUBLE_STAYS: Duration = Duration::from_secs(2);
+
 pub struct Progress {
     bar: ProgressBar,
     printed: RefCell<String>,
     next_line: Cell<Instant>,
+    trouble_until: Cell<Instant>,
+    is_muted: Cell<bool>,
 }
 
 impl Progress {
@@ -23,15 +28,33 @@ impl Progress {
             bar: ProgressBar::new_spinner(),
             printed: RefCell::default(),
             next_line: Cell::new(Instant::now() + Duration::from_secs(1)),
+            trouble_until: Cell::new(Instant::now()),
+            is_muted: Cell::new(false),
         }
     }
 
+    /// A terminal or pipe that is not read blocks its writer, which must not prolong a cut's pause.
+    pub fn mute(&self, is_muted: bool) {
+        self.is_muted.set(is_muted);
+    }
+
     pub fn step(&self, text: &str) {
-        self.bar.set_message("");
-        self.bar.suspend(|| print(&format!("{text}\n")));
+        if !self.is_muted.get() {
+            self.bar.set_message("");
+            self.bar.suspend(|| print(&format!("{text}\n")));
+        }
+    }
+
+    pub fn trouble(&self, text: &str) {
+        self.trouble_until.set(Instant::now());
+        self.state(text);
+        self.trouble_until.update(|now| now + TROUBLE_STAYS);
     }
 
     pub fn state(&self, text: &str) {
+        if self.is_muted.get() || Instant::now() < self.trouble_until.get() {
+            return;
+        }
         // It may quote a server.
         let text = text.replace(char::is_control, " ");
         if !self.bar.is_hidden() {
@@ -45,11 +68,8 @@ impl Progress {
     }
 
     pub fn download(&self, bytes: u64, of: u64) {
-        self.state(&format!(
-            "copying a snapshot: {} of {}",
-            HumanBytes(bytes),
-            HumanBytes(of)
-        ));
+        let (bytes, of) = (HumanBytes(bytes), HumanBytes(of));
+        self.state(&format!("copying a snapshot: {bytes} of {of}"));
     }
 }
 

@@ -1,7 +1,6 @@
 //! A rehearsal: every step of a migration but the cut, into a temporary server that only this user
 //! can reach. etcd is only read.
 
-use std::cell::Cell;
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -13,13 +12,15 @@ use client::Options;
 use indicatif::HumanBytes;
 use proto::etcdserverpb as pb;
 use runtime::timer::Sleep;
-use server::fatal::{Exit, UNAVAILABLE_AFTER};
-use server::rpc::Method;
+use server::fatal::UNAVAILABLE_AFTER;
 
-use super::follower::{Follower, during};
+use super::error::{Error, Result};
+use super::pair::Pair;
 use super::source::Source;
 use super::standby::Standby;
 use super::start;
+use super::verify::{Members, verify};
+use crate::remote;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -32,8 +33,8 @@ const SERVE: &str = "--data-dir data --quota-backend-bytes -1 --log-level error 
                      --listen-peer-urls unix://peer:0 --initial-advertise-peer-urls unix://peer:0 \
                      --initial-cluster default=unix://peer:0";
 
-pub async fn rehearse(etcd: Source, parent: &Path) -> Result<(), Exit> {
-    let cannot = |error: io::Error| Exit::cannot_create(&parent.join("stoa-rehearsal"), &error);
+pub async fn rehearse(etcd: Source, parent: &Path) -> Result<()> {
+    let cannot = |error| remote::Error::Create(parent.join("stoa-rehearsal"), error);
     let mut dir = tempfile::Builder::new();
     let dir = dir
         .prefix("stoa-rehearsal-")
@@ -46,14 +47,13 @@ pub async fn rehearse(etcd: Source, parent: &Path) -> Result<(), Exit> {
         endpoints: vec![format!("unix:///proc/self/fd/{descriptor}/client:0")],
         ..Options::default()
     })?;
-    let pair = Follower::new(etcd, stoa, UNAVAILABLE_AFTER);
-    if let Some(member) = pair.etcd.alarms(pb::AlarmType::Corrupt).await?.first() {
-        let text =
-            format!("etcd has a CORRUPT alarm for member {member:x}, so a cut would be refused");
-        return Err(Exit::MigrationFailed(text));
+    let pair = Pair::new(etcd, stoa, UNAVAILABLE_AFTER);
+    let alarms = async || pair.etcd.alarms(pb::AlarmType::Corrupt).await;
+    if let Some(&member) = pair.retry(alarms).await?.first() {
+        return Err(Error::Alarmed { member });
     }
     let (begun, mut server) = (Instant::now(), None);
-    let standby = async |_: &Cell<i64>| {
+    let standby = async {
         let mut restore = Subprocess::start(RESTORE, dir.path())?;
         while !restore.has_ended()? {
             pair.progress.state("restoring");
@@ -62,32 +62,32 @@ pub async fn rehearse(etcd: Source, parent: &Path) -> Result<(), Exit> {
         let server = server.insert(Subprocess::start(SERVE, dir.path())?);
         loop {
             match pair.bind().await {
-                Err(Exit::Unavailable(_)) if !server.has_ended()? => Sleep::new(LOOK_EVERY).await,
+                Err(error) if error.is_transient() && !server.has_ended()? => {
+                    Sleep::new(LOOK_EVERY).await
+                }
                 bound => return bound,
             }
         }
     };
-    start::seed(&pair, &dir.path().join("seed.db"), standby).await?;
-    during(pair.copy_changes(), report(&pair, begun)).await
+    let seed = dir.path().join("seed.db");
+    start::seed(&pair, &seed, standby, report(&pair, begun)).await
 }
 
-async fn report(pair: &Follower, begun: Instant) -> Result<(), Exit> {
-    pair.verify().await?;
+async fn report(pair: &Pair, begun: Instant) -> Result<()> {
+    verify(pair, Members::Any).await?;
     pair.retry(async || pair.copy_leases(false).await).await?;
     pair.catch_up().await?;
     let (copying, begun) = (begun.elapsed().as_secs_f64(), Instant::now());
     pair.catch_up().await?;
-    pair.retry(async || pair.copy_leases(true).await).await?;
-    if pair.etcd.auth_status().await?.is_none() && pair.etcd.has_accounts().await? {
-        pair.etcd.accounts(&pair.progress).await?;
-    }
+    let last_steps = async || {
+        if pair.etcd.auth_status().await?.is_none() && pair.etcd.has_accounts().await? {
+            pair.etcd.accounts(&pair.progress).await?;
+        }
+        pair.copy_leases(true).await
+    };
+    pair.retry(last_steps).await?;
     let pause_ms = begun.elapsed().as_millis();
-    let status = pair
-        .stoa
-        .remote
-        .call(Method::Status, &pb::StatusRequest {})
-        .await;
-    let status: pb::StatusResponse = status.map_err(|status| pair.stoa.exit(&status))?;
+    let status = pair.retry(async || pair.stoa.status().await).await?;
     pair.progress.step(&format!(
         "the rehearsal passed, and etcd is unchanged\n\
          copying and verifying took {copying:.1} s\n\
@@ -105,7 +105,7 @@ struct Subprocess<'a> {
 }
 
 impl<'a> Subprocess<'a> {
-    fn start(args: &str, dir: &'a Path) -> Result<Self, Exit> {
+    fn start(args: &str, dir: &'a Path) -> Result<Self> {
         let spawn = || {
             let mut command = Command::new(std::env::current_exe()?);
             command
@@ -117,16 +117,17 @@ impl<'a> Subprocess<'a> {
                 .stderr(File::create(dir.join("errors"))?)
                 .spawn()
         };
-        let child = spawn().map_err(failed)?;
+        let child = spawn().map_err(Error::TemporaryServer)?;
         Ok(Self { child, dir })
     }
 
     /// Fails with the last line of a run that has failed.
-    fn has_ended(&mut self) -> Result<bool, Exit> {
-        match self.child.try_wait().map_err(failed)? {
+    fn has_ended(&mut self) -> Result<bool> {
+        match self.child.try_wait().map_err(Error::TemporaryServer)? {
             Some(status) if !status.success() => {
                 let errors = fs::read_to_string(self.dir.join("errors")).unwrap_or_default();
-                Err(failed(errors.lines().last().unwrap_or(&status.to_string())))
+                let last = errors.lines().last().map_or(status.to_string(), Into::into);
+                Err(Error::TemporaryServer(io::Error::other(last)))
             }
             ended => Ok(ended.is_some()),
         }
@@ -138,8 +139,4 @@ impl Drop for Subprocess<'_> {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
-}
-
-fn failed(why: impl std::fmt::Display) -> Exit {
-    Exit::MigrationFailed(format!("the temporary server failed: {why}"))
 }

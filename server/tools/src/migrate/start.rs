@@ -1,144 +1,91 @@
-//! The beginning of a migration: saves a snapshot, and keeps etcd's changes in a temporary file
-//! until the standby runs, since etcd may compact them meanwhile.
+//! The beginning of a migration: saves a snapshot, and keeps etcd's changes until the standby runs.
 
 use std::cell::Cell;
-use std::convert::Infallible;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use bytes::Bytes;
 use engine::node::message::migration::Action;
+use futures::channel::oneshot;
 use indicatif::HumanBytes;
-use prost::Message;
-use proto::etcdserverpb::WatchResponse;
-use runtime::timer::Sleep;
-use server::fatal::Exit;
+use runtime::timer::{Sleep, within};
 
-use super::follower::{Follower, during};
-use crate::remote::{Changes, Revision, is_transient, save_snapshot};
+use super::copy::{copy_after, during};
+use super::error::{Result, Usage};
+use super::follow;
+use super::pair::{FOREVER, POLL_EVERY, Pair};
+use crate::remote::{self, save_snapshot};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// How much of the temporary file is read at once.
-const READ_BYTES: usize = 1 << 20;
-
-pub async fn start(pair: &Follower, snapshot: &Path) -> Result<(), Exit> {
-    let wrong = match pair.stoa.step(Action::Look).await {
-        Ok(state) if state.standby => Some("--to is a standby already; run `stoa migrate follow`"),
-        Ok(_) => Some("--to is running and is no standby; Stoa starts later, from the snapshot"),
-        Err(Exit::Unavailable(_)) => None,
-        Err(exit) => return Err(exit),
-    };
-    if let Some(wrong) = wrong {
-        return Err(Exit::BadConfig(wrong.to_owned()));
+pub async fn start(pair: &Pair, snapshot: &Path) -> Result<()> {
+    match pair.stoa.step(Action::Look).await {
+        Ok(state) if state.standby => return Err(Usage::AlreadyStandby.into()),
+        Ok(_) => return Err(Usage::AlreadyRunning.into()),
+        Err(error) if !error.is_transient() => return Err(error),
+        Err(_) if snapshot.exists() => return Err(Usage::FileExists(snapshot.into()).into()),
+        Err(_) => {}
     }
-    if snapshot.exists() {
-        let text = format!(
-            "{} exists; delete it or choose another name",
-            snapshot.display()
-        );
-        return Err(Exit::BadConfig(text));
-    }
-    let standby = async |kept: &Cell<i64>| {
+    pair.retry(async || pair.etcd.header().await).await?;
+    pair.patience.set(FOREVER);
+    let is_bound = Cell::new(false);
+    let standby_runs = async {
         pair.progress.step(
             "leave this running; on each Stoa member, run `stoa migrate restore` with that file, \
              and start the server",
         );
-        while let Err(why) = pair.bind().await {
-            pair.progress.state(&format!(
-                "keeping changes up to revision {}; waiting for Stoa: {why}",
-                kept.get()
-            ));
+        while let Err(error) = pair.bind().await {
+            pair.show_trouble("waiting for Stoa", &error);
             // What answered may be replaced by the standby.
             pair.stoa.remote.forget_cluster();
+            // Should etcd be lost, this tells how far the backlog can be compacted.
+            within(POLL_EVERY, pair.etcd.compacted()).await;
             Sleep::new(LOOK_EVERY).await;
         }
+        is_bound.set(true);
         Ok(())
     };
-    seed(pair, snapshot, standby).await?;
-    pair.follow().await
+    let Err(error) = seed(pair, snapshot, standby_runs, follow::poll_until_cut(pair)).await;
+    match is_bound.get() {
+        true => follow::end(pair, error).await,
+        false => Err(error),
+    }
 }
 
-/// Saves a snapshot, waits until `standby` runs from it, and copies the changes up to then.
-/// `standby` can see the last revision that was kept.
-pub async fn seed(
-    pair: &Follower,
+/// Saves a snapshot, waits until the standby runs from it and has the changes up to then, and runs
+/// `work` while the later ones are copied.
+pub async fn seed<T>(
+    pair: &Pair,
     snapshot: &Path,
-    standby: impl AsyncFnOnce(&Cell<i64>) -> Result<(), Exit>,
-) -> Result<(), Exit> {
+    standby_runs: impl Future<Output = Result<()>>,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     let dir = snapshot.with_file_name(".");
-    let cannot = |error: io::Error| Exit::cannot_create(snapshot, &error);
-    let mut spool = tempfile::tempfile_in(&dir).map_err(cannot)?;
-    let failed = |error| Exit::of_io(&format!("etcd's changes in {}", dir.display()), &error);
-    let kept = Cell::new(pair.etcd.header().await?.revision);
-    let changes = Changes::after(pair.etcd.remote.clone(), kept.get());
-    let keep = async {
-        loop {
-            match changes.next().await {
-                Ok(revisions) => {
-                    kept.set(kept.get() + revisions.len() as i64);
-                    write(&spool, revisions).map_err(failed)?;
-                }
-                Err(status) if is_transient(&status) => {}
-                Err(status) => return Err::<Infallible, _>(pair.etcd.exit(&status)),
-            }
-        }
-    };
+    tempfile::tempfile_in(&dir).map_err(|error| remote::Error::Create(snapshot.into(), error))?;
+    let first = pair
+        .retry(async || pair.etcd.header().await)
+        .await?
+        .revision;
+    pair.kept.set(Some(first));
+    let (tell, told) = oneshot::channel();
     let restored = async {
-        let show = |bytes, of| pair.progress.download(bytes, of);
-        let bytes = save_snapshot(&pair.etcd.remote, snapshot, show).await?;
-        pair.progress.step(&format!(
-            "saved {} ({})",
-            snapshot.display(),
-            HumanBytes(bytes)
-        ));
-        standby(&kept).await
-    };
-    during(keep, restored).await?;
-    drop(changes);
-    spool.rewind().map_err(failed)?;
-    let mut spool = BufReader::new(spool);
-    while let revisions @ [_, ..] = &read(&mut spool).map_err(failed)?[..] {
-        pair.copy(revisions).await?;
-        pair.progress.state(&format!(
-            "catching up: Stoa is at revision {}",
-            pair.stoa.revision()
-        ));
-    }
-    Ok(())
-}
-
-/// Appends each revision as its number, a length, and its events as a watch response.
-fn write(mut spool: &File, revisions: Vec<Revision>) -> io::Result<()> {
-    let mut out = Vec::new();
-    for Revision { number, events } in revisions {
-        let message = WatchResponse {
-            events,
-            ..WatchResponse::default()
+        let save = async || {
+            // A member that lags would leave a gap before the kept changes.
+            pair.etcd.header().await?;
+            let show = |bytes, of| pair.progress.download(bytes, of);
+            Ok(save_snapshot(&pair.etcd.remote, snapshot, show).await?)
         };
-        out.extend(number.to_le_bytes());
-        out.extend((message.encoded_len() as u64).to_le_bytes());
-        message.encode(&mut out)?;
-    }
-    spool.write_all(&out)
-}
-
-/// Reads the next revisions, or none at the end.
-fn read(spool: &mut BufReader<File>) -> io::Result<Vec<Revision>> {
-    let (mut revisions, mut bytes) = (Vec::new(), 0);
-    while bytes < READ_BYTES && !spool.fill_buf()?.is_empty() {
-        let (mut number, mut len) = ([0; 8], [0; 8]);
-        spool.read_exact(&mut number)?;
-        spool.read_exact(&mut len)?;
-        let mut message = vec![0; u64::from_le_bytes(len) as usize];
-        spool.read_exact(&mut message)?;
-        bytes += message.len();
-        revisions.push(Revision {
-            number: i64::from_le_bytes(number),
-            events: WatchResponse::decode(Bytes::from(message))?.events,
-        });
-    }
-    Ok(revisions)
+        let (name, size) = (snapshot.display(), HumanBytes(pair.retry(save).await?));
+        pair.progress.step(&format!("saved {name} ({size})"));
+        standby_runs.await?;
+        let _ = tell.send(pair.kept.get().unwrap_or(first));
+        Ok(())
+    };
+    during(copy_after(pair, first, &dir, restored), async {
+        let kept = told.await.expect("a failure of the copying drops this");
+        while !pair.reaches(kept).await? {}
+        pair.progress
+            .step(&format!("copied the kept changes, to revision {kept}"));
+        work.await
+    })
+    .await
 }

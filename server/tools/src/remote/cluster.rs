@@ -81,6 +81,11 @@ impl Remote {
         self.link.take();
     }
 
+    /// Moves on to the next endpoint.
+    pub fn leave(&self) {
+        self.link.take();
+    }
+
     /// Makes a unary call. Tries every endpoint before it returns a transient error.
     pub async fn call<A: Message + Default>(
         &self,
@@ -228,6 +233,8 @@ impl Remote {
 
     /// The current connection, or a new one to the first endpoint that answers.
     pub(super) async fn link(&self) -> Result<Rc<Transport>, Status> {
+        // During a login, a stream would start without a token.
+        drop(self.renewed.lock().await);
         let current = || {
             self.link
                 .borrow()
