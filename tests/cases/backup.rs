@@ -12,7 +12,10 @@ use tests::users::{connect, log_in, secure, with_token};
 
 use self::tool::{Backup, State, put, refused, server, state, stoa, until};
 
+mod clock;
 mod faults;
+mod leases;
+mod logins;
 mod save;
 mod tool;
 mod wrong_state;
@@ -223,32 +226,45 @@ fn backup_survives_its_member_and_restores_a_cluster() {
 }
 
 /// More than the flow-control windows and the server's buffers hold.
-fn catches_up_on_a_backlog(source: &Target) {
+fn catches_up_on_a_backlog(source: &Target, mebibytes: u8) -> Backup {
+    let last = 1 + i64::from(mebibytes);
     let mut backup = Backup::of(&[source], &[]);
     backup.kill();
     run(async {
         let client = connect(source).await;
-        for number in 0..100 {
+        for number in 0..mebibytes {
             client.put_pair("key", vec![number; 1 << 20]).await.unwrap();
         }
     });
     backup.spawn(&[]);
-    until(|| backup.metric("archived_revision") == 101.0 || backup.metric("failures_total") > 0.0);
+    until(|| {
+        backup.metric("archived_revision") == last as f64 || backup.metric("failures_total") > 0.0
+    });
     assert_eq!(backup.metric("failures_total"), 0.0);
-    assert_eq!(backup.windows(), [(1, 1, 101)]);
+    assert_eq!(backup.windows(), [(1, 1, last)]);
+    backup
 }
 
 #[test]
 #[ignore = "tests/run system"]
 fn backlog_is_archived_without_a_stall() {
-    catches_up_on_a_backlog(&server());
+    catches_up_on_a_backlog(&server(), 100);
+}
+
+/// etcd sends it as one message.
+#[test]
+#[ignore = "tests/run compat"]
+fn backlog_of_etcd_need_not_fit_in_memory() {
+    let mut backup = catches_up_on_a_backlog(&Target::start(Kind::Etcd, &[]).unwrap(), 250);
+    let peak = testkit::process::peak_of(backup.process().pid()).unwrap();
+    assert!(peak < 250 << 20, "{peak} bytes");
 }
 
 /// Made by the first build that had `stoa backup` and by each release, from etcd 3.7, which also
 /// gave the hashes.
 #[test]
 fn kept_backups_are_restored_and_continued() {
-    for name in ["format1", "a4a6e5cd"] {
+    for name in ["format1", "a4a6e5cd", "0.2.0"] {
         let mut source = Target::prepare(Kind::Stoa(2), &[]).unwrap();
         let mut backup = Backup::prepare(source.endpoint());
         std::fs::create_dir(&backup.dir).unwrap();

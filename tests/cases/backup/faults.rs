@@ -1,14 +1,19 @@
 //! Kills, gaps, damage and full disks: the backup goes on, and never restores the wrong data.
 
 use std::fs;
-use std::path::Path;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 
+use testkit::client::run;
 use testkit::limit::WAIT_TIMEOUT;
+use testkit::target::{Kind, Target};
 use testkit::volume::Volume;
+use tests::damage::files;
 use tests::snapshots::said;
+use tests::users::connect;
 
 use super::compact;
-use super::tool::{Backup, put, refused, server, state, until};
+use super::tool::{Backup, assert_warns, put, refused, server, state, until};
 
 fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     let mut bytes = fs::read(path).unwrap();
@@ -205,4 +210,127 @@ fn full_disk_delays_the_backup_without_a_gap() {
     assert_eq!(state(&backup.restored("")), last);
     fs::remove_file(filler).unwrap();
     until(|| backup.metric("last_success_timestamp_seconds") > saved);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn new_leader_does_not_interrupt_the_backup() {
+    let members = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
+    let mut backup = Backup::of(&Vec::from_iter(&members), &[]);
+    for _ in 0..3 {
+        run(Target::move_leader(&members)).unwrap();
+        let last = put(&members[0], "key", "value").revision;
+        until(|| backup.metric("archived_revision") == last as f64);
+    }
+    assert_eq!(
+        backup.metric("failures_total"),
+        0.0,
+        "{}",
+        backup.process().log_text()
+    );
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn damaged_page_of_a_single_server_does_not_end_the_backup() {
+    let (mut source, value) = (server(), "the value that was put");
+    put(&source, "old", value);
+    let mut backup = Backup::of(&[&source], &[]);
+    backup.kill();
+    run(async { connect(&source).await.defragment(&Default::default()).await }).unwrap();
+    source.kill();
+    let pages = files(&source.data_dir(), |name| name.ends_with(".pages")).unwrap();
+    let has_it =
+        |path: &&PathBuf| String::from_utf8_lossy(&fs::read(path).unwrap()).contains(value);
+    pages.iter().filter(has_it).for_each(|it| flip(it, value));
+    source.restart().unwrap();
+    run(async { connect(&source).await.get("old", "").await }).unwrap_err();
+    run(async { connect(&source).await.put_pair("new", "later").await }).unwrap();
+    backup.start(&[]);
+    let restored = backup.restored("");
+    let all = run(async { connect(&restored).await.get("a", "z").await }).unwrap();
+    assert_eq!(
+        Vec::from_iter(all.kvs.into_iter().map(|it| it.value)),
+        ["later", value]
+    );
+    assert_warns(&backup, "", "could not prove by its hash");
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn emptied_or_deleted_file_is_replaced_at_once() {
+    let source = server();
+    let mut backup = Backup::of(&[&source], &[]);
+    let last = put(&source, "key", "value");
+    backup.process().signal(libc::SIGSTOP).unwrap();
+    fs::write(&backup.files("db")[0], "").unwrap();
+    assert_eq!(backup.windows(), []);
+    assert!(
+        said(backup.command("list"))
+            .unwrap()
+            .contains("cut short at 0 bytes")
+    );
+    backup.process().signal(libc::SIGCONT).unwrap();
+    until(|| !backup.windows().is_empty());
+    assert_eq!(state(&backup.restored("")), last);
+
+    backup
+        .files("db")
+        .iter()
+        .for_each(|it| fs::remove_file(it).unwrap());
+    until(|| !backup.files("db").is_empty());
+    let last = put(&source, "key", "later");
+    backup.catch_up();
+    fs::write(backup.files("changes").pop().unwrap(), "").unwrap();
+    backup.catch_up();
+    assert_eq!(state(&backup.restored("")), last);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn running_backup_finds_its_own_damage_and_saves_a_snapshot() {
+    let source = server();
+    let last = put(&source, "key", "precious");
+    let mut backup = Backup::of(&[&source], &["--verify-interval=1s"]);
+    until(|| backup.metric("last_verification_timestamp_seconds") > 0.0);
+    assert_eq!(backup.metric("verification_faults"), 0.0);
+    // In place, so that the size never tells.
+    let path = backup.files("db").remove(0);
+    let at = find(&fs::read(&path).unwrap(), "precious") as u64;
+    fs::File::options()
+        .write(true)
+        .open(&path)
+        .unwrap()
+        .write_all_at(b"P", at)
+        .unwrap();
+    until(|| backup.metric("verification_faults") == 1.0 && backup.files("db").len() > 1);
+    assert!(backup.process().log_text().contains("SHA-256 mismatch"));
+    assert_eq!(state(&backup.restored("")), last);
+    fs::remove_file(path).unwrap();
+    until(|| backup.metric("verification_faults") == 0.0);
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn compaction_at_the_end_of_the_backup_is_no_gap() {
+    for kind in [Kind::Stoa(2), Kind::Etcd] {
+        let mut source = Target::start(kind, &[]).unwrap();
+        put(&source, "key", "old");
+        compact(&source, put(&source, "key", "new").revision);
+        let mut backup = Backup::of(&[&source], &[]);
+        // The second compaction comes after the snapshot, and a restart forgets its hash.
+        for _ in 0..2 {
+            backup.kill();
+            let first = put(&source, "other", "first");
+            let last = put(&source, "key", "second").revision;
+            backup.start(&[]);
+            assert_eq!(backup.windows(), [(1, 3, last)]);
+            let flags = format!("--revision {} --compact-revision {}", last - 1, last - 2);
+            assert_eq!(state(&backup.restored(&flags)), first);
+            backup.kill();
+            compact(&source, last);
+            source.kill();
+            source.restart().unwrap();
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Runs `stoa backup`, and reads what a client sees of a store.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
@@ -43,6 +44,13 @@ pub fn until(mut holds: impl FnMut() -> bool) {
     }
 }
 
+pub fn unix_time() -> f64 {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap()
+        .as_secs_f64()
+}
+
 #[derive(Debug, PartialEq)]
 pub struct State {
     pub revision: i64,
@@ -82,6 +90,8 @@ pub fn put(target: &Target, key: &str, value: &str) -> State {
 pub struct Backup {
     running: Option<(Process, SocketAddr)>,
     pub dir: PathBuf,
+    /// For `stoa backup run`.
+    pub variables: Vec<(&'static str, OsString)>,
     endpoints: String,
     home: tempfile::TempDir,
 }
@@ -92,6 +102,7 @@ impl Backup {
         Self {
             running: None,
             dir: home.path().join("backup"),
+            variables: Vec::new(),
             endpoints,
             home,
         }
@@ -124,14 +135,29 @@ impl Backup {
         self.kill();
         let (mut command, log) = (self.command("run"), self.home.path().join("log"));
         command.args(flags).arg("--listen-metrics=127.0.0.1:0");
+        command.envs(self.variables.clone());
         std::fs::write(&log, "").unwrap();
         let mut process = Process::spawn(&mut command, &log).unwrap();
         process
             .wait_for_line("archiving changes", 0, WAIT_TIMEOUT)
             .unwrap();
         let log = process.log_text();
+        assert!(!log.contains("LD_PRELOAD"), "install faketime");
         let first: Value = serde_json::from_str(log.lines().next().unwrap()).unwrap();
         self.running = Some((process, first["address"].as_str().unwrap().parse().unwrap()));
+    }
+
+    /// Sets the wall clock of every process that was or is started after the first such call.
+    pub fn set_clock(&mut self, seconds_ahead: f64) {
+        let [new, file] = ["new-clock", "clock"].map(|it| self.home.path().join(it));
+        std::fs::write(&new, format!("{seconds_ahead:+.3}")).unwrap();
+        std::fs::rename(new, &file).unwrap();
+        self.variables = vec![
+            ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1".into()),
+            ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
+            ("FAKETIME_NO_CACHE", "1".into()),
+            ("FAKETIME_TIMESTAMP_FILE", file.into()),
+        ];
     }
 
     pub fn kill(&mut self) {
@@ -149,10 +175,7 @@ impl Backup {
     /// Waits until the backup has all that happened before this call.
     #[track_caller]
     pub fn catch_up(&self) {
-        let mut seen = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap()
-            .as_secs_f64();
+        let mut seen = unix_time();
         // The first look at the cluster may have begun earlier.
         for _ in 0..2 {
             until(|| self.metric("archived_timestamp_seconds") > seen);
@@ -210,4 +233,17 @@ impl Backup {
         refused(self.restore(&target, flags), code, why);
         assert!(!target.data_dir().exists());
     }
+}
+
+/// What a successful restore prints.
+pub fn summary(backup: &Backup, flags: &str) -> String {
+    let target = Target::prepare(Kind::Stoa(2), &[]).unwrap();
+    said(backup.restore(&target, flags)).unwrap()
+}
+
+#[track_caller]
+pub fn assert_warns(backup: &Backup, flags: &str, what: &str) {
+    let said = summary(backup, flags);
+    let is_it = |line: &str| line.starts_with("warning: ") && line.contains(what);
+    assert!(said.lines().any(is_it), "{said}");
 }

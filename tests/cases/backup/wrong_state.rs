@@ -10,7 +10,7 @@ use tests::snapshots::said;
 use tests::users::{connect, log_in, secure, with_token};
 
 use super::compact;
-use super::tool::{Backup, put, refused, server, state, stoa, until};
+use super::tool::{Backup, assert_warns, put, refused, server, state, stoa, summary, until};
 
 const VALUE: &str = "the value that was put";
 
@@ -48,19 +48,6 @@ fn raise_alarm(member: &Target) {
         alarm: pb::AlarmType::Corrupt.into(),
     };
     until(|| run(async { connect(member).await.alarm(&request).await }).is_ok());
-}
-
-/// What a successful restore prints.
-fn summary(backup: &Backup, flags: &str) -> String {
-    let target = Target::prepare(Kind::Stoa(2), &[]).unwrap();
-    said(backup.restore(&target, flags)).unwrap()
-}
-
-#[track_caller]
-fn assert_warns(backup: &Backup, flags: &str, what: &str) {
-    let said = summary(backup, flags);
-    let is_it = |line: &str| line.starts_with("warning: ") && line.contains(what);
-    assert!(said.lines().any(is_it), "{said}");
 }
 
 #[test]

@@ -66,6 +66,7 @@ fn read(text: &str) -> Option<Timestamp> {
     // Go names the zone after its offset.
     if let [.., offset, name] = words[..]
         && offset.starts_with(['+', '-'])
+        && name.len() > 2
         && name.chars().all(char::is_alphabetic)
     {
         words.pop();

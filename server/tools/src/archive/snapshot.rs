@@ -135,6 +135,7 @@ impl Job {
                 };
                 match select(pin!(work), cancelled.recv_async()).await {
                     Either::Left((taken, _)) => taken,
+                    // Nobody reads the result.
                     Either::Right(_) => Err(remote::Error::NoMember.into()),
                 }
             })
