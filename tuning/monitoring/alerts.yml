@@ -188,3 +188,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is not archiving changes."
+
+      - alert: StoaBackupDamaged
+        expr: stoa_backup_verification_faults{job="stoa-backup"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damaged or missing files, or may hold wrong data."
+
+      # The time is 0 from each start until the first verification ends.
+      - alert: StoaBackupNotVerified
+        expr: |
+          time() - stoa_backup_last_verification_timestamp_seconds{job="stoa-backup"} > 86400
+          and stoa_backup_timeline{job="stoa-backup"} > 0
+        for: 3h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not verified its files for a day."

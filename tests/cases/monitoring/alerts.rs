@@ -52,8 +52,9 @@ fn disarm(target: &Target) {
     });
 }
 
+/// Checks the panels of the backup, or all others.
 #[allow(clippy::print_stderr)]
-fn every_panel_has_data(prometheus: &Prometheus, target: &Target) {
+fn every_panel_has_data(prometheus: &Prometheus, target: &Target, of_backup: bool) {
     let text = std::fs::read_to_string(shipped("dashboard.json")).unwrap();
     let text = text
         .replace("$job", "stoa")
@@ -61,7 +62,13 @@ fn every_panel_has_data(prometheus: &Prometheus, target: &Target) {
     let dashboard: Value = serde_json::from_str(&text).unwrap();
     let panels = dashboard["panels"].as_array().unwrap();
     assert!(panels.len() > 20);
-    for panel in panels.iter().filter(|it| it["type"] != "row") {
+    let is_wanted = |it: &&Value| it.to_string().contains("stoa_backup_") == of_backup;
+    assert!(panels.iter().any(|it| is_wanted(&it)));
+    for panel in panels
+        .iter()
+        .filter(|it| it["type"] != "row")
+        .filter(is_wanted)
+    {
         eprintln!("panel {}", panel["title"]);
         for query in panel["targets"].as_array().unwrap() {
             until(|| {
@@ -80,7 +87,7 @@ fn panels_have_data_and_alerts_follow_failing_members() {
     let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     // The volume is the machine's.
     let prometheus = scrape(&targets, "VolumeNearlyFull");
-    every_panel_has_data(&prometheus, &targets[0]);
+    every_panel_has_data(&prometheus, &targets[0], false);
     prometheus.is_quiet();
 
     let leader = run(Target::leader(&targets));
@@ -245,12 +252,21 @@ fn alerts_follow_a_backup_that_fails() {
     let mut backup = Command::new(testkit::node::stoa().unwrap());
     backup.args(["backup", "run", "--endpoints", &target.endpoint()]);
     backup
-        .args(["--listen-metrics", &metrics])
+        .args(["--verify-interval=1s", "--listen-metrics", &metrics])
         .arg(target.home().join("backup"));
     let mut backup = Process::spawn(&mut backup, &target.home().join("backup.log")).unwrap();
     let prometheus = Prometheus::start("stoa-backup", &[metrics.parse().unwrap()], "");
-    prometheus.fires("BackupTooOld BackupLags", "", || {});
+    // The last is pending from the first snapshot until its verification.
+    prometheus.fires("BackupTooOld BackupLags", "BackupNotVerified", || {});
     target.restart().unwrap();
+    prometheus.is_quiet();
+    every_panel_has_data(&prometheus, &target, true);
+    let snapshot = files(&target.home().join("backup"), |it| it.ends_with(".db"))
+        .unwrap()
+        .remove(0);
+    std::fs::write(&snapshot, "").unwrap();
+    prometheus.fires("BackupDamaged", "BackupTooOld", || {});
+    std::fs::remove_file(snapshot).unwrap();
     prometheus.is_quiet();
     backup.kill();
     prometheus.fires("BackupDown", "", || {});

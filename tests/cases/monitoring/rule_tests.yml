@@ -215,3 +215,23 @@ tests:
         eval_time: 230m
         exp_samples:
           - {labels: '{alertname="StoaHashChecksIncomplete", instance="ill"}', value: 1}
+  - interval: 5m
+    input_series:
+      - series: 'stoa_backup_verification_faults{job="stoa-backup", instance="ill"}'
+        values: 0x300 1x60
+      - series: 'stoa_backup_verification_faults{job="stoa-backup", instance="well"}'
+        values: 1x300 0x60
+      - series: 'stoa_backup_last_verification_timestamp_seconds{job="stoa-backup", instance="ill"}'
+        values: 60x360
+      - series: 'stoa_backup_last_verification_timestamp_seconds{job="stoa-backup", instance="well"}'
+        values: 0+300x340 0x20
+      - series: 'stoa_backup_timeline{job="stoa-backup", instance="ill"}'
+        values: 1x360
+      - series: 'stoa_backup_timeline{job="stoa-backup", instance="well"}'
+        values: 1x360
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 30h
+        exp_samples:
+          - {labels: '{alertname="StoaBackupDamaged", instance="ill"}', value: 1}
+          - {labels: '{alertname="StoaBackupNotVerified", instance="ill"}', value: 1}
