@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use crypto::x509::{self, Certificate, Role};
 use prost::Message;
 use proto::etcdserverpb as pb;
+use ring::signature::Ed25519KeyPair;
 use server::auth::jwt;
 use server::grpc::Method;
 use server::grpc::message::inflate;
@@ -74,4 +75,39 @@ pub fn certificate(bytes: &[u8]) {
     let verified = x509::verify(&shown, chain, &[], Role::Client, shown.not_before);
     // There are no trust anchors.
     assert!(verified.is_err());
+}
+
+/// Certificates in DER, from a leaf to a root. All in the corpus have the Ed25519 key of zeros,
+/// with which each is signed again, so that a mutation gets past the signature.
+pub fn certificate_chain(mut bytes: &[u8]) {
+    let mut encoded = Vec::new();
+    while let Some(der) = long_sequence(bytes).filter(|it| Certificate::parse(it).is_ok()) {
+        bytes = &bytes[der.len()..];
+        encoded.push(der);
+    }
+    if !bytes.is_empty() || !(2..=8).contains(&encoded.len()) {
+        return;
+    }
+    let key = Ed25519KeyPair::from_seed_unchecked(&[0; 32]).expect("any 32 bytes are a seed");
+    let with = |der: &[u8], signature: &[u8]| {
+        Certificate::parse(&[&der[..der.len().checked_sub(64)?], signature].concat()).ok()
+    };
+    let signed = |der: &&[u8]| with(der, key.sign(long_sequence(&der[4..])?).as_ref());
+    let Some(chain) = encoded.iter().map(signed).collect::<Option<Vec<_>>>() else {
+        return;
+    };
+    let (below, root) = chain.split_at(chain.len() - 1);
+    let is_valid = |leaf, now| x509::verify(leaf, below, root, Role::Client, now).is_ok();
+    let (now, forged) = (chain[0].not_before, with(encoded[0], &[0xff; 64]));
+    if is_valid(&chain[0], now) {
+        assert!(root[0].not_before <= now && !is_valid(&chain[0], now - 1));
+        let is_root = long_sequence(&encoded[0][4..]) == long_sequence(&encoded[below.len()][4..]);
+        assert!(is_root || !forged.iter().any(|it| is_valid(it, now)));
+    }
+}
+
+/// The DER sequence that `bytes` begin with, if its length takes two bytes.
+fn long_sequence(bytes: &[u8]) -> Option<&[u8]> {
+    let len = bytes.strip_prefix(b"\x30\x82")?.first_chunk()?;
+    bytes.get(..4 + usize::from(u16::from_be_bytes(*len)))
 }

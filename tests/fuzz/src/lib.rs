@@ -33,8 +33,8 @@ targets! {
     disk: frame segment effects entry manifest footer superblock;
     network: http2_server http2_client grpc_frames messages http_head http_body
         peer_upgrade peer_hello peer_frames peer_messages peer_calls peer_replies;
-    callers: gateway_json websocket gzip token certificate;
-    operator: database profile;
+    callers: gateway_json websocket gzip token certificate certificate_chain;
+    operator: database backup_segment profile;
 }
 
 /// Looks up a target by name.
