@@ -175,15 +175,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a gap, or its cluster was emptied or restored."
 
+      # Without abs, a time from a clock that is ahead would silence these rules.
       - alert: StoaBackupTooOld
-        expr: time() - stoa_backup_last_success_timestamp_seconds{job="stoa-backup"} > 3 * 3600
+        expr: abs(time() - stoa_backup_last_success_timestamp_seconds{job="stoa-backup"}) > 3 * 3600
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has no verified snapshot of the last three hours."
 
       - alert: StoaBackupLags
-        expr: time() - stoa_backup_archived_timestamp_seconds{job="stoa-backup"} > 60
+        expr: abs(time() - stoa_backup_archived_timestamp_seconds{job="stoa-backup"}) > 60
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -198,7 +199,7 @@ groups:
       # The time is 0 from each start until the first verification ends.
       - alert: StoaBackupNotVerified
         expr: |
-          time() - stoa_backup_last_verification_timestamp_seconds{job="stoa-backup"} > 86400
+          abs(time() - stoa_backup_last_verification_timestamp_seconds{job="stoa-backup"}) > 86400
           and stoa_backup_timeline{job="stoa-backup"} > 0
         for: 3h
         labels: {severity: warning}

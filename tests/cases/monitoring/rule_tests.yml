@@ -235,3 +235,15 @@ tests:
         exp_samples:
           - {labels: '{alertname="StoaBackupDamaged", instance="ill"}', value: 1}
           - {labels: '{alertname="StoaBackupNotVerified", instance="ill"}', value: 1}
+  - interval: 1m
+    input_series:
+      - series: 'stoa_backup_last_success_timestamp_seconds{job="stoa-backup", instance="ahead"}'
+        values: 9000000x20
+      - series: 'stoa_backup_archived_timestamp_seconds{job="stoa-backup", instance="ahead"}'
+        values: 9000000x20
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="StoaBackupTooOld"}', value: 1}
+          - {labels: '{alertname="StoaBackupLags"}', value: 1}
