@@ -157,6 +157,11 @@ fn later_leases_and_users_are_restored_over_tls() {
     let flags = "--cert-file DIR/own.pem --key-file DIR/own.key --bcrypt-cost 4";
     let TlsServer { target, url } = TlsServer::start(&Kind::Stoa(2), &authority, flags);
     let trust = format!("--cacert={}", authority.file("ca.pem").display());
+    let mut plain = stoa("snapshot save --endpoints");
+    plain
+        .arg(url.replace("https", "http"))
+        .arg(target.home().join("plain.db"));
+    refused(plain, 42, "if it expects TLS");
     let mut backup = Backup::prepare(url.clone());
     backup.start(&[&trust, "--user=root:root"]);
     run(async { secure(&connect(&target).await).await });

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use tests::snapshots::said;
 
-use super::tool::{Backup, assert_warns, put, server, state, unix_time, until};
+use super::tool::{Backup, assert_warns, put, server, state, summary, unix_time, until};
 
 #[test]
 fn moments_are_read_unless_they_are_ambiguous() {
@@ -100,6 +100,7 @@ fn moment_is_right_or_refused_after_the_clock_is_set() {
     let flags = format!("--time {}", said(date).unwrap());
     let second = put(&source, "key", "second");
     assert_eq!(state(&backup.restored(&flags)), first);
+    assert!(summary(&backup, &flags).contains("that was the state at 2"));
     backup.refuses(&format!("--time @{early:.3}"), 10, "is ambiguous");
 
     backup.set_clock(7200.0);

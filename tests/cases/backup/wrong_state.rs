@@ -241,3 +241,17 @@ fn end_of_a_timeline_outlives_a_restore_but_not_a_gap() {
     assert_warns(&backup, "", "give --timeline 2");
     assert_eq!(state(&backup.restored("--timeline 2")), last);
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn files_of_two_backups_in_one_directory_are_refused() {
+    let source = server();
+    let [mut one, other] = [(); 2].map(|()| Backup::of(&[&source], &[]));
+    one.kill();
+    let stranger = other.files("db").remove(0);
+    fs::copy(&stranger, one.dir.join(stranger.file_name().unwrap())).unwrap();
+    one.refuses("", 10, "mixes two backups");
+    for word in ["list", "verify", "run"] {
+        refused(one.command(word), 10, "mixes two backups");
+    }
+}

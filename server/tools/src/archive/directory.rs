@@ -91,6 +91,12 @@ impl Directory {
         }
         entries.sort_unstable();
         let path = path.to_owned();
+        // The number of a removed mark is used again, and a copy may keep both.
+        let data = Vec::from_iter(entries.iter().filter(|it| it.kind <= Kind::Changes));
+        if let Some(pair) = data.array_windows().find(|[a, b]| a.sequence == b.sequence) {
+            let names = pair.map(Entry::name);
+            return Err(Refusal::Mixed { dir: path, names }.into());
+        }
         Ok(Self { path, entries })
     }
 

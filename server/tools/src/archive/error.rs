@@ -57,6 +57,11 @@ pub enum Refusal {
     NoBackup(PathBuf),
     #[error("{} is in use by another `stoa backup run`; give each its own directory", .0.display())]
     InUse(PathBuf),
+    #[error(
+        "{} mixes two backups: {} and {} have one number; give each its own directory",
+        dir.display(), names[0], names[1]
+    )]
+    Mixed { dir: PathBuf, names: [String; 2] },
     #[error("{what}; {}", windows.join("; "))]
     Outside { what: String, windows: Vec<String> },
     #[error("--compact-revision is above the revision to restore, {0}")]

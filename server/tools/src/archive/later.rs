@@ -16,6 +16,8 @@ pub struct Later {
     pub is_unconfirmed: bool,
     /// The highest revision that the cluster was seen to have.
     pub reached: i64,
+    /// When it was last seen in the state in question.
+    pub seen: Option<Moment>,
     /// As in `Batch`: when last seen, and when next seen if the state in question lies between.
     auth: Vec<(u64, Option<bool>)>,
 }
@@ -34,6 +36,7 @@ impl Later {
             leases: Leases::new(leases, replay.revision),
             is_unconfirmed: false,
             reached: revision,
+            seen: None,
             // Stands for the snapshot.
             auth: vec![(0, Some(false))],
         };
@@ -52,6 +55,7 @@ impl Later {
             if is_before {
                 later.compacted = later.compacted.max(batch.compacted);
                 later.auth = vec![auth];
+                later.seen = (batch.revision == revision).then_some(replay.time);
             } else if std::mem::take(&mut is_unseen) || from < revision || is_idle {
                 later.auth.push(auth);
             }

@@ -225,6 +225,11 @@ impl Wanted {
         })?;
         let name = snapshot.name();
         summary += &format!("restored revision {revision} of timeline {timeline}, from {name}\n");
+        summary.extend(
+            later
+                .seen
+                .map(|time| format!("that was the state at {time}\n")),
+        );
         if self.revision.is_none() && moment.is_none() && later.reached > revision {
             let reached = later.reached;
             warnings.push(format!(

@@ -299,10 +299,17 @@ impl Remote {
         let endpoint = self.options.endpoint(number)?;
         let dialler = client::Dialler::new(endpoint.clone(), &self.options)?;
         let link = dialler.connect::<OnExecutor>().await?;
-        self.log_in(&link).await?;
-        let status: pb::StatusResponse = self
-            .call_on(&link, Method::Status, &pb::StatusRequest {})
-            .await?;
+        let greeted = async {
+            self.log_in(&link).await?;
+            self.call_on(&link, Method::Status, &pb::StatusRequest {})
+                .await
+        };
+        let status: pb::StatusResponse = greeted.await.map_err(|mut status| {
+            if !endpoint.tls && link.broken().is_some() {
+                status.message += "; if it expects TLS, give --cacert";
+            }
+            status
+        })?;
         let found = status.header.unwrap_or_default().cluster_id;
         if let Some(expected) = self.cluster_id.get().filter(|id| *id != found) {
             let text = format!("{endpoint} belongs to cluster {found:x}, not to {expected:x}");
