@@ -25,12 +25,18 @@ def catch_up(host: Host) -> None:
 
 def lose_and_fetch(pages: Pages, host: Host, service: subprocess.Popen[bytes]) -> None:
     """Copies the running backup off-site, loses it, and fetches it again."""
-    copy, fetch = pages["backup#copy-it-off-site"]
+    create, copy = pages["backup#copy-it-off-site"]
+    (fetch,) = pages["backup#lost-site"]
     host.sh("mkdir -p /etc/cron.hourly")
-    host.run(copy, REPOSITORY=f"{host.home}/off-site")
+    host.run(create, REPOSITORY=f"{host.home}/off-site")
+    for _ in range(2):
+        host.run(copy)
+    check(host.sh("restic snapshots --json | jq length") == "2\n", "no copy displaces a recent one")
     check(host.attempt("grep -r STOACHNG off-site").returncode == 1, "the copy is not readable")
     service.terminate()
     service.wait()
+    restore = next(it for it in fetch.commands() if "restic restore" in it)
+    check(host.attempt(restore).returncode != 0, "surviving files are not overwritten")
     host.sh("rm -r /var/lib/stoa-backup/* .cache/restic")
     check(host.attempt("/etc/cron.hourly/stoa-restic").returncode != 0, "an empty backup fails")
     check("are intact" in host.run(fetch), "the fetched backup verifies")
@@ -40,6 +46,7 @@ def lose_and_fetch(pages: Pages, host: Host, service: subprocess.Popen[bytes]) -
     "backup#run-the-backup",
     "backup#check-it",
     "backup#copy-it-off-site",
+    "backup#lost-site",
     "backup#restore-a-revision-or-moment",
     "backup#save-a-single-snapshot",
 )
