@@ -1,9 +1,9 @@
 //! How the founders of a cluster agree on its shard count. Each creates its store with the count
 //! that suits its machine, and members with different counts refuse each other. A founder that is
-//! refused asks for the other's [`Claim`], and re-executes itself with that count if the claim is
+//! refused asks for the other's `Claim`, and re-executes itself with that count if the claim is
 //! stronger than its own. Nothing is deleted: the store is still empty, and keeps its log and vote.
 //!
-//! A member votes only once it is [`Standing::Agreed`], and then yields only to a count under which
+//! A member votes only once it is `Standing::Agreed`, and then yields only to a count under which
 //! a leader was elected. So only one count ever has a majority of voters. A process follows ever
 //! stronger claims, so it re-executes only a few times.
 
