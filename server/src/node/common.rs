@@ -7,6 +7,7 @@ use runtime::listen::LocalTime;
 use runtime::watchdog::StallCounts;
 use tuning::Profile;
 
+use super::broken::Failures;
 use super::endpoints::Endpoints;
 use crate::api::removal::Removal;
 use crate::auth::Authenticator;
@@ -20,6 +21,7 @@ use crate::tls::Tls;
 
 pub(super) struct Common {
     pub removal: Arc<Removal>,
+    pub failures: Failures,
     pub shared: Shared,
     /// The cores compare their times, so they share its origin.
     pub clock: LocalTime,

@@ -1,17 +1,16 @@
 //! The main task of each core: start in step with the others, serve connections, shut down.
 
 use std::future::pending;
-use std::path::PathBuf;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::forwarded;
-use engine::error::{Class, Error};
+use engine::error::Error;
 use engine::format::fault::Fault;
 use engine::ids::CoreId;
-use engine::node::message::{Message, NodeEvent};
+use engine::node::message::Message;
 use engine::node::startup::prepare;
 use engine::node::startup::{self, BootError, NodeOptions};
 use futures::future::select;
@@ -25,13 +24,13 @@ use runtime::seam::Time;
 use runtime::watchdog::Pulse;
 use tuning::{DurableWrites, Profile};
 
+use super::broken::stop_when_broken;
 use super::common::Common;
 use super::memory;
 use super::options;
 use super::serving::Serving;
 use super::startup_barrier::{Coordinator, CoreHandle, StartupMessage};
 use crate::Core;
-use crate::api::removal::Removal;
 use crate::config::{Config, Destination};
 use crate::fatal::boot::boot_exit;
 use crate::fatal::{self, Exit};
@@ -50,12 +49,6 @@ use crate::tls::Tls;
 
 /// Timeout for draining clients; slightly longer than a connection's grace period for its calls.
 const DRAIN_MAX: Duration = Duration::from_secs(7);
-
-/// Delay before exiting on a disk failure, so that the node can notify its peers.
-const ABDICATE_GRACE: Duration = Duration::from_millis(20);
-
-/// Delay before a member that was asked to remove itself exits, so that its response gets out.
-const REMOVAL_GRACE: Duration = Duration::from_secs(1);
 
 /// Retry interval for binding the peer port on a node that started alone.
 const LISTEN_AGAIN: Duration = Duration::from_secs(1);
@@ -235,6 +228,7 @@ async fn start(
         core.clone(),
         common.config.data_dir.clone(),
         common.removal.clone(),
+        common.failures.clone(),
     );
     drop(spawn_scheduled(broken));
     connect(&core, &links, common, outside.accepted);
@@ -371,28 +365,5 @@ async fn receive(core: Rc<Core>, mut inbox: MailboxReceiver<Message>) {
         for message in messages.drain(..) {
             core.receive(message);
         }
-    }
-}
-
-async fn stop_when_broken(core: Rc<Core>, dir: PathBuf, removal: Arc<Removal>) {
-    let context = core.context();
-    let error = context.wait_stopped().await;
-    if error.class() == Class::Fatal && error != Error::Removed && !context.is_alone() {
-        context.send(CoreId(0), Message::Node(NodeEvent::Abdicate));
-        core.sleep(ABDICATE_GRACE).await;
-    }
-    match error {
-        Error::Stopped => {}
-        Error::Replaced => {
-            let received = context.counts.checkpoints_received.take();
-            crate::reexec::request(Some(transfers::variable(&received)))
-        }
-        Error::Removed => {
-            if removal.announce() {
-                core.sleep(REMOVAL_GRACE).await;
-            }
-            fatal::exit(&Exit::MemberRemoved)
-        }
-        other => fatal::exit(&Exit::of_engine(&dir, other)),
     }
 }

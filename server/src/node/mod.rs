@@ -1,6 +1,7 @@
 //! Node startup and shutdown, called by `main`. This is the only module that wires together the
 //! runtime, the engine, the network and the API.
 
+mod broken;
 mod common;
 mod core_main;
 mod credentials;
@@ -81,6 +82,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     credentials::reload_on_change([&tls, &peer_tls], &metrics);
     let common = Arc::new(Common {
         removal: Arc::default(),
+        failures: flume::bounded(1),
         peer_addresses,
         to_cores,
         shared: Shared::new(cores, config.quota_bytes.unwrap_or(0)),
@@ -102,17 +104,16 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let (mut barrier, serves) = (StartupBarrier::new(cores), Arc::<AtomicBool>::default());
     let mailboxes = Mailboxes::new::<Message>(cores).into_iter();
     let inputs = mailboxes.zip(pulses).zip(barrier.handles()).zip(accepted);
-    let input = |(((mailbox, pulse), handle), accepted)| Input {
+    let inputs = inputs.map(|(((mailbox, pulse), handle), accepted)| Input {
         accepted,
         mailbox,
         pulse,
         handle,
         common: common.clone(),
-    };
-    let inputs = inputs.map(input).collect();
+    });
     stop_on_signal(signals, barrier.stopper(), common.clone(), serves.clone())?;
     // Last, because disk I/O takes as many threads as the process may have.
-    let running = executor::start(&executors, inputs, core_main::run).map_err(failed)?;
+    let running = executor::start(&executors, inputs.collect(), core_main::run).map_err(failed)?;
     barrier.wait_ready(|| {
         serves.store(true, SeqCst);
         announce_ready(&common.config);
