@@ -10,9 +10,8 @@ use std::time::{Duration, Instant};
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use rustix::net::sockopt;
-use tracing::Level;
 
-use crate::config::{LogConfig, LogFormat, LogOutput, duration};
+use crate::config::{LogConfig, duration};
 use crate::fatal::Exit;
 use crate::log;
 use crate::shutdown::{self, Signals};
@@ -81,13 +80,7 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
         let usage = "usage: stoa gateway start [FLAGS]";
         return Err(Exit::BadConfig(usage.to_owned()));
     }
-    let installed = log::install(&LogConfig {
-        level: Level::INFO,
-        format: LogFormat::Json,
-        outputs: vec![LogOutput::Stderr],
-        rotation: None,
-    });
-    installed.map_err(Exit::BadConfig)?;
+    log::install(&LogConfig::default()).map_err(Exit::BadConfig)?;
     let signals = Signals::block();
     let signals = signals.map_err(|error| Exit::ExecutorsFailed(error.to_string()))?;
     let address = &flags.listen_addr;

@@ -16,6 +16,17 @@ pub struct LogConfig {
     pub rotation: Option<Rotation>,
 }
 
+impl Default for LogConfig {
+    fn default() -> Self {
+        Self {
+            level: Level::INFO,
+            format: LogFormat::Json,
+            outputs: vec![LogOutput::Stderr],
+            rotation: None,
+        }
+    }
+}
+
 /// `--log-rotation-config-json`. 0 means no limit, except for `maxsize`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]

@@ -3,11 +3,10 @@
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use server::config::{LogConfig, LogFormat, LogOutput};
+use server::config::LogConfig;
 use server::fatal::Exit;
 use server::log;
 use server::shutdown::Signals;
-use tracing::Level;
 
 use super::directory::{self, Directory, Kind};
 use super::error::Error;
@@ -30,13 +29,7 @@ const WAIT_PER_ATTEMPT: u32 = 4;
 /// Runs until a signal arrives. The files are valid at every instant, so that needs no cleanup.
 pub fn run(settings: &Settings) -> Result<Infallible, Error> {
     let signals = Signals::block().map_err(|error| Exit::ExecutorsFailed(error.to_string()))?;
-    let installed = log::install(&LogConfig {
-        level: Level::INFO,
-        format: LogFormat::Json,
-        outputs: vec![LogOutput::Stderr],
-        rotation: None,
-    });
-    installed.map_err(Exit::BadConfig)?;
+    log::install(&LogConfig::default()).map_err(Exit::BadConfig)?;
     Remote::new(settings.cluster.clone())?;
     let _lock = directory::lock_for_writing(&settings.dir)?;
     let metrics = Metrics::new(&settings.dir);
