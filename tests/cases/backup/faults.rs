@@ -1,13 +1,14 @@
 //! Kills, gaps, damage and full disks: the backup goes on, and never restores the wrong data.
 
 use std::fs;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use testkit::client::run;
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::{Kind, Target};
-use testkit::volume::Volume;
+use testkit::volume::{LoopDisk, Volume};
 use tests::damage::files;
 use tests::snapshots::said;
 use tests::users::connect;
@@ -111,6 +112,54 @@ fn replaced_cluster_gets_a_timeline_of_its_own() {
     source.restart().unwrap();
     backup.catch_up();
     assert_eq!(backup.windows(), [(1, 1, 3), (2, 3, 3), (3, 2, 2)]);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn changes_that_the_disk_cannot_open_are_damage() {
+    let source = server();
+    let mut backup = Backup::of(&[&source], &[]);
+    let last = put(&source, "key", "value");
+    backup.catch_up();
+    backup.kill();
+    // XFS answers with EIO once it is shut down.
+    let disk = LoopDisk::mount_as(&std::env::temp_dir(), 320, "xfs", 512).unwrap();
+    let (changes, moved) = (&backup.files("changes")[0], disk.path().join("moved"));
+    fs::copy(changes, &moved).unwrap();
+    fs::remove_file(changes).unwrap();
+    symlink(&moved, changes).unwrap();
+    let mut shut_down = Command::new("xfs_io");
+    shut_down.args(["-x", "-c", "shutdown"]).arg(disk.path());
+    said(shut_down).unwrap();
+
+    refused(backup.command("verify"), 23, "Input/output error");
+    backup.start(&[]);
+    assert_eq!(backup.windows(), [(1, 1, 1), (2, 2, 2)]);
+    assert_eq!(state(&backup.restored("")), last);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn lack_of_permission_is_not_damage() {
+    let mut source = server();
+    let mut backup = Backup::of(&[&source], &[]);
+    backup.kill();
+    fs::set_permissions(&backup.files("db")[0], fs::Permissions::from_mode(0o000)).unwrap();
+    let is_refused = |command: Command| {
+        let mut unprivileged = Command::new("setpriv");
+        unprivileged.args(["--inh-caps=-all", "--bounding-set=-all"]);
+        unprivileged
+            .arg(command.get_program())
+            .args(command.get_args());
+        unprivileged.envs(command.get_envs().map(|(name, it)| (name, it.unwrap())));
+        refused(unprivileged, 10, ".db: Permission denied");
+    };
+    for word in ["list", "verify", "run"] {
+        is_refused(backup.command(word));
+    }
+    source.kill();
+    fs::remove_dir_all(source.data_dir()).unwrap();
+    is_refused(backup.restore(&source, ""));
 }
 
 #[test]

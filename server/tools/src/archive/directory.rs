@@ -131,9 +131,16 @@ impl Directory {
         self.file(entry).metadata().map_or(0, |about| about.len())
     }
 
+    /// The file and its size.
+    pub fn open(&self, entry: &Entry) -> Result<(File, u64), Error> {
+        let path = self.file(entry);
+        let opened = File::open(&path).and_then(|file| file.metadata().map(|it| (file, it.len())));
+        opened.map_err(|error| Error::unreadable(&path, error))
+    }
+
     /// Checks a snapshot's length and first pages, but not its hash.
     pub fn open_snapshot(&self, entry: &Entry) -> Result<SnapshotFile, Error> {
-        let (path, size) = (self.file(entry), self.size(entry));
+        let (path, size) = (self.file(entry), self.open(entry)?.1);
         if !SnapshotFile::has_hash(size) {
             return Err(Error::damaged(
                 &path,

@@ -3,6 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use rustix::io::Errno;
 use server::fatal::Exit;
 
 use super::moment::Moment;
@@ -94,6 +95,17 @@ impl Error {
         match source.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Self::NoSpace(path),
             _ => Self::Io { path, source },
+        }
+    }
+
+    /// For a file that the directory lists. A fault of the medium is damage. A lack of permission,
+    /// descriptors or memory says nothing about the file.
+    pub fn unreadable(path: &Path, source: io::Error) -> Self {
+        match Errno::from_io_error(&source) {
+            Some(Errno::IO | Errno::UCLEAN | Errno::BADMSG | Errno::NOENT) => {
+                Self::damaged(path, source.to_string())
+            }
+            _ => Self::io(path, source),
         }
     }
 

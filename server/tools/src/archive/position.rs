@@ -1,8 +1,6 @@
 //! Where a session begins. It continues the newest timeline if the members prove by their hashes to
 //! have the same history, and otherwise begins a new one with a snapshot.
 
-use std::fs::File;
-
 use client::Status;
 use proto::etcdserverpb as pb;
 
@@ -99,9 +97,8 @@ pub async fn find(
 fn read_end(directory: &Directory, newest: &Entry) -> Result<(Entry, i64, Copied), Error> {
     // A killed process leaves writes that are not durable yet.
     if let Some(last) = directory.segments_after(newest).last() {
-        let path = directory.file(last);
-        let synced = File::open(&path).and_then(|file| file.sync_data());
-        synced.map_err(|error| Error::io(&path, error))?;
+        let synced = directory.open(last)?.0.sync_data();
+        synced.map_err(|error| Error::unreadable(&directory.file(last), error))?;
     }
     let (mut replay, mut faults) = (Replay::after(directory, newest), Vec::new());
     replay.finish()?;
@@ -112,6 +109,7 @@ fn read_end(directory: &Directory, newest: &Entry) -> Result<(Entry, i64, Copied
     {
         match replay::open_at(directory, snapshot, replay.revision).and_then(Copied::read) {
             Ok(copied) => return Ok((*snapshot, replay.revision, copied)),
+            Err(error @ Error::Io { .. }) => return Err(error),
             Err(error) => faults.push(error.to_string()),
         }
     }

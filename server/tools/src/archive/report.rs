@@ -74,10 +74,10 @@ pub fn damage(result: Result<(), Error>) -> Result<Option<String>, Error> {
 
 pub fn list(directory: &Directory, form: Form) -> Result<String, Error> {
     let (windows, bytes) = (windows(directory)?, directory.bytes());
-    let damaged = directory
-        .snapshots()
-        .filter_map(|it| directory.open_snapshot(it).err());
-    let damaged: Vec<_> = damaged.map(|it| it.to_string()).collect();
+    let mut damaged = Vec::new();
+    for snapshot in directory.snapshots() {
+        damaged.extend(damage(directory.open_snapshot(snapshot).map(drop))?);
+    }
     if form == Form::Json {
         let windows: Vec<_> = windows.iter().map(to_json).collect();
         let list = json!({ "windows": windows, "damaged_snapshots": damaged, "bytes": bytes });

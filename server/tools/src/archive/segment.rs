@@ -155,14 +155,9 @@ pub struct Reader<R = BufReader<File>> {
 
 impl Reader {
     pub fn open(directory: &Directory, entry: &Entry) -> Result<Self, Error> {
-        let path = directory.file(entry);
-        let opened = File::open(&path).and_then(|file| Ok((file.metadata()?.len(), file)));
-        let (len, file) = opened.map_err(|error| Error::io(&path, error))?;
-        Self::new(
-            path,
-            BufReader::with_capacity(64 << 10, file).take(len),
-            entry,
-        )
+        let (file, len) = directory.open(entry)?;
+        let file = BufReader::with_capacity(64 << 10, file).take(len);
+        Self::new(directory.file(entry), file, entry)
     }
 }
 
