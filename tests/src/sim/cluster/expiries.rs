@@ -1,85 +1,71 @@
-//! Many leases expire together on a busy leader. It hands over, its successor renews one of them,
-//! and the leadership returns while the first leader may still have their revokes queued.
+//! A lease expires on a busy leader, which hands over before it has proposed the revoke. Its
+//! successor renews the lease, and the leadership returns.
 
 use std::time::Duration;
 
-use engine::keys::KeyRange;
 use engine::node::request::PutRequest;
-use engine::watch::{CreateRequest, Kind};
 
 use super::Cluster;
+use super::requests::first_in;
 use crate::sim::network::Member;
-use crate::sim::tasks::spawn_in;
 use crate::sim::workload::Request;
 
-/// The leases that expire first and last. No workload has IDs this low.
-const FIRST: i64 = 100;
-const LAST: i64 = FIRST + 100;
+/// No workload has an ID this low.
+const LEASE: i64 = 100;
+const TTL_S: i64 = 2;
 
-/// Their keys, which sort before every range of the workloads.
-const FIRST_KEY: &str = "first";
-const LAST_KEY: &str = "held";
+/// The shard of the lease's key, and the core that is busy.
+const BUSY: u16 = 1;
 
-/// How long each task waits on the busy core, which every revoke has to ask.
-const TURN: Duration = Duration::from_micros(200);
+/// How long each task waits there. A revoke asks that core more often than a transfer does before
+/// it stops the writes.
+const TURN: Duration = Duration::from_millis(10);
 
 impl Cluster {
-    pub(super) fn renew_among_expiries(
-        &self,
-        leader: &Member,
-        next: &Member,
-    ) -> Result<(), String> {
-        self.grant_many(leader)?;
-        self.executor.slow_core(leader.life.get(), 1, TURN);
-        self.await_first_expiry(leader)?;
+    pub(super) fn renew_during_expiry(&self, leader: &Member, next: &Member) -> Result<(), String> {
+        let (id, ttl_s) = (LEASE, TTL_S);
+        for request in [Request::Grant { id, ttl_s }, self.attach_key()] {
+            self.send(leader, request);
+            self.await_requests()?;
+        }
+        let before = self.expiries_begun(leader);
+        let limit = Duration::from_secs(TTL_S as u64) + 2 * self.election_timeout();
+        if !self.pass_until(limit, || self.expiries_begun(leader) > before)? {
+            return Ok(());
+        }
+        self.executor
+            .slow_core(leader.life.get(), BUSY.into(), TURN);
         if !self.move_leadership(leader, next)? {
             return Ok(());
         }
-        let renewed = self.send(next, Request::KeepAlive(LAST));
+        self.executor.resume();
+        let renewed = self.send(next, Request::KeepAlive(LEASE));
         self.await_requests()?;
-        if self.move_leadership(next, leader)? && renewed.get() {
+        // A keep-alive succeeds without a lease too.
+        let exists = self.send(next, self.attach_key());
+        self.await_requests()?;
+        if self.move_leadership(next, leader)? && renewed.get() && exists.get() {
             self.summary.borrow_mut().renewed += 1;
         }
         self.pass(self.election_timeout())?;
-        self.send(leader, Request::KeepAlive(LAST));
+        self.send(leader, Request::KeepAlive(LEASE));
         self.await_requests()
     }
 
-    fn grant_many(&self, leader: &Member) -> Result<(), String> {
-        for ids in [FIRST..=FIRST, FIRST + 1..=LAST - 1, LAST..=LAST] {
-            for id in ids {
-                self.send(leader, Request::Grant { id, ttl_s: 2 });
-            }
-            self.await_requests()?;
-        }
-        for (lease, key) in [(FIRST, FIRST_KEY), (LAST, LAST_KEY)] {
-            let put = PutRequest {
-                key: key.into(),
-                lease,
-                ..PutRequest::default()
-            };
-            self.send(leader, Request::Put(put));
-        }
-        self.await_requests()
+    fn attach_key(&self) -> Request {
+        // These sort before every range of the workloads.
+        let keys = (0..).map(|number| format!("held{number}"));
+        Request::Put(PutRequest {
+            key: first_in(BUSY % self.shards(), self.shards(), keys).into(),
+            value: self.executor.steps().to_string().into(),
+            lease: LEASE,
+            ..PutRequest::default()
+        })
     }
 
-    /// Waits, for a while, until a watcher on `member` sees the first key go.
-    fn await_first_expiry(&self, member: &Member) -> Result<(), String> {
-        let Some(cores) = self.net.serving(member.id) else {
-            return Ok(());
-        };
-        let seen = spawn_in(member.life.get(), async move {
-            let stream = cores[0].watches.open(0);
-            let request = CreateRequest::new(KeyRange::One(FIRST_KEY.into()), 0);
-            if stream.create(&request).await.is_ok() {
-                let mut responses = Vec::new();
-                while !responses.iter().any(|it| matches!(it, Kind::Events { .. })) {
-                    responses.extend(stream.next().await.into_iter().map(|it| it.kind));
-                }
-            }
-        });
-        self.pass_until(4 * self.election_timeout(), || seen.take().is_some())
-            .map(drop)
+    fn expiries_begun(&self, member: &Member) -> Option<u64> {
+        let cores = self.net.serving(member.id)?;
+        Some(cores[0].context().counts.leases_expired.get())
     }
 
     /// Returns whether `from` was the leader, and `to` is now.

@@ -27,7 +27,7 @@ pub enum Trial {
     StoppedCore,
     /// Likewise for one connection.
     StalledConnection,
-    /// The leadership moves there and back while many leases expire and one is renewed.
+    /// The leadership moves there and back while a lease expires and is renewed.
     Expiries,
     /// A busy leader commits many entries at once while clients read.
     Backlog,

@@ -88,8 +88,7 @@ impl Cluster {
             }
             Some(Trial::Backlog) => settings.apply_step_bytes = 1,
             Some(Trial::Expiries) if !random.one_in(4) => {
-                // A long queue, whose revokes each wait for another core.
-                settings.expire_max = limits::EXPIRE_MAX;
+                // So that the revoke waits for another core.
                 self.shape.shards = self.shape.shards.max(Some(2));
             }
             _ => {}

@@ -17,7 +17,7 @@ pub struct ClusterSummary {
     pub hangs: u64,
     /// Hangs throughout which the healthy members had to serve.
     pub outlasted: u64,
-    /// Renewals acknowledged between two transfers, while other leases expired.
+    /// Leases renewed between two transfers, after an expiry had begun.
     pub renewed: u64,
     /// Backlogs of entries that a busy leader committed while clients read.
     pub backlogs: u64,

@@ -61,7 +61,7 @@ impl Cluster {
                 self.stall_any_connection(follower, leader);
                 self.outlast(follower, "a connection", HANG_TIMEOUTS)?;
             }
-            Trial::Expiries => self.renew_among_expiries(leader, follower)?,
+            Trial::Expiries => self.renew_during_expiry(leader, follower)?,
             Trial::Backlog => self.read_during_backlog(leader, follower, self.any_shard())?,
         }
         self.heal_and_settle(vec![client])

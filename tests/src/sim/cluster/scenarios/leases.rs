@@ -90,7 +90,7 @@ fn lease_being_revoked_is_not_renewed_or_reported() {
 fn renewed_lease_outlives_an_expiry_from_an_earlier_leadership() {
     scenario(3, |cluster| {
         let [leader, next] = cluster.started();
-        cluster.renew_among_expiries(leader, next).unwrap();
+        cluster.renew_during_expiry(leader, next).unwrap();
         assert_eq!(cluster.summary.borrow().renewed, 1);
     });
 }
