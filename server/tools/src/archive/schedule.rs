@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::moment::Moment;
 
-/// Changes of users and roles cause at most this many further snapshots in an interval.
+/// Changes of users and roles cause this many further snapshots in a row at most, and as many in
+/// each interval after that: a token bucket.
 const EARLY_SNAPSHOTS_MAX: u32 = 4;
 
 const RETRY_MIN: Duration = Duration::from_secs(1);
@@ -15,8 +16,8 @@ pub struct Schedule {
     /// When the newest snapshot was saved, or else when the process began.
     pub saved_at: Instant,
     due_at: Instant,
-    /// When a change of users may next cause a snapshot.
-    early_from: Instant,
+    /// When the bucket of early snapshots is full again.
+    refilled_at: Instant,
     /// When the last attempt failed, and the wait after that.
     failure: Option<(Instant, Duration)>,
     /// Has a message when a verification has found new damage.
@@ -37,7 +38,7 @@ impl Schedule {
             interval,
             saved_at: now,
             due_at: now + interval.saturating_sub(age),
-            early_from: now,
+            refilled_at: now,
             failure: None,
             damage,
         }
@@ -48,7 +49,8 @@ impl Schedule {
             self.hurry();
         }
         let now = Instant::now();
-        let is_wanted = now >= self.due_at || has_new_users && now >= self.early_from;
+        let may_be_early = self.refilled_after_another(now) <= now + self.interval;
+        let is_wanted = now >= self.due_at || has_new_users && may_be_early;
         is_wanted && self.failure.is_none_or(|(at, wait)| now >= at + wait)
     }
 
@@ -65,8 +67,29 @@ impl Schedule {
     pub fn saved(&mut self) {
         let now = Instant::now();
         if now < self.due_at {
-            self.early_from = now + self.interval / EARLY_SNAPSHOTS_MAX;
+            self.refilled_at = self.refilled_after_another(now);
         }
         (self.saved_at, self.due_at, self.failure) = (now, now + self.interval, None);
+    }
+
+    fn refilled_after_another(&self, now: Instant) -> Instant {
+        self.refilled_at.max(now) + self.interval / EARLY_SNAPSHOTS_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn four_changes_of_users_in_a_row_each_get_a_snapshot() {
+        let day = Duration::from_secs(86_400);
+        let mut schedule = Schedule::new(day, Moment::now(), flume::bounded(1).1);
+        assert!(!schedule.is_due(false));
+        for change in 1..=4 {
+            assert!(schedule.is_due(true), "change {change}");
+            schedule.saved();
+        }
+        assert!(!schedule.is_due(true));
     }
 }
