@@ -85,6 +85,8 @@ def continuous_backup(pages: Pages) -> None:
     lose_and_fetch(pages, a, service)
     save, look = pages["backup#restore-a-revision-or-moment"]
     a.run(save, MOMENT=moment)
+    failed = [a.attempt(command).returncode != 0 for command in save.commands()]
+    check(all(failed), "the data of an earlier restore is not saved again")
     a.serve(look)
     end_lease = f"etcdctl --endpoints 127.0.0.1:12379 lease revoke {lease}"
     wait("the old data is served", lambda: a.attempt(end_lease).returncode == 0)
