@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use engine::auth::{Change, Permission, ROOT, User};
+use engine::env::Env;
 use engine::error::{AuthError, Error};
 use engine::node::message::LogInUser;
 use prost::Message;
@@ -39,7 +40,7 @@ impl Appended {
     }
 }
 
-impl Api {
+impl<E: Env> Api<E> {
     /// Empty unless the call came from a member.
     fn appended(&self, body: &Bytes) -> Result<Appended, Status> {
         match self.links {

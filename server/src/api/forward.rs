@@ -4,6 +4,7 @@
 use std::pin::pin;
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::error::Error;
 use engine::node::core::leader::LeaderCall;
 use futures::future::{Either, select};
@@ -13,7 +14,7 @@ use proto::etcdserverpb as pb;
 
 use super::{Api, cluster, convert, decode};
 use crate::grpc::{Code, Metadata, Method, Reply, Status};
-use crate::peer::dial::Links;
+use crate::peer::dial::Paths;
 
 /// A response header is four varint fields of at most 11 bytes each, plus its tag and length.
 const HEADER_BYTES_MAX: usize = 48;
@@ -73,15 +74,15 @@ fn depends_on_store(status: &Status) -> bool {
 }
 
 /// A client's call on its way to the leader.
-struct Forwarded<'a> {
-    api: &'a Api,
-    links: &'a Links,
+struct Forwarded<'a, E: Env> {
+    api: &'a Api<E>,
+    links: &'a dyn Paths,
     method: Method,
     message: Bytes,
     meta: &'a Metadata,
 }
 
-impl LeaderCall for Forwarded<'_> {
+impl<E: Env> LeaderCall for Forwarded<'_, E> {
     type Reply = Reply;
     type Failure = Status;
 
@@ -111,7 +112,7 @@ impl LeaderCall for Forwarded<'_> {
     }
 }
 
-impl Api {
+impl<E: Env> Api<E> {
     /// Serves a call on a node that believes it is the leader. Confirms leadership before rejecting
     /// a write because of the store's contents, since a newer leader may have different data.
     pub(super) async fn answer_leading(
@@ -136,7 +137,7 @@ impl Api {
     /// Serves a call locally if this node is the leader, and otherwise forwards it if necessary.
     pub(super) async fn ask_cluster(
         &self,
-        links: &Links,
+        links: &dyn Paths,
         method: Method,
         message: Bytes,
         meta: &Metadata,
@@ -157,7 +158,7 @@ impl Api {
     /// Handles a call on a follower or learner, forwarding it if it needs the leader.
     async fn ask_leader(
         &self,
-        links: &Links,
+        links: &dyn Paths,
         method: Method,
         message: Bytes,
         meta: &Metadata,
@@ -196,7 +197,7 @@ impl Api {
     }
 
     /// Responds on the leader's behalf once this member is told of its removal.
-    async fn remove_itself(&self, call: Forwarded<'_>) -> Result<Reply, Status> {
+    async fn remove_itself(&self, call: Forwarded<'_, E>) -> Result<Reply, Status> {
         let meta = call.meta;
         let (told, answer) = (self.removal.wait(), self.core.leader.run(call));
         if let Either::Right((answer, _)) = select(pin!(told), pin!(answer)).await {

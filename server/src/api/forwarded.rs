@@ -5,9 +5,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use engine::env::Env;
 use futures::channel::oneshot;
 use futures::future::{Either, select};
-use runtime::executor::spawn_scheduled;
 
 use crate::Core;
 use crate::api::Api;
@@ -22,7 +22,11 @@ use crate::peer::outbox::Outbox;
 use crate::peer::refusal::refuse;
 
 /// Serves calls on `core`. The links get it as a function, because the API in turn uses them.
-pub fn server(core: Rc<Core>, request_bytes_max: usize, auth: Arc<Authenticator>) -> CallServer {
+pub fn server<E: Env>(
+    core: Rc<Core<E>>,
+    request_bytes_max: usize,
+    auth: Arc<Authenticator>,
+) -> CallServer {
     Box::new(move |member, outbox| {
         let api = Api::new(core.clone(), request_bytes_max, auth.clone()).on_behalf_of(member);
         let mut calls = Calls {
@@ -39,14 +43,14 @@ pub fn server(core: Rc<Core>, request_bytes_max: usize, auth: Arc<Authenticator>
 }
 
 /// The calls of one connection. Dropping this cancels them.
-struct Calls {
-    api: Rc<Api>,
+struct Calls<E: Env> {
+    api: Rc<Api<E>>,
     outbox: Rc<Outbox>,
     running: BTreeMap<u64, oneshot::Sender<()>>,
     admission: Admission,
 }
 
-impl Calls {
+impl<E: Env> Calls<E> {
     fn reject(&self, token: u64, why: &Status) {
         let frame = frame::encode(Kind::Refusal, token, refuse(why));
         self.outbox.answer(frame);
@@ -71,7 +75,7 @@ impl Calls {
         let (sender, canceled) = oneshot::channel();
         self.running.insert(token, sender);
         let (api, outbox) = (self.api.clone(), self.outbox.clone());
-        drop(spawn_scheduled(async move {
+        E::spawn(async move {
             let _reservation = reservation;
             let meta = Metadata::of(credentials);
             let answer = api.unary(method, payload, &meta);
@@ -83,6 +87,6 @@ impl Calls {
                 Ok(reply) => outbox.reply(token, reply.into_message()),
                 Err(status) => outbox.answer(frame::encode(Kind::Refusal, token, refuse(&status))),
             }
-        }));
+        });
     }
 }

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use engine::env::Env;
 use engine::error::Error;
 use engine::format::kv_wire::entry_key;
 use engine::keys::KeyRange;
@@ -18,7 +19,7 @@ const ENVELOPE_BYTES: usize = 18;
 
 const FIRST_PART_KEYS: i64 = 10;
 
-impl Api {
+impl<E: Env> Api<E> {
     pub(super) async fn range(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request = convert::range(decode(message)?)?;
         let reply = self.store(meta).await?.range(&request).await?;

@@ -1,12 +1,13 @@
 //! The Lease service: grants, revocations, renewals and queries.
 
 use bytes::Bytes;
+use engine::env::Env;
 use proto::etcdserverpb as pb;
 
 use super::{Api, decode};
 use crate::grpc::{Inbound, Metadata, Method, Outbound, Reply, Service, Status};
 
-impl Api {
+impl<E: Env> Api<E> {
     pub(super) async fn lease_grant(
         &self,
         message: Bytes,

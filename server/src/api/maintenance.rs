@@ -5,6 +5,7 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::error::Error;
 use engine::group::types::Members;
 use engine::node::message::ChangeMembers;
@@ -26,7 +27,7 @@ const STALL_BYTES: usize = 1 << 20;
 
 const TRANSFER_TIMED_OUT: &str = "etcdserver: request timed out, leader transfer took too long";
 
-impl Api {
+impl<E: Env> Api<E> {
     /// Works without a leader, because it describes only this node.
     pub(super) async fn status(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let pb::StatusRequest {} = decode(message)?;

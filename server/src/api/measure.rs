@@ -2,6 +2,7 @@
 //! (`cost`) suggests one that would have to wait.
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::keys::KeyRange;
 use engine::node::core::reads::read_of;
 use engine::node::request::{DeleteRequest, Op, PutRequest, RangeRequest, TxnRequest};
@@ -11,8 +12,8 @@ use super::{Api, convert, decode, queue};
 use crate::grpc::limits::MEDIUM_BYTES_MAX;
 use crate::grpc::{Metadata, Method, Status};
 
-pub(super) async fn response_bytes(
-    api: &Api,
+pub(super) async fn response_bytes<E: Env>(
+    api: &Api<E>,
     method: Method,
     message: Bytes,
     meta: &Metadata,

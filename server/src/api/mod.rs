@@ -32,6 +32,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::error::Error;
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -42,19 +43,19 @@ use crate::grpc::status::UNDECODABLE;
 use crate::grpc::wire::{Header, HeaderBase};
 use crate::grpc::{Code, Cost, Inbound, Metadata, Method, Outbound, Reply, Service, Status};
 use crate::metrics::CoreMetrics;
-use crate::peer::dial::Links;
+use crate::peer::dial::Paths;
 
 #[derive(Clone)]
-pub struct Api {
-    core: Rc<Core>,
+pub struct Api<E: Env> {
+    core: Rc<Core<E>>,
     /// ID of the member that the client is connected to. Goes in every response header.
     member: u64,
     header: HeaderBase,
     /// Connections for forwarding calls to the leader. `None` in an `Api` that serves forwarded
     /// calls.
-    links: Option<Rc<Links>>,
+    links: Option<Rc<dyn Paths>>,
     removal: Arc<removal::Removal>,
-    queues: Rc<queue_watch::QueueWatches>,
+    queues: Rc<queue_watch::QueueWatches<E>>,
     auth: Arc<Authenticator>,
     /// Streams that end when there is no leader.
     leader_watch: Rc<leader_watch::LeaderWatch>,
@@ -75,8 +76,8 @@ const FORWARDED: RequestLimits = RequestLimits {
     txn_ops: u32::MAX as usize,
 };
 
-impl Api {
-    pub fn new(core: Rc<Core>, request_bytes_max: usize, auth: Arc<Authenticator>) -> Self {
+impl<E: Env> Api<E> {
+    pub fn new(core: Rc<Core<E>>, request_bytes_max: usize, auth: Arc<Authenticator>) -> Self {
         let about = core.about();
         Self {
             queues: queue_watch::QueueWatches::new(core.clone()),
@@ -97,7 +98,7 @@ impl Api {
 
     /// Enables forwarding to the leader and spawns the task that detects leader loss.
     #[must_use]
-    pub fn with_links(mut self, links: Rc<Links>, removal: Arc<removal::Removal>) -> Self {
+    pub fn with_links(mut self, links: Rc<dyn Paths>, removal: Arc<removal::Removal>) -> Self {
         self.links = Some(links);
         self.removal = removal;
         self.core
@@ -209,7 +210,7 @@ impl Api {
     }
 }
 
-impl Service for Api {
+impl<E: Env> Service for Api<E> {
     fn is_auth_enabled(&self) -> bool {
         self.core
             .context()
@@ -265,7 +266,7 @@ impl Service for Api {
     }
 }
 
-impl Api {
+impl<E: Env> Api<E> {
     /// [`Api::ask`] with audit logging. Separate so that the future of other calls stays small.
     async fn dispatch_audited(
         &self,
@@ -284,7 +285,7 @@ impl Api {
         self.check_leader(meta)?;
         let answer = match &self.links {
             Some(links) if !self.is_alone() => {
-                Box::pin(self.ask_cluster(links, method, message, meta)).await
+                Box::pin(self.ask_cluster(&**links, method, message, meta)).await
             }
             _ if self.is_alone() => self.answer(method, message, meta).await,
             // Forwarded by a member that considers this node the leader.
@@ -346,7 +347,7 @@ mod tests {
     /// Every call moves this whole future. At 3.3 KB, gets used 13 to 29% more CPU.
     #[test]
     fn call_future_is_small() {
-        let bytes = call_bytes::<Api, LocalTime>();
+        let bytes = call_bytes::<Api<runtime::NodeEnv>, LocalTime>();
         assert!(bytes <= 2048, "{bytes}: box what is rare or long");
     }
 }

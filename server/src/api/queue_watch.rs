@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::error::Error;
 use engine::event::Event;
 use engine::node::request::RangeRequest;
@@ -35,15 +36,15 @@ enum Ended {
 
 type Waiter = oneshot::Sender<Result<Turn, Ended>>;
 
-pub(super) struct QueueWatches {
-    core: Rc<Core>,
+pub(super) struct QueueWatches<E: Env> {
+    core: Rc<Core<E>>,
     queues: RefCell<HashMap<Bytes, Rc<RefCell<QueueWatch>>>>,
     /// Total number of cached keys.
     keys: Cell<usize>,
 }
 
-impl QueueWatches {
-    pub(super) fn new(core: Rc<Core>) -> Rc<Self> {
+impl<E: Env> QueueWatches<E> {
+    pub(super) fn new(core: Rc<Core<E>>) -> Rc<Self> {
         Rc::new(Self {
             core,
             queues: RefCell::default(),

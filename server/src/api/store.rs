@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use engine::auth::{Caller, Change, PermissionKind, Permit};
+use engine::env::Env;
 use engine::error::{AuthError, Error};
 use engine::keys::KeyRange;
 use engine::node::check;
@@ -27,18 +28,18 @@ const OUTRUN: Error = Error::Auth(AuthError::StalePermit);
 
 /// A view of the store that enforces one caller's permissions.
 #[derive(Clone)]
-pub(super) struct Store {
-    core: Rc<Core>,
+pub(super) struct Store<E: Env> {
+    core: Rc<Core<E>>,
     caller: Option<Caller>,
     txn_ops_max: usize,
 }
 
-impl Api {
+impl<E: Env> Api<E> {
     /// Authenticates the caller and returns its view of the store.
     ///
     /// # Errors
     /// The token is invalid.
-    pub(super) async fn store(&self, meta: &Metadata) -> Result<Store, Error> {
+    pub(super) async fn store(&self, meta: &Metadata) -> Result<Store<E>, Error> {
         let caller = match self.core.context().guard.permit_if_auth_disabled() {
             // As in etcd, tokens are ignored while authentication is disabled.
             Some(_) => None,
@@ -56,9 +57,9 @@ impl Api {
     }
 }
 
-impl Store {
+impl<E: Env> Store<E> {
     /// Returns the underlying core, which does no permission checks.
-    pub fn core(&self) -> &Rc<Core> {
+    pub fn core(&self) -> &Rc<Core<E>> {
         &self.core
     }
 

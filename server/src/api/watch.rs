@@ -7,12 +7,12 @@ use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::error::Error;
 use engine::node::core::watches::WatchStream;
 use engine::watch::{CreateRequest, Response};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use runtime::NodeEnv;
 
 use super::{Api, convert, decode};
 use crate::grpc::{Inbound, Metadata, Outbound, Status, wire};
@@ -28,14 +28,14 @@ trait Feed {
 }
 
 /// A hub stream that enforces one caller's permissions.
-struct Permitted<'a> {
-    api: &'a Api,
+struct Permitted<'a, E: Env> {
+    api: &'a Api<E>,
     meta: &'a Metadata,
     outbound: &'a Outbound,
-    stream: WatchStream<NodeEnv>,
+    stream: WatchStream<E>,
 }
 
-impl Permitted<'_> {
+impl<E: Env> Permitted<'_, E> {
     /// As in etcd, the caller is authenticated and authorized again for each new watcher.
     async fn check(&self, request: &CreateRequest) -> Result<(), Error> {
         let store = self.api.store(self.meta).await?;
@@ -43,7 +43,7 @@ impl Permitted<'_> {
     }
 }
 
-impl Feed for Permitted<'_> {
+impl<E: Env> Feed for Permitted<'_, E> {
     async fn create(&self, request: &CreateRequest) -> Result<(), Error> {
         // The error for a negative start revision takes precedence.
         if request.start_revision >= 0
@@ -91,7 +91,7 @@ impl Feed for Permitted<'_> {
     }
 }
 
-impl Api {
+impl<E: Env> Api<E> {
     pub(super) async fn watch(
         &self,
         inbound: Inbound,

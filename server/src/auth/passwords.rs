@@ -55,6 +55,7 @@ pub struct Passwords {
     shared: Arc<Shared>,
     /// Started on first use.
     threads: OnceLock<Workers<Job>>,
+    is_inline: bool,
 }
 
 /// What the threads share with the callers.
@@ -101,7 +102,15 @@ impl Passwords {
             key: rand::random(),
             shared: Arc::default(),
             threads: OnceLock::new(),
+            is_inline: false,
         }
+    }
+
+    /// Hashes on the caller's thread, so that a simulation stays deterministic.
+    #[must_use]
+    pub fn inline(mut self) -> Self {
+        self.is_inline = true;
+        self
     }
 
     /// Whether `password` matches `hash`. Without a hash, takes just as long and returns false.
@@ -148,6 +157,11 @@ impl Passwords {
     }
 
     fn add(&self, job: Job) -> Result<(), Error> {
+        if self.is_inline {
+            self.shared.waiting.fetch_add(1, Relaxed);
+            do_job(job, &self.shared);
+            return Ok(());
+        }
         let threads = self.threads().map_err(|_| Error::TooManyRequests)?;
         self.shared.waiting.fetch_add(1, Relaxed);
         threads.try_add(job).map_err(|_| {

@@ -28,7 +28,7 @@ struct Awaited {
     bytes: u64,
 }
 
-pub(super) struct Connection {
+pub struct Connection {
     /// The run ID of the process at the other end.
     pub run: u64,
     /// The core that the hello named.

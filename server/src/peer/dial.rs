@@ -14,7 +14,7 @@ use engine::node::message::PeerMessage;
 use runtime::executor::spawn_scheduled;
 
 use super::backup_heartbeat::{Other, Others};
-use super::connection::Answer;
+use super::connection::{Answer, Connection};
 use super::link::{Link, Local};
 use super::redial;
 use crate::config::Url;
@@ -86,7 +86,15 @@ impl Links {
             others.set(links.values().map(other).collect());
         }
     }
+}
 
+/// Where a core's forwarded calls go: over its [`Links`], or over a simulated network.
+pub trait Paths {
+    /// The connection to `member` on which to send a call, if there is one.
+    fn path(&self, member: u64, is_urgent: bool) -> Option<Rc<Connection>>;
+}
+
+impl dyn Paths + '_ {
     /// Forwards a client call to `member`. `None` if it was not sent.
     pub async fn call(
         &self,
@@ -95,13 +103,20 @@ impl Links {
         credentials: Credentials,
         message: Bytes,
     ) -> Option<Answer> {
-        let link = self.get(member)?;
         let is_urgent = method == Method::LeaseKeepAlive && message.len() <= RENEWAL_BYTES_MAX;
-        let Some(path) = link.path(is_urgent) else {
-            link.counters.sent_failures.inc();
-            return None;
-        };
+        let path = self.path(member, is_urgent)?;
         path.call(method, credentials, message).await
+    }
+}
+
+impl Paths for Links {
+    fn path(&self, member: u64, is_urgent: bool) -> Option<Rc<Connection>> {
+        let link = self.get(member)?;
+        let path = link.path(is_urgent);
+        if path.is_none() {
+            link.counters.sent_failures.inc();
+        }
+        path
     }
 }
 
