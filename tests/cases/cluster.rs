@@ -42,6 +42,7 @@ mod recovery;
 mod reexec;
 mod rejoin;
 mod releases;
+mod renewals;
 mod secured;
 mod slow_disks;
 mod transport;

@@ -246,7 +246,7 @@ impl Model for Confirmation {
             }),
             Property::sometimes("the last voters confirm", |bounds: &Self, state: &State| {
                 let [_, last] = state.voters();
- let is_few = last.count_ones() <= 3 && last & LEADER != 0;
+                let is_few = last.count_ones() <= 3 && last & LEADER != 0;
                 bounds.next_voters(state.voters()).is_none()
                     && bounds.answers(state)
                     && bounds.trusts_asker(state) == is_few

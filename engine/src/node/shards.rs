@@ -11,6 +11,7 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::ids::{CoreId, LeaseId, ShardId, ShardMask};
 use crate::keys::KeyRange;
+use crate::node::confirmation::Confirmation;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::message::{
@@ -27,6 +28,7 @@ pub(crate) type ByCore = SmallVec<[(CoreId, ShardList); 4]>;
 /// The node's shards as one core reaches them: its own directly, the others by mail.
 pub struct Shards<E: Env> {
     pub(crate) context: Rc<CoreContext>,
+    pub(crate) confirmation: Rc<Confirmation<E>>,
     /// By shard; `None` for those of other cores.
     own: Vec<Option<Rc<Shard<E>>>>,
 }
@@ -38,7 +40,13 @@ impl<E: Env> Shards<E> {
             usize::from(context.shards),
             "every shard has a place"
         );
-        Self { context, own }
+        let owned = own.iter().flatten().cloned().collect();
+        let confirmation = Rc::new(Confirmation::new(context.clone(), owned));
+        Self {
+            context,
+            confirmation,
+            own,
+        }
     }
 
     /// The shards this core owns.

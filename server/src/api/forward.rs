@@ -5,8 +5,9 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use engine::env::Env;
-use engine::error::Error;
+use engine::error::{AuthError, Error};
 use engine::node::core::leader::LeaderCall;
+use engine::node::message::Position;
 use futures::future::{Either, select};
 use prost::Message;
 use prost::encoding::{decode_key, decode_varint};
@@ -14,6 +15,8 @@ use proto::etcdserverpb as pb;
 
 use super::{Api, cluster, convert, decode};
 use crate::grpc::{Code, Metadata, Method, Reply, Status};
+use crate::peer::call_head::CallHead;
+use crate::peer::connection::Answer;
 use crate::peer::dial::Paths;
 
 /// A response header is four varint fields of at most 11 bytes each, plus its tag and length.
@@ -39,6 +42,18 @@ fn is_for_learners(method: Method, message: &Bytes) -> Result<bool, Status> {
 
 fn is_auth_method(method: Method) -> bool {
     method.service() == "etcdserverpb.Auth"
+}
+
+/// Whether a call may change something that has no revision.
+pub(super) fn changes_node_state(method: Method) -> bool {
+    matches!(
+        method,
+        Method::KvCompact
+            | Method::LeaseGrant
+            | Method::LeaseRevoke
+            | Method::Alarm
+            | Method::MigrationStep
+    ) || is_auth_method(method) && method != Method::Authenticate
 }
 
 /// Maps "leader changed" to a timeout for writes, whose outcome is unknown. etcd returns "leader
@@ -69,6 +84,12 @@ fn depends_on_store(status: &Status) -> bool {
         Error::LeaseExists,
         Error::Compacted,
         Error::FutureRevision,
+        Error::MemberExists,
+        Error::MemberNotFound,
+        Error::PeerUrlExists,
+        Error::NotLearner,
+        Error::TooManyLearners,
+        AuthError::Denied.into(),
     ];
     refusals.into_iter().any(|error| *status == error.into())
 }
@@ -83,28 +104,49 @@ struct Forwarded<'a, E: Env> {
 }
 
 impl<E: Env> LeaderCall for Forwarded<'_, E> {
-    type Reply = Reply;
+    type Reply = (Reply, Option<Position>);
     type Failure = Status;
 
-    async fn run_here(&self) -> Result<Reply, Status> {
-        let message = self.message.clone();
-        self.api
-            .answer_leading(self.method, message, self.meta)
-            .await
+    async fn run_here(&self) -> Answer {
+        let answer = (self.api).answer_leading(self.method, &self.message, self.meta);
+        Ok((answer.await?, None))
     }
 
-    async fn send(&self, leader: u64) -> Option<Result<Reply, Status>> {
-        let (credentials, message) = (self.api.credentials(self.meta), self.message.clone());
-        self.links
-            .call(leader, self.method, credentials, message)
-            .await
-    }
-
-    async fn wait_visible(&self, reply: &Reply) {
-        // A renewal changes nothing here, and must not wait for entries that are on their way.
-        if self.method != Method::LeaseKeepAlive {
-            self.api.wait_write_visible(self.method, reply).await;
+    async fn send(&self, leader: u64) -> Option<Answer> {
+        let (core, method) = (&self.api.core, self.method);
+        let mut head = CallHead {
+            method,
+            credentials: self.api.credentials(self.meta),
+            vouch: None,
+        };
+        if !matches!(method, Method::LeaseKeepAlive | Method::LeaseTimeToLive) {
+            return self.links.call(leader, head, self.message.clone()).await;
         }
+        // These commit nothing. So they need a confirmation, and may be repeated at a successor.
+        head.vouch = core.leader.vouch(leader).await;
+        let (status, changed) = (&core.context().status, &core.context().leader_changed);
+        let has_successor = || (![0, leader].contains(&status.leader())).then_some(None);
+        let answer = pin!(self.links.call(leader, head, self.message.clone()));
+        let answer = select(answer, pin!(changed.until(has_successor)))
+            .await
+            .factor_first()
+            .0;
+        answer.filter(|it| !matches!(it, Err(lost) if *lost == Error::LeaderChanged.into()))
+    }
+
+    async fn wait_visible(&self, (reply, position): &Self::Reply) {
+        let leader = &self.api.core.leader;
+        // A renewal changes nothing here, and must not wait for entries that are on their way.
+        if self.method == Method::LeaseKeepAlive {
+            return;
+        }
+        if position.is_none() && changes_node_state(self.method) {
+            // The leader speaks peer protocol 6. The response is valid even if it is gone by now.
+            let _ = leader.catch_up().await;
+        }
+        let revision = header_of(reply).unwrap_or_default().revision;
+        let position = position.unwrap_or(Position { revision, index: 0 });
+        leader.wait_write_visible(position).await;
     }
 
     fn timed_out(&self) -> Status {
@@ -113,25 +155,19 @@ impl<E: Env> LeaderCall for Forwarded<'_, E> {
 }
 
 impl<E: Env> Api<E> {
-    /// Serves a call on a node that believes it is the leader. Confirms leadership before rejecting
-    /// a write because of the store's contents, since a newer leader may have different data.
-    pub(super) async fn answer_leading(
+    /// Serves a call on a node that believes it is the leader. A read confirms its own refusals.
+    pub(super) fn answer_leading(
         &self,
         method: Method,
-        message: Bytes,
+        message: &Bytes,
         meta: &Metadata,
-    ) -> Result<Reply, Status> {
-        let order = &self.core.context().order;
-        let (epoch, was_open) = (order.epoch(), order.is_open());
-        let answer = self.answer(method, message.clone(), meta).await;
-        if answer.as_ref().is_err_and(depends_on_store) && self.is_for_leader(method, &message)? {
-            // A new leader enters its epoch before its cores know the leases.
-            if !was_open {
-                return Err(Error::NoLeader.into());
-            }
-            self.core.leader.confirm_refusal(epoch).await?;
-        }
-        answer
+    ) -> impl Future<Output = Result<Reply, Status>> {
+        self.core.leader.decide(
+            move || self.answer(method, message.clone(), meta),
+            move |status| {
+                depends_on_store(status) && self.is_for_leader(method, message) == Ok(true)
+            },
+        )
     }
 
     /// Serves a call locally if this node is the leader, and otherwise forwards it if necessary.
@@ -143,7 +179,7 @@ impl<E: Env> Api<E> {
         meta: &Metadata,
     ) -> Result<Reply, Status> {
         let own = match self.core.context().order.is_open() {
-            true => self.answer_leading(method, message.clone(), meta).await,
+            true => self.answer_leading(method, &message, meta).await,
             false => Err(Error::NoLeader.into()),
         };
         match own {
@@ -192,7 +228,7 @@ impl<E: Env> Api<E> {
         };
         match removes_itself {
             true => Box::pin(self.remove_itself(call)).await,
-            false => self.core.leader.run(call).await,
+            false => Ok(self.core.leader.run(call).await?.0),
         }
     }
 
@@ -203,27 +239,10 @@ impl<E: Env> Api<E> {
         if let Either::Right((answer, _)) = select(pin!(told), pin!(answer)).await {
             let has_stopped = self.core.context().stopped() == Some(Error::Removed);
             if answer.is_ok() || !(has_stopped || self.removal.is_announced()) {
-                return answer;
+                return Ok(answer?.0);
             }
         }
         self.own_removal_reply(meta).await
-    }
-
-    /// Waits until the effect of a forwarded call is visible on this member.
-    async fn wait_write_visible(&self, method: Method, reply: &Reply) {
-        let has_more = matches!(
-            method,
-            Method::KvCompact
-                | Method::LeaseGrant
-                | Method::LeaseRevoke
-                | Method::Alarm
-                | Method::MigrationStep
-        ) || is_auth_method(method) && method != Method::Authenticate;
-        let revision = header_of(reply).unwrap_or_default().revision;
-        self.core
-            .leader
-            .wait_write_visible(revision, has_more)
-            .await;
     }
 
     /// Returns etcd's error for a leader that was not found or not reached in time. Counts an

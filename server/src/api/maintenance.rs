@@ -66,6 +66,7 @@ impl<E: Env> Api<E> {
         let kind = u8::try_from(request.alarm).unwrap_or(u8::MAX);
         let alarms = match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => {
+                self.core.leader.catch_up().await?;
                 let mut alarms = self.core.maintenance.alarms().await?;
                 alarms.retain(|(_, is)| kind == 0 || *is == kind);
                 alarms

@@ -14,6 +14,7 @@ mod cost;
 mod election;
 mod forward;
 mod health;
+mod keep_alive;
 mod kv;
 mod leader_watch;
 mod lease;
@@ -59,6 +60,8 @@ pub struct Api<E: Env> {
     auth: Arc<Authenticator>,
     /// Streams that end when there is no leader.
     leader_watch: Rc<leader_watch::LeaderWatch>,
+    /// The inner one has a clone for each batch of renewals in flight on this core.
+    renewal_batches: Rc<Rc<()>>,
     metrics: Option<Arc<CoreMetrics>>,
     limits: RequestLimits,
 }
@@ -87,6 +90,7 @@ impl<E: Env> Api<E> {
             removal: Arc::default(),
             auth,
             leader_watch: Rc::default(),
+            renewal_batches: Rc::default(),
             metrics: None,
             limits: RequestLimits {
                 bytes: request_bytes_max,
@@ -166,7 +170,7 @@ impl<E: Env> Api<E> {
             Method::LeaseRevoke => self.lease_revoke(message, meta).await,
             Method::LeaseTimeToLive => self.lease_time_to_live(message, meta).await,
             Method::LeaseLeases => self.leases(message, meta).await,
-            Method::LeaseKeepAlive => self.renew(message, meta).await,
+            Method::LeaseKeepAlive => keep_alive::renew(self, message, meta).await,
             Method::MemberList => self.member_list(message, meta).await,
             Method::MemberUpdate => self.member_update(message, meta).await,
             Method::MemberAdd => self.member_add(message, meta).await,
@@ -287,9 +291,8 @@ impl<E: Env> Api<E> {
             Some(links) if !self.is_alone() => {
                 Box::pin(self.ask_cluster(&**links, method, message, meta)).await
             }
-            _ if self.is_alone() => self.answer(method, message, meta).await,
-            // Forwarded by a member that considers this node the leader.
-            _ => Box::pin(self.answer_leading(method, message, meta)).await,
+            // A sole member, or one that the sender of a forwarded call considers the leader.
+            _ => self.answer_leading(method, &message, meta).await,
         };
         answer.map_err(|status| forward::proposal_lost(method, status))
     }
@@ -312,7 +315,7 @@ impl<E: Env> Api<E> {
         match method {
             Method::Watch => self.watch(inbound, outbound, meta).await,
             Method::KvRangeStream => self.range_stream(inbound, outbound, meta).await,
-            Method::LeaseKeepAlive => self.keep_alive(inbound, outbound, meta).await,
+            Method::LeaseKeepAlive => keep_alive::serve(self, inbound, outbound, meta).await,
             Method::ElectionObserve => self.observe(inbound, outbound, meta).await,
             Method::Snapshot => {
                 let record = self.audit_begin(method, &Bytes::new(), meta);

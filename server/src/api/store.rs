@@ -12,11 +12,12 @@ use engine::env::Env;
 use engine::error::{AuthError, Error};
 use engine::keys::KeyRange;
 use engine::node::check;
-use engine::node::message::{ChangeAccounts, Lease, RevokeLease};
+use engine::node::message::{ChangeAccounts, Lease, RevokeLease, Vouch};
 use engine::node::request::{
     DeleteReply, DeleteRequest, Op, PutReply, PutRequest, RangeReply, RangeRequest, TxnReply,
     TxnRequest,
 };
+use futures::future::try_join_all;
 
 use super::Api;
 use crate::Core;
@@ -25,6 +26,9 @@ use crate::grpc::Metadata;
 use PermissionKind::{Read, Write};
 
 const OUTRUN: Error = Error::Auth(AuthError::StalePermit);
+
+/// Each takes a request to the shards that have its keys.
+const LEASES_CHECKED_AT_ONCE: usize = 16;
 
 /// A view of the store that enforces one caller's permissions.
 #[derive(Clone)]
@@ -254,21 +258,34 @@ impl<E: Env> Store<E> {
         }
     }
 
-    pub async fn lease_keep_alive(&self, id: i64) -> Result<Lease, Error> {
+    pub async fn lease_keep_alive(
+        &self,
+        ids: &[i64],
+        vouch: Option<Vouch>,
+    ) -> Result<(i64, Vec<i64>), Error> {
         let permit = self.permit();
         permit.check_authenticated()?;
-        self.check_lease(&permit, Write, id).await?;
-        self.core.leases.keep_alive(id).await
+        if permit.check_admin().is_err() {
+            for some in ids.chunks(LEASES_CHECKED_AT_ONCE) {
+                try_join_all(some.iter().map(|id| self.check_lease(&permit, Write, *id))).await?;
+            }
+        }
+        self.core.leases.renew(ids, vouch).await
     }
 
-    pub async fn lease_time_to_live(&self, id: i64, keys: bool) -> Result<Lease, Error> {
+    pub async fn lease_time_to_live(
+        &self,
+        id: i64,
+        keys: bool,
+        vouch: Option<Vouch>,
+    ) -> Result<Lease, Error> {
         loop {
             let permit = self.permit();
             permit.check_authenticated()?;
             if keys {
                 self.check_lease(&permit, Read, id).await?;
             }
-            let lease = self.core.leases.time_to_live(id, keys).await?;
+            let lease = self.core.leases.time_to_live(id, keys, vouch).await?;
             if !keys || self.holds(&permit) {
                 return Ok(lease);
             }

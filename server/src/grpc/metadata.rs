@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use engine::node::message::Vouch;
 use http2::Field;
 
 use super::status::{Code, Status};
@@ -45,6 +46,8 @@ pub struct Metadata {
     pub certified: Option<Arc<str>>,
     /// The token's user and revision according to the forwarding member.
     pub session: Option<(Arc<str>, u64)>,
+    /// Boxed, because it is rare and every call carries its metadata.
+    vouch: Option<Box<Vouch>>,
 }
 
 impl Metadata {
@@ -85,6 +88,17 @@ impl Metadata {
             }
         }
         meta
+    }
+
+    #[must_use]
+    pub fn vouched(self, vouch: Option<Vouch>) -> Self {
+        let vouch = vouch.map(Box::new);
+        Self { vouch, ..self }
+    }
+
+    /// The forwarding member's word that it follows this one.
+    pub fn vouch(&self) -> Option<Vouch> {
+        self.vouch.as_deref().copied()
     }
 
     /// Parses request headers, using `now_ns` to turn `grpc-timeout` into a deadline. Rejects the

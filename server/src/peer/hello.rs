@@ -49,7 +49,10 @@ pub const MAGIC: &[u8; 8] = b"STOAPEER";
 /// The protocol versions that this release speaks. A release that adds one keeps speaking that of
 /// its predecessor, so that members can be upgraded one at a time.
 pub const OLDEST: u16 = 6;
-pub const NEWEST: u16 = 6;
+pub const NEWEST: u16 = VOUCHES;
+
+/// From this version on, a member that asks the leader vouches for it.
+pub const VOUCHES: u16 = 7;
 
 /// The version of a member whose HTTP responses name none.
 pub const UNVERSIONED: u16 = 5;

@@ -40,6 +40,7 @@ mod hosts;
 mod lives;
 mod load;
 mod members;
+mod minorities;
 mod plan;
 mod progress;
 mod releases;

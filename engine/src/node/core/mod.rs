@@ -10,7 +10,6 @@ pub mod leases;
 mod log;
 pub mod maintenance;
 mod quota;
-mod read_index;
 pub mod reads;
 pub mod watches;
 pub mod writes;
@@ -24,7 +23,6 @@ use self::leader::Leader;
 use self::leases::Leases;
 use self::log::Log;
 use self::maintenance::Maintenance;
-use self::read_index::ReadIndex;
 use self::reads::Reads;
 use self::watches::Watches;
 use self::writes::Writes;
@@ -71,7 +69,6 @@ pub struct Core<E: Env> {
     context: Rc<CoreContext>,
     about: About,
     shards: Rc<Shards<E>>,
-    read_index: Rc<ReadIndex<E>>,
     /// `None` if the core writes no lane.
     log: Option<Rc<Log<E>>>,
     /// On core 0 only.
@@ -84,22 +81,20 @@ impl<E: Env> Core<E> {
     pub(crate) fn new(parts: CoreParts<E>) -> Self {
         let (shards, limits, disk) = (parts.shards, parts.limits, parts.disk);
         let (context, services) = (shards.context.clone(), parts.services.map(Rc::new));
-        let read_index = Rc::new(ReadIndex::new(&shards));
-        let reads = Rc::new(Reads::new(&shards, read_index.clone()));
+        let reads = Rc::new(Reads::new(&shards));
         let log = |lane| Log::new(&context, lane, disk.clone(), limits.reserve_total_bytes());
         Self {
             writes: Writes::new(&parts.participant, reads.clone(), limits.txn_ops_max),
             reads,
-            leases: Leases::new(&shards, read_index.clone()),
+            leases: Leases::new(&shards),
             watches: Rc::new(Watches::new(&shards)),
             maintenance: Maintenance::new(&shards),
             log: parts.lane.map(log).map(Rc::new),
             cluster: Cluster::new(context.clone(), disk, services.clone()),
-            leader: Leader::new(context.clone()),
+            leader: Leader::new(&shards),
             context,
             about: parts.about,
             shards,
-            read_index,
             services,
             participant: parts.participant,
             report: RefCell::default(),
@@ -282,7 +277,7 @@ impl<E: Env> Core<E> {
             }
             (PeerMessage::Repair(_, token, it), _) => shard.receive_repair(from, token, it),
             (message, Some(services)) if id == ShardId(0) => services.receive(from, message),
-            (message, _) => self.read_index.receive(shard, from, &message),
+            (message, _) => self.shards.confirmation.receive(from, message),
         }
     }
 
@@ -296,6 +291,21 @@ impl<E: Env> Core<E> {
             CoreRequest::Encode(ask) => {
                 let shards = self.shards.clone();
                 let work = async move { own::encode(&shards, &ask).await };
+                return self.context.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::ConfirmLeader(ask) => {
+                let it = self.shards.confirmation.clone();
+                let work = async move { it.confirm_relayed(ask.0).await };
+                return self.context.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::VouchFor(ask) => {
+                let it = self.shards.confirmation.clone();
+                let work = async move { Ok(it.vouch(ask.0).await) };
+                return self.context.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::ReachPosition(ask) => {
+                let it = self.shards.confirmation.clone();
+                let work = async move { it.in_time(it.reach(ask.0)).await };
                 return self.context.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::InterestBarrier(InterestBarrier) => {}

@@ -14,7 +14,6 @@ use crate::mvcc::pages::HeldPages;
 use crate::mvcc::read::{Extent, Run};
 use crate::node::context::CoreContext;
 use crate::node::core::heavy::with_permit;
-use crate::node::core::read_index::ReadIndex;
 use crate::node::cost::{ReadCost, large_reads_of_txn};
 use crate::node::message::{GetInShard, MeasureReads, size};
 use crate::node::read::{Pairs, RangeRead};
@@ -35,15 +34,13 @@ type Found<T> = Result<T, ReadCost>;
 pub struct Reads<E: Env> {
     context: Rc<CoreContext>,
     shards: Rc<Shards<E>>,
-    read_index: Rc<ReadIndex<E>>,
 }
 
 impl<E: Env> Reads<E> {
-    pub(super) fn new(shards: &Rc<Shards<E>>, read_index: Rc<ReadIndex<E>>) -> Self {
+    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
         Self {
             context: shards.context.clone(),
             shards: shards.clone(),
-            read_index,
         }
     }
 
@@ -176,7 +173,7 @@ impl<E: Env> Reads<E> {
         // A sole member needs no leadership confirmation.
         match is_serializable || self.context.is_alone() && self.context.order.is_open() {
             true => Ok(self.context.order.settled()),
-            false => self.read_index.revision().await,
+            false => self.shards.confirmation.revision().await,
         }
     }
 

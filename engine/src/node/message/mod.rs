@@ -3,6 +3,7 @@
 //! request handlers wrap and unwrap.
 
 mod checks;
+mod confirmation;
 pub mod migration;
 pub mod peer_wire;
 pub(crate) mod size;
@@ -31,6 +32,7 @@ use crate::wal::WalError;
 use crate::watch::Part;
 
 pub use checks::*;
+pub use confirmation::*;
 pub use to_lane::*;
 pub use to_node::*;
 pub use to_owner::*;
@@ -142,6 +144,9 @@ requests! {
     EnterEpoch(EnterEpoch) -> (),
     EndLeadership(EndLeadership) -> (),
     NoteLeader(NoteLeader) -> (),
+    ConfirmLeader(ConfirmLeader) -> Position,
+    VouchFor(VouchFor) -> Option<Vouch>,
+    ReachPosition(ReachPosition) -> (),
     UpdateMembers(UpdateMembers) -> (),
     NoteCompaction(NoteCompaction) -> (),
     PublishCounts(PublishCounts) -> (),
@@ -161,17 +166,16 @@ requests! {
     NodeRequest:
     BeginHeavy(BeginHeavy) -> (),
     EndHeavy(EndHeavy) -> (),
-    LeaderRevision(ReadLeaderRevision) -> i64,
     RevokeLease(RevokeLease) -> i64,
     ChangeAccounts(ChangeAccounts) -> (),
     LogIn(LogInUser) -> String,
     GrantLease(GrantLease) -> Lease,
-    RenewLease(RenewLease) -> Lease,
+    RenewLeases(RenewLeases) -> Vec<i64>,
     LeaseTimeLeft(LeaseTimeLeft) -> Lease,
     ListLeases(ListLeases) -> Vec<i64>,
     Compact(CompactHistory) -> i64,
     SetAlarm(SetAlarm) -> Alarms,
-    WaitForProposals(WaitForProposals) -> (),
+    WaitForProposals(WaitForProposals) -> i64,
     ListAlarms(ListAlarms) -> Alarms,
     GroupStatus(ReadGroupStatus) -> GroupStatus,
     HashOfCompaction(HashOfCompaction) -> Option<HashKv>,
@@ -189,6 +193,8 @@ replies! {
     Flag(bool),
     Revision(i64),
     Entry(LogId),
+    Position(Position),
+    Vouch(Option<Vouch>),
     Member(Option<u64>),
     Cost(ReadCost),
     Extents(Vec<Extent>),

@@ -63,6 +63,8 @@ impl NodeRequest {
                 ..
             })
             | Self::Checkpoint(_)
+            // Other clients' load must not cost anybody a lease.
+            | Self::RenewLeases(_)
             | Self::TransferLeadership(TransferLeadership { to: 0 }) => None,
             Self::Migrate(piece) => Some(piece.bytes.len()),
             Self::BeginHeavy(BeginHeavy { request_bytes, .. })

@@ -42,10 +42,6 @@ pub struct EndLeadership;
 #[derive(Clone, Debug)]
 pub struct UpdateMembers(pub Arc<Members>);
 
-/// Gets the leader's settled revision, with leadership confirmed after this request was made.
-#[derive(Clone, Debug)]
-pub struct ReadLeaderRevision;
-
 /// Cancels watchers below this newly compacted revision.
 #[derive(Clone, Debug)]
 pub struct NoteCompaction(pub i64);
@@ -112,9 +108,9 @@ pub struct GrantLease {
     pub ttl_s: i64,
 }
 
-/// Renews the lease with this id.
+/// Renews leases, once the leader is confirmed. Replies with their TTLs, 0 for a missing one.
 #[derive(Clone, Debug)]
-pub struct RenewLease(pub i64);
+pub struct RenewLeases(pub Vec<i64>);
 
 /// Gets the remaining TTL of the lease with this id.
 #[derive(Clone, Debug)]
@@ -181,7 +177,8 @@ impl SetAlarm {
     };
 }
 
-/// Waits until the changes without a revision that the leader has proposed are applied.
+/// Waits until the changes without a revision that the leader has proposed are committed. Replies
+/// with a revision by which they and all writes so far take effect.
 #[derive(Clone, Debug)]
 pub struct WaitForProposals;
 

@@ -39,7 +39,8 @@ use crate::node::compaction::Compactions;
 use crate::node::local_member::LocalMember;
 use crate::node::membership::Roster;
 use crate::node::message::{
-    Answer, CompactHistory, EndLeadership, LeaseTimeLeft, NodeRequest, RenewLease, Reply, Responder,
+    Answer, CompactHistory, EndLeadership, LeaseTimeLeft, NodeRequest, RenewLeases, Reply,
+    Responder,
 };
 
 /// What outlasts a reign.
@@ -157,8 +158,8 @@ impl<E: Env> Reign<E> {
             NodeRequest::LogIn(login) => self.accounts.log_in(login).await?.erase(),
             NodeRequest::GrantLease(grant) => leases.grant(grant).await?.erase(),
             NodeRequest::RevokeLease(it) => self.revokes.revoke(it).await?.erase(),
-            NodeRequest::RenewLease(RenewLease(id)) => {
-                term.during(leases.renew(id)).await??.erase()
+            NodeRequest::RenewLeases(RenewLeases(ids)) => {
+                term.during(leases.renew(&ids)).await??.erase()
             }
             NodeRequest::LeaseTimeLeft(LeaseTimeLeft(id)) => {
                 term.during(leases.time_left(id)).await??.erase()

@@ -81,8 +81,8 @@ impl<E: Env> Standby<E> {
         {
             self.run_step(step).await?;
         }
-        context
-            .confirm_read::<E>(context.order.last(), epoch)
+        (self.term.shards.confirmation)
+            .confirm_state(context.order.last(), epoch)
             .await?;
         let state = self.term.state.borrow();
         Ok(StandbyState {

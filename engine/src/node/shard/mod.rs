@@ -90,7 +90,7 @@ pub struct Shard<E: Env> {
     pub(crate) epoch: Cell<u64>,
     /// What an entry last had to wait for.
     pub(crate) waits_for: Cell<ShardWait>,
-    lead: Lead,
+    pub(crate) lead: Lead,
     /// Writes waiting on backpressure. Bounded by the cores' in-flight limits.
     pub(crate) parked: RefCell<VecDeque<(ShardRequest, Responder)>>,
     /// Another round of `admit_parked` is scheduled.

@@ -69,6 +69,11 @@ impl<E: Env> Owner for GroupOwner<E> {
         shard.is_some_and(|shard| shard.context.peers.is_congested(member))
     }
 
+    fn has_far_member(&self) -> bool {
+        let shard = self.0.upgrade();
+        shard.is_some_and(|shard| shard.context.writes.rounds.has_far_member())
+    }
+
     fn fail(&self, error: Error) {
         let Some(shard) = self.0.upgrade() else {
             return;

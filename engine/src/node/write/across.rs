@@ -27,7 +27,7 @@ pub(crate) async fn serve<E: Env>(own: &Participant<E>, txn: &RunTxn, responder:
         let prepared = Prepared::new(context, txn, async |job| claimed.step(job).await).await?;
         prepared.commit(context, mandate)
     };
-    respond::<E>(context, responder, ended.await);
+    respond(&own.shards, responder, ended.await);
 }
 
 /// A write's claims. Dropping them has each core stage the parts that it was sent meanwhile.

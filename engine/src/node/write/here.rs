@@ -18,7 +18,7 @@ use crate::node::write::steps::{Committed, Prepared, respond};
 pub(crate) fn serve<E: Env>(shards: Rc<Shards<E>>, txn: RunTxn, responder: Responder) {
     start::<E>(async move {
         let ended = run(&shards, &txn).await;
-        respond::<E>(&shards.context, responder, ended);
+        respond(&shards, responder, ended);
     });
 }
 

@@ -1,6 +1,5 @@
 //! A transaction from its compares to its response, wherever its shards evaluate it.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,6 +12,7 @@ use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::message::{Reply, Responder, RunTxn, Written};
 use crate::node::request::TxnReply;
+use crate::node::shards::Shards;
 use crate::node::txn::evaluate::conclude;
 use crate::node::txn::job::{Evaluated, Halt, Job, Work};
 use crate::node::txn::program::{self, Branch, FlatOp, Plan};
@@ -154,16 +154,17 @@ fn check_cost<'a>(plans: impl Iterator<Item = &'a Plan>, budget: ReadCost) -> Re
 
 /// Responds as rule 4 allows. Call it in the turn of the commit.
 pub(super) fn respond<E: Env>(
-    context: &Rc<CoreContext>,
+    shards: &Shards<E>,
     responder: Responder,
     ended: Result<Committed, Halt>,
 ) {
+    let (context, confirmation) = (&shards.context, &shards.confirmation);
     match ended {
         Ok((reply, true)) => {
             context.respond_at(reply.revision, responder, Written::Ok(reply).erase())
         }
         Ok((reply, false)) => {
-            context.respond_unchanged::<E>(reply.revision, responder, Written::Ok(reply).erase())
+            confirmation.respond_unchanged(reply.revision, responder, Written::Ok(reply).erase())
         }
         Err(halt) => context.respond(responder, Ok(Written::Err(halt).erase())),
     }

@@ -260,7 +260,7 @@ fn isolated_leader_rejects_lease_time_to_live() {
         let [leader] = cluster.started();
         let cores = cluster.net.serving(leader.id).unwrap();
         cluster.isolate(leader);
-        let asked = async move { cores[0].leases.time_to_live(7, false).await };
+        let asked = async move { cores[0].leases.time_to_live(7, false, None).await };
         let told = cluster.drive("the call", spawn_in(leader.life.get(), asked));
         assert!(told.unwrap().is_err());
     });
