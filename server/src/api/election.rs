@@ -193,7 +193,7 @@ async fn enter<E: Env>(
         if taken.former.is_some_and(|value| value != request.value) {
             proclaim(&client, &mine, request.value).await?;
         }
-        let turn = queues.turn(&request.name, &mine).await;
+        let turn = queues.turn(&request.name, &mine, taken.revision).await;
         turn.map_err(unknown)?;
         Ok((mine, taken.revision))
     };

@@ -49,7 +49,7 @@ async fn enter<E: Env>(
     let (place, is_new) = (taken.place.clone(), taken.former.is_none());
     let wait = async move {
         let mine = taken.place;
-        let turn = queues.turn(&request.name, &mine).await;
+        let turn = queues.turn(&request.name, &mine, taken.revision).await;
         if turn.map_err(unknown)? == Turn::AtOnce {
             return Ok((mine.key, taken.revision));
         }

@@ -52,11 +52,12 @@ impl<E: Env> QueueWatches<E> {
         })
     }
 
-    /// Waits until `place` is at the front of the queue `name`.
+    /// Waits until `place` is at the front of the queue `name`, which it joined at `revision`.
     pub(super) async fn turn(
         self: &Rc<Self>,
         name: &Bytes,
         place: &QueueKey,
+        revision: i64,
     ) -> Result<Turn, Error> {
         let (tell, told) = oneshot::channel();
         let known = self.queues.borrow().get(name).cloned();
@@ -68,7 +69,7 @@ impl<E: Env> QueueWatches<E> {
                 self.queues.borrow_mut().insert(name.clone(), queue.clone());
                 let (queues, name) = (self.clone(), name.clone());
                 self.core
-                    .spawn(async move { queues.run(name, queue).await });
+                    .spawn(async move { queues.run(name, queue, revision).await });
             }
         }
         match told.await {
@@ -82,9 +83,12 @@ impl<E: Env> QueueWatches<E> {
         }
     }
 
-    async fn run(self: Rc<Self>, name: Bytes, queue: Rc<RefCell<QueueWatch>>) {
+    async fn run(self: Rc<Self>, name: Bytes, queue: Rc<RefCell<QueueWatch>>, revision: i64) {
         let mut counted = 0;
-        let ended = self.keep_up(&name, &queue, &mut counted).await.err();
+        let ended = self
+            .keep_up(&name, &queue, revision, &mut counted)
+            .await
+            .err();
         self.keys.set(self.keys.get() - counted);
         self.queues.borrow_mut().remove(&name);
         if let Some(ended) = ended {
@@ -96,10 +100,14 @@ impl<E: Env> QueueWatches<E> {
         &self,
         name: &Bytes,
         queue: &RefCell<QueueWatch>,
+        mut revision: i64,
         counted: &mut usize,
     ) -> Result<(), Ended> {
         loop {
-            let start = self.load(name, queue).await? + 1;
+            let start = self
+                .load(name, queue, std::mem::take(&mut revision))
+                .await?
+                + 1;
             self.count(queue, counted)?;
             if queue.borrow().waiting.is_empty() {
                 return Ok(());
@@ -117,21 +125,40 @@ impl<E: Env> QueueWatches<E> {
         }
     }
 
-    /// Loads the queue's keys and returns the revision they were read at.
-    async fn load(&self, name: &Bytes, queue: &RefCell<QueueWatch>) -> Result<i64, Ended> {
-        let all = RangeRequest {
+    /// Loads the queue's keys and returns the revision they were read at: `revision`, which needs
+    /// no other member, or the latest if that is 0 or not available here.
+    async fn load(
+        &self,
+        name: &Bytes,
+        queue: &RefCell<QueueWatch>,
+        revision: i64,
+    ) -> Result<i64, Ended> {
+        let at = |revision| RangeRequest {
+            revision,
+            serializable: revision != 0,
             keys_only: true,
             limit: KEYS_MAX as i64,
             ..RangeRequest::all(queue::all(name))
         };
-        let reply = self.core.reads.range(&all).await.map_err(Ended::Failed)?;
+        let (reply, revision) = match self.core.reads.range(&at(revision)).await {
+            Err(Error::Compacted | Error::FutureRevision) => {
+                (self.core.reads.range(&at(0)).await, 0)
+            }
+            reply => (reply, revision),
+        };
+        let reply = reply.map_err(Ended::Failed)?;
+        let revision = if revision == 0 {
+            reply.revision
+        } else {
+            revision
+        };
         if reply.more {
             return Err(Ended::TooLong);
         }
         let pairs = queue::pairs(&reply).map_err(Ended::Failed)?;
         let keys = pairs.into_iter().map(|kv| (kv.key, kv.create_revision));
-        queue.borrow_mut().begin(reply.revision, keys);
-        Ok(reply.revision)
+        queue.borrow_mut().begin(revision, keys);
+        Ok(revision)
     }
 
     fn count(&self, queue: &RefCell<QueueWatch>, counted: &mut usize) -> Result<(), Ended> {
