@@ -9,6 +9,7 @@ use crate::grpc::{Cost, Method};
 // Field numbers and wire types, from the `.proto` files.
 const RANGE_END: u64 = 2;
 const LIMIT: u64 = 3;
+const SERIALIZABLE: u64 = 7;
 const COUNT_ONLY: u64 = 9;
 const PUT_PREV_KV: u64 = 4;
 const DELETE_PREV_KV: u64 = 3;
@@ -30,6 +31,18 @@ pub(super) fn of(method: Method, message: &[u8]) -> Cost {
         Method::LeaseLeases => Cost::Large,
         Method::ElectionLeader => Cost::Value,
         _ => Cost::Small,
+    }
+}
+
+/// Whether a read-only call reads keys linearizably.
+pub(super) fn is_linearizable(method: Method, message: &[u8]) -> bool {
+    let of_range = |range| !fields(range).any(|field| field.is(SERIALIZABLE));
+    match method {
+        Method::KvRange => of_range(message),
+        Method::KvTxn => fields(message)
+            .filter(|field| field.number != TXN_COMPARE)
+            .any(|op| fields(op.bytes).any(|range| of_range(range.bytes))),
+        _ => method == Method::ElectionLeader,
     }
 }
 

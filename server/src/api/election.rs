@@ -53,7 +53,7 @@ impl<E: Env> Api<E> {
     pub(super) async fn leader(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::LeaderRequest = decode(message)?;
         let store = self.store(meta).await.map_err(unknown)?;
-        let (revision, leader) = first(&store, &request.name).await?;
+        let (revision, leader) = first(&store, &request.name, meta.is_confirmed.get()).await?;
         match leader {
             Some(leader) => Ok(self.leads(revision, leader)),
             None => Err(Status::new(Code::Unknown, "election: no leader")),
@@ -137,7 +137,7 @@ async fn elected<E: Env>(
     name: &[u8],
 ) -> Result<(i64, mvccpb::KeyValue), Status> {
     loop {
-        let (revision, leader) = first(store, name).await?;
+        let (revision, leader) = first(store, name, false).await?;
         if let Some(leader) = leader {
             return Ok((revision, leader));
         }
@@ -155,8 +155,11 @@ async fn elected<E: Env>(
 async fn first<E: Env>(
     store: &Store<E>,
     name: &[u8],
+    is_confirmed: bool,
 ) -> Result<(i64, Option<mvccpb::KeyValue>), Status> {
-    let reply = store.range(&queue::first(name)).await.map_err(unknown)?;
+    let mut request = queue::first(name);
+    request.serializable = is_confirmed;
+    let reply = store.range(&request).await.map_err(unknown)?;
     let pairs = queue::pairs(&reply).map_err(unknown)?;
     Ok((reply.revision, pairs.into_iter().next()))
 }

@@ -8,7 +8,7 @@ use engine::error::Error;
 use engine::format::kv_wire::entry_key;
 use engine::keys::KeyRange;
 use engine::node::check;
-use engine::node::request::{Order, RangeReply, RangeRequest, SortTarget};
+use engine::node::request::{Op, Order, RangeReply, RangeRequest, SortTarget};
 use proto::etcdserverpb as pb;
 
 use super::{Api, convert, decode};
@@ -21,7 +21,8 @@ const FIRST_PART_KEYS: i64 = 10;
 
 impl<E: Env> Api<E> {
     pub(super) async fn range(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
-        let request = convert::range(decode(message)?)?;
+        let mut request = convert::range(decode(message)?)?;
+        request.serializable |= meta.is_confirmed.get();
         let reply = self.store(meta).await?.range(&request).await?;
         Ok(wire::range(self.header(reply.revision), &reply))
     }
@@ -50,7 +51,14 @@ impl<E: Env> Api<E> {
 
     pub(super) async fn txn(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let is_large = self.is_large(&message);
-        let request = convert::txn(decode(message)?);
+        let mut request = convert::txn(decode(message)?);
+        if meta.is_confirmed.get() {
+            for op in request.success.iter_mut().chain(&mut request.failure) {
+                if let Op::Range(range) = op {
+                    range.serializable = true;
+                }
+            }
+        }
         if is_large && self.core.writes.check_txn(&request, self.limits.txn_ops)? {
             return Err(Error::RequestTooLarge.into());
         }
@@ -81,8 +89,13 @@ impl<E: Env> Api<E> {
         let store = self.store(meta).await?;
         // Hold the reservation from reading a part until it is sent.
         let leave = Cell::new(None);
-        let fetch = async |request: RangeRequest| {
+        let fetch = async |mut request: RangeRequest| {
             leave.set(None);
+            // No reservation is held for a round trip.
+            if !request.serializable && !self.is_alone() {
+                self.core.leader.catch_up().await?;
+                request.serializable = true;
+            }
             let measure = async || self.core.reads.measure(vec![request.clone()]).await;
             let room = outbound.reserve(measure).await;
             leave.set(Some(room.map_err(|_| Error::TooManyRequests)?));

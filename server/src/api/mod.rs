@@ -239,6 +239,17 @@ impl<E: Env> Service for Api<E> {
         cost::is_read_only(method, message)
     }
 
+    fn needs_confirmation(&self, method: Method, message: &[u8]) -> bool {
+        !self.is_alone() && cost::is_linearizable(method, message) && !self.is_learner()
+    }
+
+    async fn confirm(&self, meta: &Metadata) -> Result<(), Status> {
+        self.check_leader(meta)?;
+        self.core.leader.catch_up().await?;
+        meta.is_confirmed.set(true);
+        Ok(())
+    }
+
     async fn unary(
         &self,
         method: Method,
