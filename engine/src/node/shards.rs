@@ -16,7 +16,7 @@ use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::message::{
     Ask, AttachedLeases, CoreRequest, LeaseKeys, ReadProgress, Reply, Request, ShardRequest,
-    WeighReads,
+    WeighLease, WeighReads,
 };
 use crate::node::request::{RangeRequest, TxnRequest};
 use crate::node::route::{ShardList, shard_of};
@@ -183,16 +183,30 @@ impl<E: Env> Shards<E> {
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
     pub(crate) async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
-        // Only a leader knows the holders.
-        let holders = match self.context.order.is_open() {
-            true => self.context.writes.leases.shards(LeaseId(id)),
-            false => ShardMask::ALL,
-        };
-        let holders = holders.among(self.context.shards).collect();
-        let keys = self.ask_each(holders, || LeaseKeys(id)).await?;
-        let mut keys: Vec<Bytes> = keys.into_iter().flatten().collect();
+        let mut keys = self.keys_of_leases(&[id]).await?;
         keys.sort();
         Ok(keys)
+    }
+
+    /// The keys of several leases in no order, with one visit to each shard.
+    pub(crate) async fn keys_of_leases(&self, ids: &[i64]) -> Result<Vec<Bytes>, Error> {
+        let keys = self.ask_each(self.lease_holders(ids), || LeaseKeys(ids.to_vec()));
+        Ok(keys.await?.into_iter().flatten().collect())
+    }
+
+    pub(crate) async fn weigh_lease(&self, id: i64) -> Result<ReadCost, Error> {
+        let costs = self.ask_each(self.lease_holders(&[id]), || WeighLease(id));
+        Ok(costs.await?.into_iter().sum())
+    }
+
+    /// The shards that may have keys of these leases. Only a leader can rule any out.
+    fn lease_holders(&self, ids: &[i64]) -> ShardList {
+        let of = |id: &i64| self.context.writes.leases.shards(LeaseId(*id));
+        let holders = match self.context.order.is_open() {
+            true => ShardMask(ids.iter().fold(0, |all, id| all | of(id).0)),
+            false => ShardMask::ALL,
+        };
+        holders.among(self.context.shards).collect()
     }
 
     /// The leases that have keys.

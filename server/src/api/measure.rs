@@ -6,6 +6,7 @@ use engine::env::Env;
 use engine::keys::KeyRange;
 use engine::node::core::reads::read_of;
 use engine::node::request::{DeleteRequest, Op, PutRequest, RangeRequest, TxnRequest};
+use proto::etcdserverpb::LeaseTimeToLiveRequest;
 use proto::v3electionpb::LeaderRequest;
 
 use super::{Api, convert, decode, queue};
@@ -18,9 +19,18 @@ pub(super) async fn response_bytes<E: Env>(
     message: Bytes,
     meta: &Metadata,
 ) -> usize {
-    // No index has these lists. One that turns out larger is read again.
-    if let Method::LeaseTimeToLive | Method::LeaseLeases = method {
+    // No index has this list. One that turns out larger is read again.
+    if method == Method::LeaseLeases {
         return MEDIUM_BYTES_MAX;
+    }
+    if method == Method::LeaseTimeToLive {
+        let request: LeaseTimeToLiveRequest = decode(message).unwrap_or_default();
+        return api
+            .core
+            .leases
+            .measure(request.id)
+            .await
+            .min(MEDIUM_BYTES_MAX);
     }
     let store = api.store(meta).await;
     let is_known = store.is_ok_and(|store| store.check_authenticated().is_ok());

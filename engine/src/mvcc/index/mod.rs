@@ -203,6 +203,14 @@ impl Index {
         keys
     }
 
+    pub fn attached_key_lengths(&self, lease: i64) -> impl Iterator<Item = usize> {
+        let parts = self
+            .attachments
+            .entries(lease)
+            .map(|id| self.tree.leaves.key_parts(id));
+        parts.map(|[start, rest]| start.len() + rest.len())
+    }
+
     /// The leases that have keys, in ascending order.
     pub fn attached_leases(&self) -> Vec<i64> {
         self.attachments.leases().collect()

@@ -122,6 +122,20 @@ impl<E: Env> Leases<E> {
         self.shards.lease_keys(id).await
     }
 
+    /// As [`Leases::keys`] for several leases, in no order.
+    ///
+    /// # Errors
+    /// Too many requests are in flight, or the node is stopping.
+    pub async fn keys_of_all(&self, ids: &[i64]) -> Result<Vec<Bytes>, Error> {
+        self.shards.keys_of_leases(ids).await
+    }
+
+    /// Estimates the bytes that [`Leases::keys`] would return now.
+    pub async fn measure(&self, id: i64) -> usize {
+        let cost = self.shards.weigh_lease(id).await;
+        cost.map_or(usize::MAX, |cost| cost.bytes() as usize)
+    }
+
     /// Returns the store's revision and all lease ids.
     ///
     /// # Errors

@@ -42,9 +42,9 @@ fn inflight_requests_are_bounded_by_count_and_bytes() {
     assert_eq!(refused, Error::TooManyRequests);
     drop(first);
     let third = load.hold(of(put(1000))).unwrap();
-    let fourth = load.hold(of(LeaseKeys(1))).unwrap();
+    let fourth = load.hold(of(LeaseKeys(vec![1]))).unwrap();
     assert_eq!(load.requests(), 3);
-    assert!(load.hold(of(LeaseKeys(1))).is_err(), "three are held");
+    assert!(load.hold(of(LeaseKeys(vec![1]))).is_err(), "three are held");
     drop((second, third, fourth));
     assert_eq!(load.requests(), 0);
     let alone = load.hold(of(put(9000))).unwrap();
@@ -141,7 +141,7 @@ fn internal_requests_are_never_rejected() {
         requests: 0,
         bytes: 0,
     });
-    assert!(load.hold(of(LeaseKeys(1))).is_err());
+    assert!(load.hold(of(LeaseKeys(vec![1]))).is_err());
     for room in [
         of(AttachedLeases),
         Ask::Core(InterestBarrier.erase()).reserved_bytes(),

@@ -123,6 +123,7 @@ requests! {
     ReadDump(ReadDump) -> Box<DumpBatch>,
     CloseDump(CloseDump) -> (),
     LeaseKeys(LeaseKeys) -> Vec<Bytes>,
+    WeighLease(WeighLease) -> ReadCost,
     AttachedLeases(AttachedLeases) -> Vec<i64>,
     Compact(CompactShard) -> (),
     Defragment(DefragmentShard) -> (),

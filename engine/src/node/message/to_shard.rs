@@ -169,9 +169,13 @@ pub struct ReadDump {
 #[derive(Clone, Debug)]
 pub struct CloseDump(pub u64);
 
-/// Lists the keys attached to a lease.
+/// Lists the keys attached to any of these leases.
 #[derive(Clone, Debug)]
-pub struct LeaseKeys(pub i64);
+pub struct LeaseKeys(pub Vec<i64>);
+
+/// Estimates the memory for listing the keys of a lease.
+#[derive(Clone, Debug)]
+pub struct WeighLease(pub i64);
 
 /// Lists the leases that have keys.
 #[derive(Clone, Debug)]

@@ -215,8 +215,12 @@ impl<E: Env> Shard<E> {
                     .map(|read| ReadCost::of_range(&store, read, *shards));
                 Outcome::now(costs.sum::<ReadCost>())
             }
-            ShardRequest::LeaseKeys(LeaseKeys(lease)) => {
-                Outcome::now(self.store.borrow().index.attached_keys(*lease))
+            ShardRequest::LeaseKeys(LeaseKeys(leases)) => {
+                let keys = |lease: &i64| self.store.borrow().index.attached_keys(*lease);
+                Outcome::now(Vec::from_iter(leases.iter().flat_map(keys)))
+            }
+            ShardRequest::WeighLease(lease) => {
+                Outcome::now(ReadCost::of_lease(&self.store.borrow(), lease.0))
             }
             ShardRequest::AttachedLeases(_) => {
                 Outcome::now(self.store.borrow().index.attached_leases())
