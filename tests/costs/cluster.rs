@@ -88,6 +88,7 @@ pub struct Cluster {
     /// By ID, which is also the life of a member's tasks.
     members: BTreeMap<u64, Vec<Core>>,
     disks: Vec<MemoryDisk>,
+    caches_pages: bool,
     network: Network,
     work: Cell<u64>,
     turn: Cell<u64>,
@@ -96,11 +97,12 @@ pub struct Cluster {
 
 impl Cluster {
     /// Three voters that serve.
-    pub fn new(round_trip: Duration) -> Self {
+    pub fn new(round_trip: Duration, caches_pages: bool) -> Self {
         let messages = Rc::default();
         let mut cluster = Self {
             members: BTreeMap::new(),
             disks: Vec::new(),
+            caches_pages,
             network: Network {
                 round_trip,
                 messages,
@@ -118,7 +120,7 @@ impl Cluster {
         for id in ids {
             let disk = MemoryDisk::new(1);
             self.disks.push(disk.clone());
-            let cores = self.run_in(*id, boot(*id, disk));
+            let cores = self.run_in(*id, boot(options(*id, self.caches_pages), disk));
             for (one, other) in self.members.values().flat_map(|it| it.iter().zip(&cores)) {
                 self.network.connect(&one.end, &other.end);
             }
@@ -224,7 +226,7 @@ impl Cluster {
     }
 }
 
-fn options(id: u64) -> NodeOptions {
+fn options(id: u64, caches_pages: bool) -> NodeOptions {
     let peer = |id: u64| Peer {
         name: id.to_string(),
         peer_urls: vec![format!("http://member{id}:2380")],
@@ -243,14 +245,15 @@ fn options(id: u64) -> NodeOptions {
         .learners
         .extend(options.joins_existing.then_some(id));
     options.limits.batch_bytes_max = SHAPE.segment_bytes as usize / 2;
+    options.page_cache_bytes *= u64::from(caches_pages);
     options.watch = engine::watch::Settings::default();
     options
 }
 
-async fn boot(id: u64, disk: MemoryDisk) -> Vec<Core> {
+async fn boot(options: NodeOptions, disk: MemoryDisk) -> Vec<Core> {
     let links: Vec<Rc<Links>> = (0..SHAPE.cores).map(|_| Rc::default()).collect();
     let clock = SimClock::default();
-    let started = node::start(disk, options(id), limits::UNSETTLED_MAX, &clock, |core| {
+    let started = node::start(disk, options, limits::UNSETTLED_MAX, &clock, |core| {
         links[usize::from(core.0)].clone()
     });
     let auth = Arc::new(Authenticator {

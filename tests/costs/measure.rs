@@ -69,7 +69,7 @@ pub struct Cost {
 }
 
 pub fn measure(rows: &Rows, row: &Row, load: Load) -> Cost {
-    let mut cluster = Cluster::new(load.round_trip());
+    let mut cluster = Cluster::new(load.round_trip(), !row.flags.contains(&Flag::Uncached));
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let member = if load.is_at_follower {
         follower

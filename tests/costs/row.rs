@@ -34,6 +34,7 @@ pub struct Row {
 pub enum Flag {
     Steady,
     Alone,
+    Uncached,
     StartsMember,
     MailPerItem,
 }
