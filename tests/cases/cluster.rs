@@ -40,6 +40,7 @@ mod operators;
 mod peers;
 mod recovery;
 mod reexec;
+mod refusals;
 mod rejoin;
 mod releases;
 mod renewals;
