@@ -138,16 +138,8 @@ async fn confirmed<T>(
     core: &SimCore,
     change: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
-    let order = &core.context().order;
-    let (epoch, was_open) = (order.epoch(), order.is_open());
-    let outcome = change.await;
-    if outcome.as_ref().is_err_and(|it| REFUSALS.contains(it)) {
-        if !was_open {
-            return Err(Error::NoLeader);
-        }
-        core.leader.confirm_refusal(epoch).await?;
-    }
-    outcome
+    let rests_on_state = |error: &Error| REFUSALS.contains(error);
+    core.leader.decide(|| change, rests_on_state).await
 }
 
 /// Sends a change and returns the response's revision, if it has one.

@@ -89,7 +89,7 @@ impl<E: Env> Leader<E> {
         Err(refusal)
     }
 
-    pub async fn confirm_refusal(&self, epoch: u64) -> Result<(), Error> {
+    async fn confirm_refusal(&self, epoch: u64) -> Result<(), Error> {
         // Core 0 names the revision. It ends a lease for puts just before its revoke takes one.
         let proposed = self.context.ask_node(WaitForProposals);
         let (last, _) = try_join(proposed, self.confirmation.revision()).await?;
