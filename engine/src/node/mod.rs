@@ -58,7 +58,7 @@ pub(crate) mod steps;
 pub(crate) mod store;
 pub(crate) mod task;
 pub mod transfers;
-pub(crate) mod txn;
+pub mod txn;
 pub mod wait;
 pub(crate) mod watching;
 pub(crate) mod write;

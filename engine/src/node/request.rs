@@ -90,6 +90,15 @@ impl RangeRequest {
         }
     }
 
+    /// The revision to read at, if `current` is the newest.
+    pub(crate) fn revision_or(&self, current: i64) -> i64 {
+        if self.revision > 0 {
+            self.revision
+        } else {
+            current
+        }
+    }
+
     /// The limit, or 0 for none.
     pub(crate) fn limit(&self) -> usize {
         usize::try_from(self.limit).unwrap_or(0)
@@ -215,6 +224,20 @@ pub struct Compare {
     pub target: CompareTarget,
 }
 
+impl Compare {
+    /// The read that evaluates it.
+    pub(crate) fn read(&self) -> RangeRequest {
+        RangeRequest {
+            // `keys_only` also omits the lease, so lease compares need full pairs.
+            keys_only: !matches!(
+                self.target,
+                CompareTarget::Value(_) | CompareTarget::Lease(_)
+            ),
+            ..RangeRequest::all(self.range.clone())
+        }
+    }
+}
+
 /// A comparison operator. The stored value is the left operand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompareResult {
@@ -294,22 +317,4 @@ pub enum OpReply {
     Put(PutReply),
     Delete(DeleteReply),
     Txn(TxnReply),
-}
-
-impl TxnRequest {
-    /// Visits every range that either branch compares, reads or writes.
-    pub(crate) fn each_range(&self, visit: &mut impl FnMut(&KeyRange)) {
-        self.compare
-            .iter()
-            .for_each(|compare| visit(&compare.range));
-        for op in self.success.iter().chain(&self.failure) {
-            match op {
-                Op::Range(request) => visit(&request.range),
-                Op::Put(request) => visit(&KeyRange::One(request.key.clone())),
-                Op::Delete { request, .. } => visit(&request.range),
-                Op::Txn(inner) => inner.each_range(visit),
-                Op::Refused(_) => {}
-            }
-        }
-    }
 }

@@ -11,6 +11,7 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::ids::{CoreId, LeaseId, ShardId, ShardMask};
 use crate::keys::KeyRange;
+use crate::limits::STEP_KEYS;
 use crate::node::confirmation::Confirmation;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
@@ -18,9 +19,10 @@ use crate::node::message::{
     Ask, AttachedLeases, CoreRequest, LeaseKeys, ReadProgress, Reply, Request, ShardRequest,
     WeighLease, WeighReads,
 };
-use crate::node::request::{RangeRequest, TxnRequest};
+use crate::node::request::RangeRequest;
 use crate::node::route::{ShardList, shard_of};
 use crate::node::shard::Shard;
+use crate::node::txn::plan::TxnPlan;
 
 /// Shards by their owners, ascending.
 pub(crate) type ByCore = SmallVec<[(CoreId, ShardList); 4]>;
@@ -78,16 +80,20 @@ impl<E: Env> Shards<E> {
         let context = &self.context;
         match range {
             KeyRange::One(key) => smallvec![shard_of(key, context.shards)],
-            _ if context.shards == 1 => smallvec![ShardId(0)],
-            _ => context
-                .directories
-                .holders(range)
-                .among(context.shards)
-                .collect(),
+            _ => self.mask(range).among(context.shards).collect(),
         }
     }
 
-    /// The same for a read of revision `from` or later ones.
+    /// At least those shards.
+    pub(crate) fn mask(&self, range: &KeyRange) -> ShardMask {
+        match range {
+            KeyRange::One(key) => ShardMask::of(shard_of(key, self.context.shards)),
+            _ if self.context.shards == 1 => ShardMask::ALL,
+            _ => self.context.directories.holders(range),
+        }
+    }
+
+    /// The holders for a read of revision `from` or later ones.
     ///
     /// # Errors
     /// That is compacted. A shard that has swept its keys is no holder, and so could not say so.
@@ -103,7 +109,8 @@ impl<E: Env> Shards<E> {
         &self,
         ranges: impl Iterator<Item = &'a KeyRange>,
     ) -> ShardList {
-        distinct(ranges.flat_map(|range| self.holders(range)).collect())
+        let all: ShardMask = ranges.map(|range| self.mask(range)).collect();
+        all.among(self.context.shards).collect()
     }
 
     pub(crate) fn by_core(&self, shards: &[ShardId]) -> ByCore {
@@ -243,15 +250,18 @@ impl<E: Env> Shards<E> {
     }
 
     /// Shards that a transaction may read or write, ascending.
-    pub(crate) fn of_txn(&self, txn: &TxnRequest) -> ShardList {
-        let mut all = ShardList::new();
-        txn.each_range(&mut |range| all.extend_from_slice(&self.holders(range)));
-        distinct(all)
+    pub(crate) fn of_txn(&self, txn: &TxnPlan) -> ShardList {
+        match txn.span_count {
+            0 => txn.key_shards.clone(),
+            1..=STEP_KEYS => {
+                let holders: ShardMask = txn.spans().map(|range| self.mask(range)).collect();
+                let has_key = |shard| txn.key_shards.binary_search(&shard).is_ok();
+                self.all()
+                    .filter(|it| holders.has(*it) || has_key(*it))
+                    .collect()
+            }
+            // Its commit would look all of them up again while other cores wait.
+            _ => self.all().collect(),
+        }
     }
-}
-
-fn distinct(mut shards: ShardList) -> ShardList {
-    shards.sort_unstable();
-    shards.dedup();
-    shards
 }

@@ -13,7 +13,7 @@ use prost::Message;
 use prost::encoding::{decode_key, decode_varint};
 use proto::etcdserverpb as pb;
 
-use super::{Api, cluster, convert, decode};
+use super::{Api, cluster, decode};
 use crate::grpc::{Code, Metadata, Method, Reply, Status};
 use crate::peer::call_head::CallHead;
 use crate::peer::connection::Answer;
@@ -266,10 +266,7 @@ impl<E: Env> Api<E> {
 
     fn is_for_leader(&self, method: Method, message: &Bytes) -> Result<bool, Status> {
         Ok(match method {
-            Method::KvTxn => {
-                let request = convert::txn(decode(message.clone())?);
-                self.core.writes.check_txn(&request, self.limits.txn_ops)?
-            }
+            Method::KvTxn => self.txn_may_write(message)?,
             Method::KvPut
             | Method::KvDeleteRange
             | Method::KvCompact

@@ -3,20 +3,23 @@
 //! is in flight, it is checked again: once an auth change is acknowledged, no write that it forbids
 //! can be sequenced.
 
-use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use engine::auth::{Caller, Change, PermissionKind, Permit};
 use engine::env::Env;
 use engine::error::{AuthError, Error};
 use engine::keys::KeyRange;
+use engine::limits::RETRIES_MAX;
 use engine::node::check;
 use engine::node::message::{ChangeAccounts, Lease, RevokeLease, Vouch};
 use engine::node::request::{
-    DeleteReply, DeleteRequest, Op, PutReply, PutRequest, RangeReply, RangeRequest, TxnReply,
-    TxnRequest,
+    DeleteReply, DeleteRequest, PutReply, PutRequest, RangeReply, RangeRequest, TxnReply,
 };
+use engine::node::txn::plan::{FlatOp, TxnPlan};
 use futures::future::try_join_all;
 
 use super::Api;
@@ -27,15 +30,17 @@ use PermissionKind::{Read, Write};
 
 const OUTRUN: Error = Error::Auth(AuthError::StalePermit);
 
-/// Each takes a request to the shards that have its keys.
-const LEASES_CHECKED_AT_ONCE: usize = 16;
+/// What etcd says the first time that a request is outrun. Its clients try again.
+const OUTRUN_TOO_OFTEN: Error = Error::Auth(AuthError::OldRevision);
+
+/// Leases whose keys one request checks at a time.
+const LEASE_CHECKS_MAX: usize = 128;
 
 /// A view of the store that enforces one caller's permissions.
 #[derive(Clone)]
 pub(super) struct Store<E: Env> {
     core: Rc<Core<E>>,
     caller: Option<Caller>,
-    txn_ops_max: usize,
 }
 
 impl<E: Env> Api<E> {
@@ -53,11 +58,7 @@ impl<E: Env> Api<E> {
             },
         };
         let core = self.core.clone();
-        Ok(Store {
-            core,
-            caller,
-            txn_ops_max: self.limits.txn_ops,
-        })
+        Ok(Store { core, caller })
     }
 }
 
@@ -130,18 +131,17 @@ impl<E: Env> Store<E> {
     }
 
     pub async fn range(&self, request: &RangeRequest) -> Result<RangeReply, Error> {
-        loop {
-            let check = |permit: &Permit| permit.check(Read, &request.range);
-            let permit = self.leave(request.serializable, check).await?;
-            let reply = self.core.reads.range(request).await?;
-            if self.holds(&permit) {
-                return Ok(reply);
-            }
+        let check = |permit: &Permit| permit.check(Read, &request.range);
+        let permit = self.leave(request.serializable, check).await?;
+        let reply = self.core.reads.range(request).await?;
+        if !self.holds(&permit) {
+            check(&self.permit())?;
         }
+        Ok(reply)
     }
 
     pub async fn put(&self, mut request: PutRequest) -> Result<PutReply, Error> {
-        loop {
+        for _ in 0..=RETRIES_MAX {
             let permit = self.permit();
             request.stamp = permit.stamp();
             if !permit.is_auth_disabled() {
@@ -152,6 +152,7 @@ impl<E: Env> Store<E> {
                 done => return done,
             }
         }
+        Err(OUTRUN_TOO_OFTEN)
     }
 
     async fn check_put(&self, permit: Permit, request: &PutRequest) -> Result<(), Error> {
@@ -163,7 +164,7 @@ impl<E: Env> Store<E> {
     }
 
     pub async fn delete(&self, request: DeleteRequest) -> Result<DeleteReply, Error> {
-        loop {
+        for _ in 0..=RETRIES_MAX {
             let permit = self.permit();
             check::delete(&request)?;
             check_change(&permit, &request.range, request.prev_kv)?;
@@ -176,44 +177,59 @@ impl<E: Env> Store<E> {
                 done => return done,
             }
         }
+        Err(OUTRUN_TOO_OFTEN)
     }
 
-    pub async fn txn(&self, request: TxnRequest) -> Result<TxnReply, Error> {
-        loop {
+    pub async fn txn(&self, plan: &Arc<TxnPlan>) -> Result<TxnReply, Error> {
+        for _ in 0..=RETRIES_MAX {
             let permit = match self.permit() {
                 permit if permit.is_auth_disabled() => permit,
-                _ => Box::pin(self.check_txn(&request)).await?,
+                _ => Box::pin(self.check_txn(plan)).await?,
             };
-            let stamped = TxnRequest {
-                stamp: permit.stamp(),
-                ..request.clone()
-            };
-            match self.core.writes.txn_within(stamped, self.txn_ops_max).await {
+            match self.core.writes.run(plan, permit.stamp()).await {
                 Err(OUTRUN) => {}
-                // Auth changed, and the engine does not check the stamp of a read-only txn. Retry.
-                Ok(_) if !self.holds(&permit) && self.may_write(&request) == Ok(false) => {}
+                // The engine does not check the stamp of a transaction that only reads.
+                Ok(reply) if !plan.may_write && !self.holds(&permit) => {
+                    check_txn(&self.permit(), plan)?;
+                    return Ok(reply);
+                }
                 done => return done,
             }
         }
+        Err(OUTRUN_TOO_OFTEN)
     }
 
-    fn may_write(&self, request: &TxnRequest) -> Result<bool, Error> {
-        self.core.writes.check_txn(request, self.txn_ops_max)
-    }
-
-    /// Validates a transaction, then authorizes it, in the same order as etcd.
-    async fn check_txn(&self, request: &TxnRequest) -> Result<Permit, Error> {
-        self.may_write(request)?;
-        let leases = RefCell::default();
-        let check = |permit: &Permit| {
-            leases.replace(Vec::new());
-            check_txn(permit, request, &mut leases.borrow_mut())
-        };
-        let permit = self.leave(false, check).await?;
-        for lease in leases.into_inner() {
-            self.check_lease(&permit, Write, lease).await?;
-        }
+    async fn check_txn(&self, plan: &TxnPlan) -> Result<Permit, Error> {
+        let may_be_old = !plan.may_write && !plan.is_linearizable;
+        let permit = self
+            .leave(may_be_old, |permit| check_txn(permit, plan))
+            .await?;
+        let leases = BTreeSet::from_iter(plan.ops.iter().filter_map(|op| match op {
+            FlatOp::Put(put) if put.lease != 0 => Some(put.lease),
+            _ => None,
+        }));
+        self.check_leases(&permit, Write, &Vec::from_iter(leases))
+            .await?;
         Ok(permit)
+    }
+
+    async fn check_leases(
+        &self,
+        permit: &Permit,
+        kind: PermissionKind,
+        leases: &[i64],
+    ) -> Result<(), Error> {
+        if permit.check_admin().is_ok() {
+            return Ok(());
+        }
+        let check = async |lease: &i64| self.check_lease(permit, kind, *lease).await.map(drop);
+        for (turn, leases) in leases.chunks(LEASE_CHECKS_MAX).enumerate() {
+            if turn > 0 {
+                self.core.sleep(Duration::ZERO).await;
+            }
+            try_join_all(leases.iter().map(check)).await?;
+        }
+        Ok(())
     }
 
     /// Checks permission on every key attached to a lease. Returns those keys, or `None` if no
@@ -243,7 +259,7 @@ impl<E: Env> Store<E> {
     }
 
     pub async fn lease_revoke(&self, id: i64) -> Result<i64, Error> {
-        loop {
+        for _ in 0..=RETRIES_MAX {
             let permit = self.permit();
             permit.check_authenticated()?;
             let revoke = RevokeLease {
@@ -256,6 +272,7 @@ impl<E: Env> Store<E> {
                 done => return done,
             }
         }
+        Err(OUTRUN_TOO_OFTEN)
     }
 
     pub async fn lease_keep_alive(
@@ -265,11 +282,7 @@ impl<E: Env> Store<E> {
     ) -> Result<(i64, Vec<i64>), Error> {
         let permit = self.permit();
         permit.check_authenticated()?;
-        if permit.check_admin().is_err() {
-            for some in ids.chunks(LEASES_CHECKED_AT_ONCE) {
-                try_join_all(some.iter().map(|id| self.check_lease(&permit, Write, *id))).await?;
-            }
-        }
+        self.check_leases(&permit, Write, ids).await?;
         self.core.leases.renew(ids, vouch).await
     }
 
@@ -279,7 +292,7 @@ impl<E: Env> Store<E> {
         keys: bool,
         vouch: Option<Vouch>,
     ) -> Result<Lease, Error> {
-        loop {
+        for _ in 0..=RETRIES_MAX {
             let permit = self.permit();
             permit.check_authenticated()?;
             if keys {
@@ -290,6 +303,7 @@ impl<E: Env> Store<E> {
                 return Ok(lease);
             }
         }
+        Err(OUTRUN_TOO_OFTEN)
     }
 
     /// As in etcd, a non-root caller needs read permission on every key of every lease.
@@ -297,11 +311,7 @@ impl<E: Env> Store<E> {
         let permit = self.permit();
         permit.check_authenticated()?;
         let (revision, leases) = self.core.leases.list().await?;
-        if permit.check_admin().is_err() {
-            for lease in &leases {
-                self.check_lease(&permit, Read, *lease).await?;
-            }
-        }
+        self.check_leases(&permit, Read, &leases).await?;
         Ok((revision, leases))
     }
 
@@ -331,27 +341,14 @@ fn check_change(permit: &Permit, range: &KeyRange, prev_kv: bool) -> Result<(), 
     }
 }
 
-/// Authorizes the compares and both branches. Collects the leases of puts in `leases`.
-fn check_txn(
-    permit: &Permit,
-    request: &TxnRequest,
-    leases: &mut Vec<i64>,
-) -> Result<(), AuthError> {
-    for compare in &request.compare {
+/// Authorizes the compares and both branches.
+fn check_txn(permit: &Permit, plan: &TxnPlan) -> Result<(), AuthError> {
+    for compare in &plan.compares {
         permit.check(Read, &compare.range)?;
     }
-    for op in request.success.iter().chain(&request.failure) {
-        match op {
-            Op::Range(range) => permit.check(Read, &range.range)?,
-            Op::Put(put) => {
-                check_change(permit, &KeyRange::One(put.key.clone()), put.prev_kv)?;
-                leases.push(put.lease);
-            }
-            Op::Delete { request, .. } => check_change(permit, &request.range, request.prev_kv)?,
-            Op::Txn(inner) => check_txn(permit, inner, leases)?,
-            // Validation rejects this operation anyway.
-            Op::Refused(_) => {}
-        }
-    }
-    Ok(())
+    plan.ops.iter().try_for_each(|op| match op {
+        FlatOp::Range(read) => permit.check(Read, &read.range),
+        FlatOp::Put(put) => check_change(permit, &KeyRange::One(put.key.clone()), put.prev_kv),
+        FlatOp::Delete(delete) => check_change(permit, &delete.range, delete.prev_kv),
+    })
 }

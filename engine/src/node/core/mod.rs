@@ -37,7 +37,7 @@ use crate::node::message::{
     SkipVoid, UpdateMembers,
 };
 use crate::node::options::{About, Limits};
-use crate::node::read::own;
+use crate::node::read::{own, shares};
 use crate::node::services::Services;
 use crate::node::shard::Shard;
 use crate::node::shard::upkeep::reclaim::Reclaimer;
@@ -306,6 +306,11 @@ impl<E: Env> Core<E> {
             CoreRequest::ReachPosition(ask) => {
                 let it = self.shards.confirmation.clone();
                 let work = async move { it.in_time(it.reach(ask.0)).await };
+                return self.context.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::Batch(ask) => {
+                let shards = self.shards.clone();
+                let work = async move { shares::read(&shards, &ask).await };
                 return self.context.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::InterestBarrier(InterestBarrier) => {}

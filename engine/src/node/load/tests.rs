@@ -7,7 +7,6 @@ use super::{Load, LoadMax};
 use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::{CORE_REQUEST_BYTES_MIN, NODE_REQUEST_BYTES};
-use crate::node::check::txn_bytes;
 use crate::node::cost::ReadCost;
 use crate::node::message::{
     Ask, AttachedLeases, BeginHeavy, GetInShard, InterestBarrier, LeaseKeys, MakeCheckpoint,
@@ -16,6 +15,7 @@ use crate::node::message::{
 use crate::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op, PutRequest, RangeRequest, TxnRequest,
 };
+use crate::node::txn::plan::TxnPlan;
 
 /// Bytes that a shard request reserves.
 fn of(request: impl Request<Erased = ShardRequest>) -> Option<usize> {
@@ -168,4 +168,10 @@ fn full_core_admits_checkpoint_and_leader_transfer() {
     for request in [MakeCheckpoint.erase(), TransferLeadership { to: 0 }.erase()] {
         assert!(load.hold(Ask::Node(request).reserved_bytes()).is_ok());
     }
+}
+
+fn txn_bytes(txn: &TxnRequest) -> usize {
+    TxnPlan::new(txn.clone(), 128, 1)
+        .expect("it is valid")
+        .bytes
 }

@@ -136,6 +136,7 @@ requests! {
     CoreRequest:
     Pick(Box<PickPairs>) -> Option<Box<Picked>>,
     Encode(EncodePairs) -> Vec<Run>,
+    Batch(ReadBatch) -> Shares,
     Txn(RunTxn) -> Written,
     Step(EvaluateStep) -> StepResult,
     Release(ReleaseClaim) -> (),
@@ -205,6 +206,7 @@ replies! {
     Pair(ShardRun),
     Picked(Option<Box<Picked>>),
     Runs(Vec<Run>),
+    Shares(Shares),
     History(PastEvents),
     HashShare(Box<HashShare>),
     Digest(Digest),

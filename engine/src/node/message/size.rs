@@ -21,9 +21,12 @@ impl Ask {
         match self {
             Self::Shard(_, request) => request.reserved_bytes(),
             Self::Core(
-                CoreRequest::Pick(_) | CoreRequest::Encode(_) | CoreRequest::PublishCounts(_),
+                CoreRequest::Pick(_)
+                | CoreRequest::Batch(_)
+                | CoreRequest::Encode(_)
+                | CoreRequest::PublishCounts(_),
             ) => Some(0),
-            Self::Core(CoreRequest::Txn(txn)) => Some(txn.bytes),
+            Self::Core(CoreRequest::Txn(txn)) => Some(txn.plan.bytes),
             Self::Core(_) | Self::Lane(_) => None,
             Self::Node(request) => request.reserved_bytes(),
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::event::Event;
 use crate::format::manifest::{GroupImage, LogEnd, ShardImage};
 use crate::group::types::{LogId, Members};
+use crate::ids::ShardMask;
 use crate::keys::KeyRange;
 use crate::mvcc::hash::HashRecord;
 use crate::mvcc::pages::HeldPages;
@@ -45,7 +46,8 @@ pub struct WeighReads {
 /// Estimates what each of these reads returns, at `current` unless it names a revision.
 #[derive(Clone, Debug)]
 pub struct MeasureReads {
-    pub reads: Arc<[RangeRequest]>,
+    /// Each with the shards that may have its keys.
+    pub reads: Arc<[(RangeRequest, ShardMask)]>,
     pub current: i64,
     /// How many shards are asked.
     pub shards: usize,
