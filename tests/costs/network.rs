@@ -42,7 +42,7 @@ impl Paths for Links {
 impl Peers<PeerMessage> for Links {
     fn send(&self, member: u64, message: PeerMessage) {
         if let Some(path) = self.path(member, message.is_urgent()) {
-            path.send(Kind::Engine, 0, peer_wire::encode(&message));
+            path.send_message(message);
         }
     }
 }

@@ -20,7 +20,6 @@ use engine::node::request::{
     DeleteReply, DeleteRequest, PutReply, PutRequest, RangeReply, RangeRequest, TxnReply,
 };
 use engine::node::txn::plan::{FlatOp, TxnPlan};
-use futures::future::try_join_all;
 
 use super::Api;
 use crate::Core;
@@ -222,12 +221,13 @@ impl<E: Env> Store<E> {
         if permit.check_admin().is_ok() {
             return Ok(());
         }
-        let check = async |lease: &i64| self.check_lease(permit, kind, *lease).await.map(drop);
         for (turn, leases) in leases.chunks(LEASE_CHECKS_MAX).enumerate() {
             if turn > 0 {
                 self.core.sleep(Duration::ZERO).await;
             }
-            try_join_all(leases.iter().map(check)).await?;
+            for key in self.core.leases.keys_of_all(leases).await? {
+                permit.check(kind, &KeyRange::One(key))?;
+            }
         }
         Ok(())
     }
