@@ -190,8 +190,6 @@ pub struct TxnRequest {
     pub success: Vec<Op>,
     /// Run otherwise.
     pub failure: Vec<Op>,
-    /// See `PutRequest::stamp`. Ignored in nested transactions.
-    pub stamp: u64,
 }
 
 /// One operation of a transaction.
@@ -199,13 +197,7 @@ pub struct TxnRequest {
 pub enum Op {
     Range(RangeRequest),
     Put(PutRequest),
-    /// A delete; `raw_end` is the range end as sent, which etcd's duplicate check compares
-    /// without its special meaning.
-    Delete {
-        request: DeleteRequest,
-        /// `range_end` as it was on the wire.
-        raw_end: Bytes,
-    },
+    Delete(DeleteRequest),
     /// A nested transaction.
     Txn(Box<TxnRequest>),
     /// A malformed operation. The transaction fails with this error unless another takes

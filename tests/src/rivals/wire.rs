@@ -78,7 +78,7 @@ pub fn txn(request: &TxnRequest) -> pb::TxnRequest {
     let op = |op: &Op| match op {
         Op::Range(request) => range_op(range(request)),
         Op::Put(request) => put_op(put(request)),
-        Op::Delete { request, .. } => delete_op(delete(request)),
+        Op::Delete(request) => delete_op(delete(request)),
         Op::Txn(request) => txn_op(txn(request)),
         Op::Refused(_) => unreachable!("workloads make valid requests"),
     };

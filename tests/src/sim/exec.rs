@@ -147,7 +147,7 @@ impl Exec {
                     Some(_) => Err("not the answer to a put".to_owned()),
                 }
             }
-            (TxnOp::Delete { request, .. }, got) => {
+            (TxnOp::Delete(request), got) => {
                 let want = self.delete(request);
                 match got {
                     None => Ok(()),

@@ -304,7 +304,6 @@ impl Workload {
             failure: (0..self.random.between(0, 2))
                 .map(|_| reads(self))
                 .collect(),
-            stamp: 0,
         }
     }
 
@@ -346,7 +345,6 @@ impl Workload {
             limit: 1,
             ..RangeRequest::all(range.clone())
         };
-        let raw_end = range.end().cloned().unwrap_or_default();
         let request = DeleteRequest {
             range,
             ..self.delete()
@@ -354,8 +352,7 @@ impl Workload {
         TxnRequest {
             compare: vec![is_new],
             success: vec![TxnOp::Put(self.put(key(number))), TxnOp::Range(holder)],
-            failure: vec![TxnOp::Delete { request, raw_end }],
-            stamp: 0,
+            failure: vec![TxnOp::Delete(request)],
         }
     }
 
@@ -363,13 +360,12 @@ impl Workload {
     /// empty. Where the two are read in different states, the token can seem to be in neither.
     fn hand_off(&mut self) -> TxnRequest {
         let (home, away) = (key(KEYS - 1), KEYS + self.random.below(DIRECTORY_KEYS));
-        let delete = |range: KeyRange| TxnOp::Delete {
-            raw_end: range.end().cloned().unwrap_or_default(),
-            request: DeleteRequest {
+        let delete = |range: KeyRange| {
+            TxnOp::Delete(DeleteRequest {
                 range,
                 prev_kv: false,
                 stamp: 0,
-            },
+            })
         };
         let is_empty = Compare {
             range: directory(away),
@@ -411,7 +407,6 @@ impl Workload {
             compare: (0..self.random.below(3)).map(|_| self.compare()).collect(),
             success: branch(self, keys),
             failure: branch(self, keys),
-            stamp: 0,
         }
     }
 
@@ -421,14 +416,11 @@ impl Workload {
                 let key = keys.pop()?;
                 self.put(key)
             })),
-            4..6 => Some(TxnOp::Delete {
-                request: DeleteRequest {
-                    range: KeyRange::One(keys.pop()?),
-                    prev_kv: self.random.one_in(2),
-                    stamp: 0,
-                },
-                raw_end: Bytes::new(),
-            }),
+            4..6 => Some(TxnOp::Delete(DeleteRequest {
+                range: KeyRange::One(keys.pop()?),
+                prev_kv: self.random.one_in(2),
+                stamp: 0,
+            })),
             6 if depth < 2 => Some(TxnOp::Txn(Box::new(self.txn(keys, depth + 1)))),
             _ => {
                 let mut range = self.range();

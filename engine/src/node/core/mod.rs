@@ -281,6 +281,15 @@ impl<E: Env> Core<E> {
         }
     }
 
+    fn drop_void(&self, settled: i64) {
+        let context = &self.context;
+        context.writes.parts.take(context.core, |_, _| true);
+        self.owned().for_each(|shard| shard.drop_void(settled));
+        context.watching.drop_void();
+        context.drop_void_metas();
+        context.fail_waiting();
+    }
+
     fn serve(self: &Rc<Self>, request: CoreRequest, responder: Responder) {
         match request {
             CoreRequest::Pick(ask) => {
@@ -321,16 +330,7 @@ impl<E: Env> Core<E> {
                 return self.context.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::Release(ReleaseClaim(write)) => self.participant.release(write),
-            CoreRequest::DropVoid(DropVoid(settled)) => {
-                self.context
-                    .writes
-                    .parts
-                    .take(self.context.core, |_, _| true);
-                self.owned().for_each(|shard| shard.drop_void(settled));
-                self.context.watching.drop_void();
-                self.context.drop_void_metas();
-                self.context.fail_waiting();
-            }
+            CoreRequest::DropVoid(DropVoid(settled)) => self.drop_void(settled),
             CoreRequest::SkipVoid(SkipVoid(epoch)) => {
                 self.owned().for_each(|shard| shard.skip_void(epoch));
             }

@@ -1,8 +1,6 @@
 //! In-flight requests are bounded in count and bytes, and each reservation is released once.
 #![allow(clippy::unwrap_used)]
 
-use bytes::Bytes;
-
 use super::{Load, LoadMax};
 use crate::error::Error;
 use crate::keys::KeyRange;
@@ -85,7 +83,6 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
         prev_kv: false,
         stamp: 0,
     };
-    let raw_end = || Bytes::from_static(b"b");
     let compare = |len| Compare {
         range: range(len),
         result: CompareResult::Equal,
@@ -99,10 +96,7 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
         };
         Some(txn_bytes(&txn))
     };
-    let deletes = |len| Op::Delete {
-        request: delete(len),
-        raw_end: raw_end(),
-    };
+    let deletes = |len| Op::Delete(delete(len));
     let reads = |len| Box::new(RangeRequest::all(range(len)));
     let asks = |len| {
         [

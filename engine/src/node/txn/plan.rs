@@ -161,7 +161,7 @@ impl Planner {
             match op {
                 Op::Range(request) => cost += self.op(FlatOp::Range(request)),
                 Op::Put(request) => cost += self.op(FlatOp::Put(request)),
-                Op::Delete { request, .. } => cost += self.op(FlatOp::Delete(request)),
+                Op::Delete(request) => cost += self.op(FlatOp::Delete(request)),
                 Op::Txn(inner) => {
                     let (block, more) = self.block(*inner, nested_ops_max);
                     self.plan.bytes += size_of::<Block>();

@@ -74,8 +74,7 @@ fn delete(key: &'static str, end: &'static str) -> Op {
         prev_kv: false,
         stamp: 0,
     };
-    let raw_end = end.into();
-    Op::Delete { request, raw_end }
+    Op::Delete(request)
 }
 
 #[test]
