@@ -66,6 +66,8 @@ pub struct Index {
     recent_counts: RecentCounts,
     /// Upper bound on the revisions in the index.
     newest: Revision,
+    /// How often [`Index::drop_above`] has run.
+    rollbacks: u64,
     listing: Option<Listing>,
 }
 
@@ -270,6 +272,7 @@ impl Index {
             }
         }
         self.lifetimes.drop_above(rev);
+        self.rollbacks += 1;
         self.recent_counts = RecentCounts::default();
         self.newest = self.newest.min(Revision::new(rev, i64::MAX));
     }
