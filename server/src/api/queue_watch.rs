@@ -4,14 +4,17 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
+use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use engine::env::Env;
+use engine::env::signal::Signal;
 use engine::error::Error;
 use engine::event::Event;
 use engine::node::request::RangeRequest;
 use futures::channel::oneshot;
+use futures::future::select;
 
 use super::queue::{self, Changes, QueueKey};
 use crate::Core;
@@ -35,6 +38,20 @@ enum Ended {
 }
 
 type Waiter = oneshot::Sender<Result<Turn, Ended>>;
+
+/// A call that waits for its turn. It stops waiting when dropped, whatever becomes of its key.
+struct Waiting {
+    queue: Rc<RefCell<QueueWatch>>,
+    created: i64,
+    told: oneshot::Receiver<Result<Turn, Ended>>,
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.told.close();
+        self.queue.borrow_mut().drop_cancelled(self.created);
+    }
+}
 
 pub(super) struct QueueWatches<E: Env> {
     core: Rc<Core<E>>,
@@ -61,18 +78,22 @@ impl<E: Env> QueueWatches<E> {
     ) -> Result<Turn, Error> {
         let (tell, told) = oneshot::channel();
         let known = self.queues.borrow().get(name).cloned();
-        match known {
-            Some(queue) => queue.borrow_mut().join(place.created, tell),
-            None => {
-                let queue = Rc::new(RefCell::new(QueueWatch::default()));
-                queue.borrow_mut().join(place.created, tell);
-                self.queues.borrow_mut().insert(name.clone(), queue.clone());
-                let (queues, name) = (self.clone(), name.clone());
-                self.core
-                    .spawn(async move { queues.run(name, queue, revision).await });
-            }
+        let queue = known.clone().unwrap_or_default();
+        queue.borrow_mut().join(place.created, tell);
+        if known.is_none() {
+            self.queues.borrow_mut().insert(name.clone(), queue.clone());
+            self.core
+                .spawn(self.clone().run(name.clone(), queue.clone(), revision));
         }
-        match told.await {
+        let created = place.created;
+        let mut waiting = Waiting {
+            queue,
+            created,
+            told,
+        };
+        let told = (&mut waiting.told).await;
+        drop(waiting);
+        match told {
             Ok(Ok(turn)) => Ok(turn),
             Ok(Err(Ended::Failed(error))) => Err(error),
             Ok(Err(Ended::TooLong)) => {
@@ -85,9 +106,13 @@ impl<E: Env> QueueWatches<E> {
 
     async fn run(self: Rc<Self>, name: Bytes, queue: Rc<RefCell<QueueWatch>>, revision: i64) {
         let mut counted = 0;
-        let ended = self
-            .keep_up(&name, &queue, revision, &mut counted)
+        let deserted = queue.borrow().deserted.clone();
+        let deserted = deserted.until(|| queue.borrow().waiting.is_empty().then_some(Ok(())));
+        let kept_up = self.keep_up(&name, &queue, revision, &mut counted);
+        let ended = select(pin!(kept_up), pin!(deserted))
             .await
+            .factor_first()
+            .0
             .err();
         self.keys.set(self.keys.get() - counted);
         self.queues.borrow_mut().remove(&name);
@@ -118,9 +143,6 @@ impl<E: Env> QueueWatches<E> {
             while let Some((_, events)) = changes.next().await.map_err(Ended::Failed)? {
                 queue.borrow_mut().take(&events);
                 self.count(queue, counted)?;
-                if queue.borrow().waiting.is_empty() {
-                    return Ok(());
-                }
             }
         }
     }
@@ -181,6 +203,8 @@ struct QueueWatch {
     through: i64,
     /// Waiters by the create revision of their key.
     waiting: BTreeMap<i64, Vec<Waiter>>,
+    /// Signaled when the last waiter has given up.
+    deserted: Rc<Signal>,
 }
 
 impl QueueWatch {
@@ -231,12 +255,17 @@ impl QueueWatch {
                 self.order.remove(&created);
             }
         }
-        // A cancelled waiter deletes its key, so drop cancelled waiters here.
+    }
+
+    fn drop_cancelled(&mut self, created: i64) {
         if let Some(tellers) = self.waiting.get_mut(&created) {
             tellers.retain(|tell| !tell.is_canceled());
             if tellers.is_empty() {
                 self.waiting.remove(&created);
             }
+        }
+        if self.waiting.is_empty() {
+            self.deserted.notify();
         }
     }
 
