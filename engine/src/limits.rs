@@ -185,6 +185,9 @@ pub const HEAVY_WAITING_MAX: usize = 4096;
 /// Maximum number of open dumps. Each one delays space reclamation.
 pub const DUMPS_MAX: usize = 16;
 
+/// Maximum number of login tokens. Each takes about 250 bytes on every member.
+pub const TOKENS_MAX: usize = 1 << 18;
+
 /// Default of `--max-request-bytes`.
 pub const REQUEST_BYTES_DEFAULT: usize = 1_572_864;
 

@@ -44,6 +44,11 @@ impl Claims {
         Some(self.claim(footprint))
     }
 
+    #[cfg(any(test, feature = "testing"))]
+    pub fn count(&self) -> usize {
+        self.0.borrow().entries.len()
+    }
+
     /// Fails the claims that wait, so that their writes can go to the next leader.
     pub fn refuse_waiting(&self) {
         let mut table = self.0.borrow_mut();

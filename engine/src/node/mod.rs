@@ -23,6 +23,7 @@ pub(crate) mod checkpoints;
 pub(crate) mod claims;
 pub(crate) mod compaction;
 pub(crate) mod confirmation;
+pub mod connection;
 pub mod context;
 pub mod core;
 pub mod cost;

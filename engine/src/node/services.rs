@@ -238,8 +238,8 @@ impl<E: Env> Services<E> {
         // The caller may have seen a revision that another core has only just settled.
         context.take_metas();
         let answer = match request {
-            NodeRequest::BeginHeavy(begin) => return self.permits.begin(begin.cost, responder),
-            NodeRequest::EndHeavy(EndHeavy(cost)) => return self.permits.end(cost),
+            NodeRequest::BeginHeavy(begin) => return self.permits.begin(begin, responder),
+            NodeRequest::EndHeavy(EndHeavy(id)) => return self.permits.end(id),
             NodeRequest::Checkpoint(_) => {
                 let it = self.checkpoints.clone();
                 return context.respond_later::<E, _>(responder, async move { it.make().await });

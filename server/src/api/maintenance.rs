@@ -79,8 +79,14 @@ impl<E: Env> Api<E> {
             }
             // As in etcd, clear only an exact match. etcdctl lists the alarms and clears each.
             Ok(AlarmAction::Deactivate) => {
-                let up = self.core.maintenance.alarms().await?;
-                if up.contains(&(request.member_id, kind)) {
+                let is_up = async || {
+                    let up = self.core.maintenance.alarms().await?;
+                    Ok::<_, Error>(up.contains(&(request.member_id, kind)))
+                };
+                if !is_up().await? {
+                    self.core.leader.catch_up().await?;
+                }
+                if is_up().await? {
                     self.core
                         .maintenance
                         .set_alarm(kind, request.member_id, false)

@@ -8,9 +8,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use engine::env::Env;
-use engine::error::Error;
+use engine::error::{Error, Limit};
 use engine::event::Event;
 use engine::keys::KeyRange;
+use engine::node::connection::ConnectionId;
 use engine::node::core::watches::WatchStream;
 use engine::node::request::{Order, RangeReply, RangeRequest, SortTarget};
 use engine::watch::{CreateRequest, Kind, Response as WatchResponse};
@@ -252,7 +253,7 @@ impl<E: Env> Changes<E> {
                     return Ok(Some((response.header_revision, batch.events().to_vec())));
                 }
                 Kind::Canceled { .. } => return Ok(None),
-                Kind::Refused { .. } => return Err(Error::TooManyRequests),
+                Kind::Refused { .. } => return Err(Limit::Watchers.into()),
                 Kind::Failed { reason } => return Err(Error::Internal(reason.to_string())),
                 Kind::Created | Kind::Progress => {}
             }
@@ -271,8 +272,13 @@ where
     W: Future<Output = Result<R, Status>> + 'static,
 {
     let (mut tell, told) = oneshot::channel();
+    let connection = ConnectionId::current();
     core.spawn(async move {
-        let entered = match enter.await {
+        let entered = match connection {
+            Some(connection) => connection.scope(Box::pin(enter)).await,
+            None => Box::pin(enter).await,
+        };
+        let entered = match entered {
             Ok(entered) => entered,
             Err(status) => return drop(tell.send(Err(status))),
         };

@@ -4,6 +4,7 @@
 //! can be sequenced.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use engine::node::request::{
     DeleteReply, DeleteRequest, PutReply, PutRequest, RangeReply, RangeRequest, TxnReply,
 };
 use engine::node::txn::plan::{FlatOp, TxnPlan};
+use futures::future::select;
 
 use super::Api;
 use crate::Core;
@@ -123,10 +125,20 @@ impl<E: Env> Store<E> {
         Ok(permit)
     }
 
-    /// Checks that the caller may watch `range`.
+    /// Checks that the caller may watch `range`. A watch needs no quorum, and its stream waits
+    /// meanwhile, so this member's own denial stands unless a leader soon tells it better.
     pub async fn check_watch(&self, range: &KeyRange) -> Result<(), Error> {
-        let check = |permit: &Permit| permit.check(Read, range);
-        self.leave(false, check).await.map(drop)
+        let (context, check) = (self.core.context(), || self.permit().check(Read, range));
+        if check().is_err() && context.status.leader() != 0 {
+            let late = pin!(self.core.sleep(context.timing.election()));
+            select(Box::pin(self.core.leader.catch_up()), late).await;
+        }
+        Ok(check()?)
+    }
+
+    /// As [`Store::check_admin`], but a denial rests on the cluster's latest users and roles.
+    pub async fn confirm_admin(&self) -> Result<(), Error> {
+        self.leave(false, Permit::check_admin).await.map(drop)
     }
 
     pub async fn range(&self, request: &RangeRequest) -> Result<RangeReply, Error> {
@@ -315,20 +327,13 @@ impl<E: Env> Store<E> {
         Ok((revision, leases))
     }
 
-    /// Changes users and roles.
+    /// Changes users and roles. The leader checks the caller's role.
     pub async fn change_accounts(&self, change: Change) -> Result<(), Error> {
-        loop {
-            let permit = self.permit();
-            permit.check_admin()?;
-            let request = ChangeAccounts {
-                change: change.clone(),
-                stamp: permit.stamp(),
-            };
-            match self.core.context().ask_node(request).await {
-                Err(OUTRUN) => {}
-                done => return done,
-            }
-        }
+        let user = self.caller.as_ref().map(|caller| caller.user.clone());
+        self.core
+            .context()
+            .ask_node(ChangeAccounts { change, user })
+            .await
     }
 }
 

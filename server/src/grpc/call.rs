@@ -89,7 +89,7 @@ impl<S, T: Time> Context<S, T> {
             if self.is_turn_over(cx) {
                 return Poll::Pending;
             }
-            if let Poll::Ready(result) = work.as_mut().poll(cx) {
+            if let Poll::Ready(result) = self.connection.enter(|| work.as_mut().poll(cx)) {
                 return Poll::Ready(result);
             }
             if self.link.poll_gone(id, cx).is_ready() {

@@ -458,6 +458,18 @@ impl CoreContext {
         }
     }
 
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn held_for_calls(&self) -> Vec<(&'static str, usize)> {
+        let mut held = vec![
+            ("requests in flight", self.load.requests()),
+            ("abandoned reply slots", self.replies.abandoned()),
+            ("waiters for a revision", self.waiting()),
+            ("claims", self.claims.count()),
+        ];
+        held.extend(self.watching.held_for_calls());
+        held
+    }
+
     /// Which watch events this core needs.
     pub fn interest(&self) -> Interest {
         self.watchers.interest(self.core)

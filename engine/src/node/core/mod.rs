@@ -141,6 +141,21 @@ impl<E: Env> Core<E> {
         services.map_or((0, 0), |it| it.permits.running())
     }
 
+    /// Counts, by name, what this core holds for calls. All are zero once no call is open.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn held_for_calls(&self) -> Vec<(&'static str, usize)> {
+        let mut held = self.context.held_for_calls();
+        held.push(("permits", self.heavy_requests().0));
+        for shard in self.owned() {
+            held.extend([
+                ("dumps", shard.upkeep.dumps.borrow().len()),
+                ("parked writes", shard.parked.borrow().len()),
+                ("pages", shard.store.borrow().pages.pinned_or_loading()),
+            ]);
+        }
+        held
+    }
+
     /// Resolves after `duration`.
     pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + use<E> {
         E::sleep(duration)

@@ -117,6 +117,8 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
     }
     let waits = |request_bytes| {
         let begin = BeginHeavy {
+            id: 1,
+            connection: None,
             cost: ReadCost::TURN,
             request_bytes,
         };

@@ -24,6 +24,7 @@ use crate::group::Stall;
 use crate::group::types::{LogId, Members};
 use crate::ids::{CoreId, Revision, ShardId};
 use crate::mvcc::dump::DumpBatch;
+use crate::mvcc::hash::HashRecord;
 use crate::mvcc::read::{Extent, Run};
 use crate::node::cost::ReadCost;
 use crate::node::replies::Sender;
@@ -114,11 +115,11 @@ requests! {
     Rejoin(Rejoin) -> (),
     History(History) -> PastEvents,
     HashKeeps(HashKeeps) -> bool,
-    HashShare(HashShard) -> Box<HashShare>,
+    HashShare(HashShard) -> Vec<HashRecord>,
     Digest(DigestShard) -> Digest,
     Scrub(ScrubShard) -> (),
     OpenDump(OpenDump) -> i64,
-    GatherDump(GatherDump) -> (),
+    GatherDump(GatherDump) -> Vec<i64>,
     RewindDump(RewindDump) -> (),
     ReadDump(ReadDump) -> Box<DumpBatch>,
     CloseDump(CloseDump) -> (),
@@ -208,7 +209,7 @@ replies! {
     Runs(Vec<Run>),
     Shares(Shares),
     History(PastEvents),
-    HashShare(Box<HashShare>),
+    HashShare(Vec<HashRecord>),
     Digest(Digest),
     HashOf(Option<HashKv>),
     Dump(Box<DumpBatch>),

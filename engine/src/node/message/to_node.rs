@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::auth::{Accounts, Change};
 use crate::group::types::{Members, Peer};
+use crate::node::connection::ConnectionId;
 use crate::node::cost::ReadCost;
 use crate::node::shared::alarms::{ALARM_NO_SPACE, THIS_MEMBER};
 
@@ -53,14 +54,16 @@ pub struct PublishCounts;
 /// Acquires a permit for heavy work. The reply grants it.
 #[derive(Clone, Debug)]
 pub struct BeginHeavy {
+    pub id: u64,
+    pub connection: Option<ConnectionId>,
     pub cost: ReadCost,
     /// Memory that the request holds while waiting.
     pub request_bytes: usize,
 }
 
-/// Releases a permit of this cost.
+/// Releases the permit with this id, or withdraws the request for it.
 #[derive(Clone, Debug)]
-pub struct EndHeavy(pub ReadCost);
+pub struct EndHeavy(pub u64);
 
 /// Revokes a lease and deletes its keys. Replies with the revision of the deletion.
 #[derive(Clone, Debug)]
@@ -87,16 +90,16 @@ impl RevokeLease {
 #[derive(Clone, Debug)]
 pub struct ChangeAccounts {
     pub change: Change,
-    /// Version of the accounts that authorized the request, or 0 if it was not checked.
-    pub stamp: u64,
+    /// The caller, if it has credentials.
+    pub user: Option<Arc<str>>,
 }
 
 /// Logs in a user whose password has been verified. Replies with the token.
 #[derive(Clone, Debug)]
 pub struct LogInUser {
     pub user: String,
-    /// Auth revision at which the password was verified.
-    pub revision: u64,
+    /// The hash that the password matched.
+    pub password: Vec<u8>,
 }
 
 /// Grants a lease.

@@ -62,6 +62,8 @@ pub(crate) struct Reign<E: Env> {
     alarms: AlarmChanges<E>,
     standby: Standby<E>,
     compactions: Rc<Compactions<E>>,
+    /// The revision of the last compaction that was proposed.
+    compacting: Cell<Option<i64>>,
 }
 
 impl<E: Env> Reign<E> {
@@ -85,6 +87,7 @@ impl<E: Env> Reign<E> {
             alarms: AlarmChanges::new(&term, &transfer, &parts.keeps_lead_until_ns),
             standby: Standby::new(&term),
             compactions: parts.compactions.clone(),
+            compacting: Cell::new(None),
             term,
             transfer,
             leases,
@@ -182,7 +185,16 @@ impl<E: Env> Reign<E> {
         if revision > order.settled() {
             return Err(Error::FutureRevision);
         }
-        self.term.log(Meta::Compact { revision }).await?;
+        if Some(revision) <= self.compacting.get() {
+            return self
+                .term
+                .wait_for_proposals()
+                .await
+                .and(Err(Error::Compacted));
+        }
+        let proposal = self.term.propose(Meta::Compact { revision })?;
+        self.compacting.set(Some(revision));
+        self.term.outcome(proposal).await?;
         self.compactions.wait_for(compact).await?;
         Ok(order.settled())
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::channel::oneshot;
+use futures::future::try_join;
 
 use crate::env::Env;
 use crate::env::raft_runtime::{Instant, within};
@@ -189,6 +190,18 @@ impl<E: Env> Term<E> {
             self.context.order.last(),
         );
         self.wait_for(last).await.map(|()| revision)
+    }
+
+    /// Waits until an answer that changes nothing may rest on all that is proposed so far.
+    ///
+    /// # Errors
+    /// The term ended first, and the next leader has to answer.
+    pub(super) async fn confirm_proposed(&self) -> Result<(), Error> {
+        let (settled, epoch) = (self.context.order.settled(), Epoch::of_term(self.number).0);
+        let confirmed = self.shards.confirmation.confirm_state(settled, epoch);
+        self.during(try_join(confirmed, self.wait_for_proposals()))
+            .await?
+            .map(drop)
     }
 
     /// Makes the leases in the table the only ones that puts may use. No put may run meanwhile.

@@ -34,8 +34,8 @@ use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::counts;
 use crate::node::message::{
-    Answer, CloseDump, HashKeeps, LeaseKeys, OpenDump, ReadProgress, Reply, Responder,
-    ShardRequest, ShardWait, WeighReads,
+    Answer, CloseDump, HashKeeps, LeaseKeys, ReadProgress, Reply, Responder, ShardRequest,
+    ShardWait, WeighReads,
 };
 use crate::node::request::{PutReply, PutRequest};
 use crate::node::shard::head::Head;
@@ -225,9 +225,7 @@ impl<E: Env> Shard<E> {
             ShardRequest::AttachedLeases(_) => {
                 Outcome::now(self.store.borrow().index.attached_leases())
             }
-            ShardRequest::OpenDump(OpenDump(id)) => {
-                Outcome::now(self.open_dump(*id).map_err(refused)?)
-            }
+            ShardRequest::OpenDump(open) => Outcome::now(self.open_dump(open).map_err(refused)?),
             ShardRequest::CloseDump(CloseDump(id)) => {
                 self.close_dump(*id);
                 Outcome::now(())

@@ -317,6 +317,7 @@ impl<E: Env> Shard<E> {
 
     /// Records committed parts and releases the responses and events that settle as a result.
     fn settle<P>(&self, events: Vec<Part>, parts: Vec<P>, count: impl Fn(&P) -> bool) {
+        self.context.batch_committed();
         // Send the events before their revision can settle, so that a core that sees it settled is
         // sure to receive them.
         self.context.send_events(events);
