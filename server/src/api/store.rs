@@ -128,12 +128,17 @@ impl<E: Env> Store<E> {
     /// Checks that the caller may watch `range`. A watch needs no quorum, and its stream waits
     /// meanwhile, so this member's own denial stands unless a leader soon tells it better.
     pub async fn check_watch(&self, range: &KeyRange) -> Result<(), Error> {
-        let (context, check) = (self.core.context(), || self.permit().check(Read, range));
-        if check().is_err() && context.status.leader() != 0 {
+        let context = self.core.context();
+        if self.check_watch_locally(range).is_err() && context.status.leader() != 0 {
             let late = pin!(self.core.sleep(context.timing.election()));
             select(Box::pin(self.core.leader.catch_up()), late).await;
         }
-        Ok(check()?)
+        self.check_watch_locally(range)
+    }
+
+    /// The same by the users and roles that this member has now.
+    pub fn check_watch_locally(&self, range: &KeyRange) -> Result<(), Error> {
+        Ok(self.permit().check(Read, range)?)
     }
 
     /// As [`Store::check_admin`], but a denial rests on the cluster's latest users and roles.

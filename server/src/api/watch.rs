@@ -1,6 +1,7 @@
 //! The Watch service. Relays a stream between a client and the engine's watch hub, with
 //! backpressure. The hub decides what is sent and when.
 
+use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::task::{Poll, ready};
@@ -25,6 +26,8 @@ trait Feed {
     fn next(&self) -> impl Future<Output = Vec<Response>>;
     /// Notes how long it took to encode and queue `responses`.
     fn sent(&self, _responses: &[Response], _took: Duration) {}
+    /// Notes that no further request has arrived.
+    fn burst_ended(&self) {}
 }
 
 /// A hub stream that enforces one caller's permissions.
@@ -33,13 +36,20 @@ struct Permitted<'a, E: Env> {
     meta: &'a Metadata,
     outbound: &'a Outbound,
     stream: WatchStream<E>,
+    /// A denial first catches up with the leader, but only once in a burst of requests.
+    has_denied: Cell<bool>,
 }
 
 impl<E: Env> Permitted<'_, E> {
     /// As in etcd, the caller is authenticated and authorized again for each new watcher.
     async fn check(&self, request: &CreateRequest) -> Result<(), Error> {
         let store = self.api.store(self.meta).await?;
-        store.check_watch(&request.range).await
+        if self.has_denied.get() {
+            return store.check_watch_locally(&request.range);
+        }
+        let checked = store.check_watch(&request.range).await;
+        self.has_denied.set(checked.is_err());
+        checked
     }
 }
 
@@ -67,6 +77,10 @@ impl<E: Env> Feed for Permitted<'_, E> {
 
     fn progress(&self) {
         self.stream.progress();
+    }
+
+    fn burst_ended(&self) {
+        self.has_denied.set(false);
     }
 
     async fn next(&self) -> Vec<Response> {
@@ -103,6 +117,7 @@ impl<E: Env> Api<E> {
             meta,
             outbound: &outbound,
             stream: self.core.watches.open(outbound.connection()),
+            has_denied: Cell::new(false),
         };
         let send = |response: &Response| {
             let header = self.header(response.header_revision);
@@ -150,7 +165,11 @@ async fn carry(
                 return Poll::Pending;
             }
             taken += 1;
-            inbound.poll_next(cx).map(Next::Input)
+            let input = inbound.poll_next(cx);
+            if input.is_pending() {
+                feed.burst_ended();
+            }
+            input.map(Next::Input)
         });
         match next.await {
             Next::Output(responses) => {
