@@ -11,6 +11,7 @@ use futures::future::{Either, select, try_join};
 use crate::env::Env;
 use crate::error::Error;
 use crate::node::confirmation::Confirmation;
+use crate::node::connection::ConnectionId;
 use crate::node::context::CoreContext;
 use crate::node::message::{Position, Vouch, WaitForProposals};
 use crate::node::shards::Shards;
@@ -132,6 +133,11 @@ impl<E: Env> Leader<E> {
             }
             let leader = status.leader();
             if leader != 0 && leader != self.context.member {
+                // The leader cannot tell this member's clients apart, so their shares apply here.
+                let _slot = match ConnectionId::current() {
+                    Some(_) => self.context.hold(0)?,
+                    None => None,
+                };
                 let _waiting = Wait::Leader.begin();
                 match select(pin!(call.send(leader)), pin!(self.given_up(leader))).await {
                     // The target is no longer, or not yet, the leader.

@@ -3,6 +3,7 @@
 use engine::limits::{DUMPS_MAX, HEAVY_WAITING_MAX};
 use engine::node::connection::ConnectionId;
 use engine::node::core::dump::Dump;
+use engine::node::core::leader::LeaderCall;
 use engine::node::load::LoadMax;
 use futures::future::{join, join_all};
 
@@ -40,6 +41,42 @@ fn one_connection_does_not_get_all_requests_in_flight() {
         assert_eq!(one.err(), None);
         let refusal = all.pop().unwrap().unwrap_err().to_string();
         assert!(refusal.contains("this connection"), "{refusal}");
+    });
+}
+
+/// A call that the leader answers after a millisecond.
+struct Forwarded;
+
+impl LeaderCall for Forwarded {
+    type Reply = ();
+    type Failure = Error;
+
+    async fn run_here(&self) -> Result<(), Error> {
+        Err(Error::NoLeader)
+    }
+
+    async fn send(&self, _: u64) -> Option<Result<(), Error>> {
+        tasks::sleep(Duration::from_millis(1)).await;
+        Some(Ok(()))
+    }
+
+    async fn wait_visible(&self, _: &()) {}
+
+    fn timed_out(&self) -> Error {
+        Error::Timeout
+    }
+}
+
+#[test]
+fn a_follower_forwards_no_more_than_a_connections_share() {
+    let (requests, bytes) = (24, usize::MAX);
+    let cluster = scripted(3, 0, |it| it.load_max = Some(LoadMax { requests, bytes }));
+    let [_, follower] = cluster.started();
+    cluster.call(follower, async move |core| {
+        let all = GREEDY.scope(join_all((0..requests).map(|_| core.leader.run(Forwarded))));
+        let (all, one) = join(all, MODEST.scope(core.leader.run(Forwarded))).await;
+        assert_eq!(one, Ok(()));
+        assert!(all[0].is_ok() && all[requests - 1].is_err(), "{all:?}");
     });
 }
 
