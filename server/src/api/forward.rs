@@ -108,7 +108,7 @@ impl<E: Env> LeaderCall for Forwarded<'_, E> {
     type Failure = Status;
 
     async fn run_here(&self) -> Answer {
-        let answer = (self.api).answer_leading(self.method, &self.message, self.meta);
+        let answer = (self.api).answer_leading(self.method, self.message.clone(), self.meta);
         Ok((answer.await?, None))
     }
 
@@ -156,18 +156,17 @@ impl<E: Env> LeaderCall for Forwarded<'_, E> {
 
 impl<E: Env> Api<E> {
     /// Serves a call on a node that believes it is the leader. A read confirms its own refusals.
-    pub(super) fn answer_leading(
+    pub(super) async fn answer_leading(
         &self,
         method: Method,
-        message: &Bytes,
+        message: Bytes,
         meta: &Metadata,
-    ) -> impl Future<Output = Result<Reply, Status>> {
-        self.core.leader.decide(
-            move || self.answer(method, message.clone(), meta),
-            move |status| {
-                depends_on_store(status) && self.is_for_leader(method, message) == Ok(true)
-            },
-        )
+    ) -> Result<Reply, Status> {
+        let answer = || self.answer(method, message.clone(), meta);
+        let rests_on_state = |status: &Status| {
+            depends_on_store(status) && self.is_for_leader(method, &message) == Ok(true)
+        };
+        self.core.leader.decide(answer, rests_on_state).await
     }
 
     /// Serves a call locally if this node is the leader, and otherwise forwards it if necessary.
@@ -179,7 +178,7 @@ impl<E: Env> Api<E> {
         meta: &Metadata,
     ) -> Result<Reply, Status> {
         let own = match self.core.context().order.is_open() {
-            true => self.answer_leading(method, &message, meta).await,
+            true => self.answer_leading(method, message.clone(), meta).await,
             false => Err(Error::NoLeader.into()),
         };
         match own {
