@@ -2,13 +2,13 @@
 //! under one confirmation. Such batches overlap, and the responses keep the order of the requests.
 
 use std::future::poll_fn;
-use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use engine::env::Env;
 use engine::error::Error;
+use engine::node::load::LoadMax;
 use futures::StreamExt;
 use futures::stream::{self, FuturesOrdered};
 use prost::Message;
@@ -25,7 +25,10 @@ const STREAM_RENEWALS_MAX: usize = 16 * BATCH_RENEWALS_MAX;
 const STREAM_BATCHES_MAX: usize = 256;
 
 /// With this many batches in flight on a core, each stream has only one at a time.
-const CORE_BATCHES_MAX: usize = 1024;
+pub(super) const CORE_BATCHES_MAX: LoadMax = LoadMax {
+    requests: 1024,
+    bytes: usize::MAX,
+};
 
 /// Calls in flight for a batch that has to be renewed lease by lease.
 const SINGLES_MAX: usize = 64;
@@ -88,16 +91,12 @@ pub(super) async fn serve<E: Env>(
         end: None,
     };
     let mut batches = FuturesOrdered::new();
-    let has_room = |own: usize| {
-        let of_core = Rc::strong_count(&*api.renewal_batches);
-        own == 0 || (own < STREAM_BATCHES_MAX && of_core <= CORE_BATCHES_MAX)
-    };
     loop {
         let next = poll_fn(|cx| {
-            while has_room(batches.len())
+            while let counted = api.renewal_batches.hold(Some(0)).ok()
+                && (batches.is_empty() || counted.is_some() && batches.len() < STREAM_BATCHES_MAX)
                 && let Some(ids) = requests.take_batch(cx)
             {
-                let counted = Rc::clone(&*api.renewal_batches);
                 batches.push_back(async move { (renew_batch(api, ids, meta).await, counted) });
             }
             match batches.poll_next_unpin(cx) {

@@ -35,6 +35,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::env::Env;
 use engine::error::Error;
+use engine::node::load::Load;
 use prost::Message;
 use proto::etcdserverpb as pb;
 
@@ -60,8 +61,8 @@ pub struct Api<E: Env> {
     auth: Arc<Authenticator>,
     /// Streams that end when there is no leader.
     leader_watch: Rc<leader_watch::LeaderWatch>,
-    /// The inner one has a clone for each batch of renewals in flight on this core.
-    renewal_batches: Rc<Rc<()>>,
+    /// The batches of renewals in flight on this core.
+    renewal_batches: Rc<Load>,
     metrics: Option<Arc<CoreMetrics>>,
     limits: RequestLimits,
 }
@@ -90,7 +91,7 @@ impl<E: Env> Api<E> {
             removal: Arc::default(),
             auth,
             leader_watch: Rc::default(),
-            renewal_batches: Rc::default(),
+            renewal_batches: Load::new(keep_alive::CORE_BATCHES_MAX),
             metrics: None,
             limits: RequestLimits {
                 bytes: request_bytes_max,
