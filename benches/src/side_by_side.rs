@@ -12,7 +12,6 @@
 
 pub mod args;
 mod beside;
-mod distance;
 mod kubernetes;
 pub mod markdown;
 pub mod results;

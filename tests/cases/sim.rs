@@ -9,7 +9,6 @@ mod group;
 mod growth;
 mod log_store;
 mod pace;
-mod txns;
 
 use std::cell::RefCell;
 use std::rc::Rc;

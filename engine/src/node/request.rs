@@ -90,15 +90,6 @@ impl RangeRequest {
         }
     }
 
-    /// The revision to read at, if `current` is the newest.
-    pub(crate) fn revision_or(&self, current: i64) -> i64 {
-        if self.revision > 0 {
-            self.revision
-        } else {
-            current
-        }
-    }
-
     /// The limit, or 0 for none.
     pub(crate) fn limit(&self) -> usize {
         usize::try_from(self.limit).unwrap_or(0)
@@ -190,6 +181,8 @@ pub struct TxnRequest {
     pub success: Vec<Op>,
     /// Run otherwise.
     pub failure: Vec<Op>,
+    /// See `PutRequest::stamp`. Ignored in nested transactions.
+    pub stamp: u64,
 }
 
 /// One operation of a transaction.
@@ -197,7 +190,13 @@ pub struct TxnRequest {
 pub enum Op {
     Range(RangeRequest),
     Put(PutRequest),
-    Delete(DeleteRequest),
+    /// A delete; `raw_end` is the range end as sent, which etcd's duplicate check compares
+    /// without its special meaning.
+    Delete {
+        request: DeleteRequest,
+        /// `range_end` as it was on the wire.
+        raw_end: Bytes,
+    },
     /// A nested transaction.
     Txn(Box<TxnRequest>),
     /// A malformed operation. The transaction fails with this error unless another takes
@@ -214,20 +213,6 @@ pub struct Compare {
     pub result: CompareResult,
     /// The field and operand to compare.
     pub target: CompareTarget,
-}
-
-impl Compare {
-    /// The read that evaluates it.
-    pub(crate) fn read(&self) -> RangeRequest {
-        RangeRequest {
-            // `keys_only` also omits the lease, so lease compares need full pairs.
-            keys_only: !matches!(
-                self.target,
-                CompareTarget::Value(_) | CompareTarget::Lease(_)
-            ),
-            ..RangeRequest::all(self.range.clone())
-        }
-    }
 }
 
 /// A comparison operator. The stored value is the left operand.
@@ -309,4 +294,22 @@ pub enum OpReply {
     Put(PutReply),
     Delete(DeleteReply),
     Txn(TxnReply),
+}
+
+impl TxnRequest {
+    /// Visits every range that either branch compares, reads or writes.
+    pub(crate) fn each_range(&self, visit: &mut impl FnMut(&KeyRange)) {
+        self.compare
+            .iter()
+            .for_each(|compare| visit(&compare.range));
+        for op in self.success.iter().chain(&self.failure) {
+            match op {
+                Op::Range(request) => visit(&request.range),
+                Op::Put(request) => visit(&KeyRange::One(request.key.clone())),
+                Op::Delete { request, .. } => visit(&request.range),
+                Op::Txn(inner) => inner.each_range(visit),
+                Op::Refused(_) => {}
+            }
+        }
+    }
 }

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use engine::env::Env;
 use engine::event::KeyValue;
 use engine::keys::KeyRange;
 use proto::etcdserverpb as pb_kv;
@@ -18,7 +17,7 @@ use super::store::Store;
 use super::{Api, decode};
 use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status};
 
-impl<E: Env> Api<E> {
+impl Api {
     pub(super) async fn campaign(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::CampaignRequest = decode(message)?;
         let name = request.name.clone();
@@ -53,7 +52,7 @@ impl<E: Env> Api<E> {
     pub(super) async fn leader(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::LeaderRequest = decode(message)?;
         let store = self.store(meta).await.map_err(unknown)?;
-        let (revision, leader) = first(&store, &request.name, meta.is_confirmed.get()).await?;
+        let (revision, leader) = first(&store, &request.name).await?;
         match leader {
             Some(leader) => Ok(self.leads(revision, leader)),
             None => Err(Status::new(Code::Unknown, "election: no leader")),
@@ -131,13 +130,13 @@ fn place(leader: Option<pb::LeaderKey>) -> Result<QueueKey, Status> {
 }
 
 /// Returns the election's leader and a revision at which it led, waiting for one if necessary.
-async fn elected<E: Env>(
-    store: &Store<E>,
+async fn elected(
+    store: &Store,
     owner: u64,
     name: &[u8],
 ) -> Result<(i64, mvccpb::KeyValue), Status> {
     loop {
-        let (revision, leader) = first(store, name, false).await?;
+        let (revision, leader) = first(store, name).await?;
         if let Some(leader) = leader {
             return Ok((revision, leader));
         }
@@ -152,24 +151,14 @@ async fn elected<E: Env>(
 }
 
 /// The store's revision and the oldest candidate.
-async fn first<E: Env>(
-    store: &Store<E>,
-    name: &[u8],
-    is_confirmed: bool,
-) -> Result<(i64, Option<mvccpb::KeyValue>), Status> {
-    let mut request = queue::first(name);
-    request.serializable = is_confirmed;
-    let reply = store.range(&request).await.map_err(unknown)?;
+async fn first(store: &Store, name: &[u8]) -> Result<(i64, Option<mvccpb::KeyValue>), Status> {
+    let reply = store.range(&queue::first(name)).await.map_err(unknown)?;
     let pairs = queue::pairs(&reply).map_err(unknown)?;
     Ok((reply.revision, pairs.into_iter().next()))
 }
 
 /// Updates a candidate's value if its key is still in the queue. Returns the revision.
-async fn proclaim<E: Env>(
-    client: &Client<E>,
-    place: &QueueKey,
-    value: Bytes,
-) -> Result<i64, Status> {
+async fn proclaim(client: &Client, place: &QueueKey, value: Bytes) -> Result<i64, Status> {
     let txn = pb_kv::TxnRequest {
         compare: vec![queue::created_at(place.key.clone(), place.created)],
         success: vec![queue::put(place.key.clone(), value, place.lease)],
@@ -183,9 +172,9 @@ async fn proclaim<E: Env>(
 }
 
 /// Registers the lease as a candidate, or reuses its existing key.
-async fn enter<E: Env>(
-    client: Client<E>,
-    queues: Rc<QueueWatches<E>>,
+async fn enter(
+    client: Client,
+    queues: Rc<QueueWatches>,
     request: pb::CampaignRequest,
 ) -> Result<Entered<impl Future<Output = Result<(QueueKey, i64), Status>>>, Status> {
     let (lease, value) = (request.lease, request.value.clone());
@@ -196,7 +185,7 @@ async fn enter<E: Env>(
         if taken.former.is_some_and(|value| value != request.value) {
             proclaim(&client, &mine, request.value).await?;
         }
-        let turn = queues.turn(&request.name, &mine, taken.revision).await;
+        let turn = queues.turn(&request.name, &mine).await;
         turn.map_err(unknown)?;
         Ok((mine, taken.revision))
     };

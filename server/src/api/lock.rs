@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use engine::env::Env;
 use engine::keys::KeyRange;
 use engine::node::request::RangeRequest;
 use proto::v3lockpb as pb;
@@ -14,7 +13,7 @@ use super::queue_watch::{QueueWatches, Turn};
 use super::{Api, decode};
 use crate::grpc::{Code, Metadata, Reply, Status};
 
-impl<E: Env> Api<E> {
+impl Api {
     pub(super) async fn lock(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::LockRequest = decode(message)?;
         self.store(meta).await.map_err(unknown)?;
@@ -40,16 +39,16 @@ impl<E: Env> Api<E> {
 }
 
 /// Joins the lock's queue, or reuses the lease's existing key.
-async fn enter<E: Env>(
-    client: Client<E>,
-    queues: Rc<QueueWatches<E>>,
+async fn enter(
+    client: Client,
+    queues: Rc<QueueWatches>,
     request: pb::LockRequest,
 ) -> Result<Entered<impl Future<Output = Result<(Bytes, i64), Status>>>, Status> {
     let taken = queue::take(&client, &request.name, request.lease, Bytes::new()).await?;
     let (place, is_new) = (taken.place.clone(), taken.former.is_none());
     let wait = async move {
         let mine = taken.place;
-        let turn = queues.turn(&request.name, &mine, taken.revision).await;
+        let turn = queues.turn(&request.name, &mine).await;
         if turn.map_err(unknown)? == Turn::AtOnce {
             return Ok((mine.key, taken.revision));
         }

@@ -7,11 +7,9 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use engine::env::Env;
-use engine::error::{Error, Limit};
+use engine::error::Error;
 use engine::event::Event;
 use engine::keys::KeyRange;
-use engine::node::connection::ConnectionId;
 use engine::node::core::watches::WatchStream;
 use engine::node::request::{Order, RangeReply, RangeRequest, SortTarget};
 use engine::watch::{CreateRequest, Kind, Response as WatchResponse};
@@ -23,6 +21,7 @@ use proto::etcdserverpb::compare::TargetUnion;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::mvccpb;
+use runtime::NodeEnv;
 
 use super::client::{Client, unknown};
 use crate::Core;
@@ -50,7 +49,7 @@ pub(super) struct Entered<W> {
 }
 
 /// Returns `named`, or grants a new lease if that is 0.
-pub(super) async fn lease<E: Env>(client: &Client<E>, named: i64) -> Result<i64, Status> {
+pub(super) async fn lease(client: &Client, named: i64) -> Result<i64, Status> {
     match named {
         0 => client.grant(LEASE_TTL_S).await,
         named => Ok(named),
@@ -123,8 +122,8 @@ pub(super) struct Taken {
 
 /// Creates a lease's key in the queue `name`, or finds the existing one. Matches etcd's client
 /// library, except that it does not read the queue, which would take time linear in its length.
-pub(super) async fn take<E: Env>(
-    client: &Client<E>,
+pub(super) async fn take(
+    client: &Client,
     name: &[u8],
     named_lease: i64,
     value: Bytes,
@@ -168,7 +167,7 @@ pub(super) async fn take<E: Env>(
 }
 
 /// Deletes a queue key unless it has since been recreated. Returns the store's revision.
-pub(super) async fn leave<E: Env>(client: &Client<E>, place: &QueueKey) -> Result<i64, Status> {
+pub(super) async fn leave(client: &Client, place: &QueueKey) -> Result<i64, Status> {
     let delete = pb::DeleteRangeRequest {
         key: place.key.clone(),
         ..pb::DeleteRangeRequest::default()
@@ -183,7 +182,7 @@ pub(super) async fn leave<E: Env>(client: &Client<E>, place: &QueueKey) -> Resul
 
 /// Deletes the queue key of an ended call, as root because the caller's permissions may have
 /// changed. If that fails, the key expires with its lease.
-async fn leave_for<E: Env>(client: &Client<E>, place: &QueueKey) {
+async fn leave_for(client: &Client, place: &QueueKey) {
     let node = client.node();
     for _ in 0..LEAVE_TRIES {
         match leave(&node, place).await {
@@ -196,11 +195,7 @@ async fn leave_for<E: Env>(client: &Client<E>, place: &QueueKey) {
 
 /// Waits until `place` is at the front of the queue `name`, by repeatedly waiting for its nearest
 /// predecessor to be deleted. The fallback for queues too long for `queue_watch` to cache.
-pub(super) async fn turn<E: Env>(
-    core: &Rc<Core<E>>,
-    name: &[u8],
-    place: &QueueKey,
-) -> Result<(), Error> {
+pub(super) async fn turn(core: &Rc<Core>, name: &[u8], place: &QueueKey) -> Result<(), Error> {
     loop {
         let before = RangeRequest {
             limit: 1,
@@ -226,12 +221,12 @@ pub(super) async fn turn<E: Env>(
 }
 
 /// An internal watch on a key range.
-pub(super) struct Changes<E: Env>(WatchStream<E>, Vec<WatchResponse>);
+pub(super) struct Changes(WatchStream<NodeEnv>, Vec<WatchResponse>);
 
-impl<E: Env> Changes<E> {
+impl Changes {
     /// Watches `range` from revision `start`. `owner` is the connection ID, or 0 for none.
     pub(super) async fn open(
-        core: &Rc<Core<E>>,
+        core: &Rc<Core>,
         owner: u64,
         range: KeyRange,
         start: i64,
@@ -253,7 +248,7 @@ impl<E: Env> Changes<E> {
                     return Ok(Some((response.header_revision, batch.events().to_vec())));
                 }
                 Kind::Canceled { .. } => return Ok(None),
-                Kind::Refused { .. } => return Err(Limit::Watchers.into()),
+                Kind::Refused { .. } => return Err(Error::TooManyRequests),
                 Kind::Failed { reason } => return Err(Error::Internal(reason.to_string())),
                 Kind::Created | Kind::Progress => {}
             }
@@ -263,22 +258,17 @@ impl<E: Env> Changes<E> {
 
 /// Joins a queue and waits in a separate task. The call's future is dropped when the client goes
 /// away, and the task must then delete the queue key.
-pub(super) async fn stand<E: Env, R: 'static, W>(
-    core: &Rc<Core<E>>,
-    client: Client<E>,
+pub(super) async fn stand<R: 'static, W>(
+    core: &Rc<Core>,
+    client: Client,
     enter: impl Future<Output = Result<Entered<W>, Status>> + 'static,
 ) -> Result<R, Status>
 where
     W: Future<Output = Result<R, Status>> + 'static,
 {
     let (mut tell, told) = oneshot::channel();
-    let connection = ConnectionId::current();
     core.spawn(async move {
-        let entered = match connection {
-            Some(connection) => connection.scope(Box::pin(enter)).await,
-            None => Box::pin(enter).await,
-        };
-        let entered = match entered {
+        let entered = match enter.await {
             Ok(entered) => entered,
             Err(status) => return drop(tell.send(Err(status))),
         };

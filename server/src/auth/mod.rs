@@ -1,6 +1,5 @@
 //! Authentication: passwords and tokens. Authorization is in the engine (`engine/src/auth`).
 
-mod backlog;
 pub mod jwt;
 mod passwords;
 pub mod permission;

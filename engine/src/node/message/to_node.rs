@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use crate::auth::{Accounts, Change};
 use crate::group::types::{Members, Peer};
-use crate::node::connection::ConnectionId;
 use crate::node::cost::ReadCost;
 use crate::node::shared::alarms::{ALARM_NO_SPACE, THIS_MEMBER};
 
@@ -43,6 +42,10 @@ pub struct EndLeadership;
 #[derive(Clone, Debug)]
 pub struct UpdateMembers(pub Arc<Members>);
 
+/// Gets the leader's settled revision, with leadership confirmed after this request was made.
+#[derive(Clone, Debug)]
+pub struct ReadLeaderRevision;
+
 /// Cancels watchers below this newly compacted revision.
 #[derive(Clone, Debug)]
 pub struct NoteCompaction(pub i64);
@@ -54,16 +57,14 @@ pub struct PublishCounts;
 /// Acquires a permit for heavy work. The reply grants it.
 #[derive(Clone, Debug)]
 pub struct BeginHeavy {
-    pub id: u64,
-    pub connection: Option<ConnectionId>,
     pub cost: ReadCost,
     /// Memory that the request holds while waiting.
     pub request_bytes: usize,
 }
 
-/// Releases the permit with this id, or withdraws the request for it.
+/// Releases a permit of this cost.
 #[derive(Clone, Debug)]
-pub struct EndHeavy(pub u64);
+pub struct EndHeavy(pub ReadCost);
 
 /// Revokes a lease and deletes its keys. Replies with the revision of the deletion.
 #[derive(Clone, Debug)]
@@ -90,16 +91,16 @@ impl RevokeLease {
 #[derive(Clone, Debug)]
 pub struct ChangeAccounts {
     pub change: Change,
-    /// The caller, if it has credentials.
-    pub user: Option<Arc<str>>,
+    /// Version of the accounts that authorized the request, or 0 if it was not checked.
+    pub stamp: u64,
 }
 
 /// Logs in a user whose password has been verified. Replies with the token.
 #[derive(Clone, Debug)]
 pub struct LogInUser {
     pub user: String,
-    /// The hash that the password matched.
-    pub password: Vec<u8>,
+    /// Auth revision at which the password was verified.
+    pub revision: u64,
 }
 
 /// Grants a lease.
@@ -111,9 +112,9 @@ pub struct GrantLease {
     pub ttl_s: i64,
 }
 
-/// Renews leases, once the leader is confirmed. Replies with their TTLs, 0 for a missing one.
+/// Renews the lease with this id.
 #[derive(Clone, Debug)]
-pub struct RenewLeases(pub Vec<i64>);
+pub struct RenewLease(pub i64);
 
 /// Gets the remaining TTL of the lease with this id.
 #[derive(Clone, Debug)]
@@ -180,8 +181,7 @@ impl SetAlarm {
     };
 }
 
-/// Waits until the changes without a revision that the leader has proposed are committed. Replies
-/// with a revision by which they and all writes so far take effect.
+/// Waits until the changes without a revision that the leader has proposed are applied.
 #[derive(Clone, Debug)]
 pub struct WaitForProposals;
 

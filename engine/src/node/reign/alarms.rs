@@ -93,10 +93,7 @@ impl<E: Env> AlarmChanges<E> {
         };
         let differs = |alarm: &&(u64, u8)| term.state.borrow().alarms.contains(alarm) != on;
         let log = |&(member, kind): &(u64, u8)| term.log(Meta::Alarm { member, kind, on });
-        let logged = try_join_all(changing.iter().filter(differs).map(log)).await?;
-        if logged.is_empty() && member != THIS_MEMBER {
-            term.confirm_proposed().await?;
-        }
+        try_join_all(changing.iter().filter(differs).map(log)).await?;
         Ok(changing)
     }
 }

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use crate::env::Env;
 use crate::error::{AuthError, Error};
 use crate::ids::{LeaseId, ShardMask};
-use crate::keys::KeyRange;
 use crate::limits::STEP_KEYS;
 use crate::node::claims::{Access, Footprint, Resource};
 use crate::node::cost::ReadCost;
@@ -169,12 +168,12 @@ impl<E: Env> Revokes<E> {
 fn footprint(lease: i64, keys: Option<&[Bytes]>) -> Footprint {
     let mut resources = vec![Resource::Lease(lease)];
     match keys {
-        None => resources.push(Resource::Keys(KeyRange::From(Bytes::new()))),
+        None => resources.push(Resource::Span(Bytes::new(), None)),
         Some(many @ [first, .., last]) if many.len() > STEP_KEYS => resources.extend([
-            Resource::Keys(KeyRange::Span(first.clone(), last.clone())),
-            Resource::Keys(KeyRange::One(last.clone())),
+            Resource::Span(first.clone(), Some(last.clone())),
+            Resource::Key(last.clone()),
         ]),
-        Some(few) => resources.extend(few.iter().cloned().map(KeyRange::One).map(Resource::Keys)),
+        Some(few) => resources.extend(few.iter().cloned().map(Resource::Key)),
     }
     Footprint(
         resources

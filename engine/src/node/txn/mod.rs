@@ -2,11 +2,9 @@
 //! modifies the store.
 
 pub(crate) mod deletes;
-mod duplicates;
 pub(crate) mod effort;
 pub(crate) mod evaluate;
-pub(crate) mod job;
-pub mod plan;
+pub mod job;
 pub(crate) mod program;
 pub(crate) mod range_reply;
-pub(crate) mod unread;
+pub mod unread;
