@@ -37,7 +37,7 @@ pub struct Args {
     /// Stoa binary to use instead of the one built from these sources
     #[arg(long, value_name = "PATH")]
     stoa: Option<PathBuf>,
-    /// Executors of each member in three-nodes and shards; all members share this machine
+    /// Executors of each member in three-nodes, distance and shards; all share this machine
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     executors: u16,
 }
@@ -45,9 +45,11 @@ pub struct Args {
 #[derive(Clone, Copy, ValueEnum)]
 enum Part {
     ThreeNodes,
+    Distance,
     Shards,
     OneNode,
     Executors,
+    Transactions,
     Kubernetes,
     LargeStore,
     Growth,
@@ -67,7 +69,18 @@ impl Part {
 }
 
 impl Args {
-    /// The command line that measures `part`.
+    /// The command lines that measure `part`.
+    fn lines(&self, part: Part) -> Vec<String> {
+        let line = self.line(part);
+        let Part::Distance = part else {
+            return vec![line];
+        };
+        let at = |distance| {
+            ["leader", "follower"].map(|role| format!("{line} --distance {distance} --{role}-only"))
+        };
+        ["2ms", "20ms"].map(at).concat()
+    }
+
     fn line(&self, part: Part) -> String {
         let time = |rounds, millis| {
             let millis = self.duration.map_or(millis, |time| time.as_millis());
@@ -91,6 +104,15 @@ impl Args {
         match part {
             Part::ThreeNodes => {
                 compare_for(3, 5000, &format!("{cluster} --shards 8 --tls {mixed}"))
+            }
+            Part::Distance => {
+                let loads = "--only get-steady,put-steady,grant-steady,renew-steady";
+                compare_for(3, 1500, &format!("{cluster} --shards 8 --tls {loads}"))
+            }
+            Part::Transactions => {
+                let reads = "txn-gets-1,txn-gets-64,txn-prefixes-1,txn-prefixes-64";
+                let loads = format!("--only {reads},txn-deletes-1,txn-deletes-256");
+                compare_for(3, 4000, &format!("--executors 2 --shards 8 {loads}"))
             }
             Part::Shards => {
                 compare_for(3, 1500, &format!("{cluster} --shards 1,4,16,64 {sharded}"))
@@ -139,9 +161,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         .iter()
         .try_for_each(|part| with(*part, "").map(drop))?;
     for part in parts {
-        let line = args.line(*part);
-        let measured = measure(args, &line, *part, stop).map_err(|why| format!("{line}: {why}"))?;
-        let text = format!("\n    {line}\n\n{}\n\n", measured.trim());
+        let mut text = "\n".to_owned();
+        for line in args.lines(*part) {
+            let measured =
+                measure(args, &line, *part, stop).map_err(|why| format!("{line}: {why}"))?;
+            text += &format!("    {line}\n\n{}\n\n", measured.trim());
+        }
         fs::write(&args.page, with(*part, &text)?).map_err(|e| in_page(e.to_string()))?;
     }
     Ok(())
@@ -154,6 +179,7 @@ fn measure(args: &Args, line: &str, part: Part, stop: Stop) -> Result<String, Fa
             Part::ThreeNodes => Form::Headline,
             Part::Shards | Part::Executors => Form::Layouts,
             Part::Kubernetes | Part::SlowDisks => Form::WithMedian,
+            Part::Distance => Form::Latency,
             Part::Runtimes => Form::Runtimes,
             _ => Form::Table,
         };
@@ -199,8 +225,9 @@ mod tests {
                 panic!("{line} does not parse");
             };
             for part in Part::value_variants() {
-                let line = args.line(*part);
-                assert_eq!(parse(&line).err().map(|e| e.to_string()), None, "{line}");
+                for line in args.lines(*part) {
+                    assert_eq!(parse(&line).err().map(|e| e.to_string()), None, "{line}");
+                }
                 assert_eq!(replace(page, *part, "").err(), None);
             }
         }

@@ -138,6 +138,61 @@ impl Read {
     }
 }
 
+/// A transaction with the 128 operations that etcd allows by default.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wide {
+    Gets,
+    /// Reads prefixes of five keys.
+    Prefixes,
+    /// Puts 8 keys and deletes 120 empty prefixes, none of them another client's.
+    Deletes,
+}
+
+impl Wide {
+    const OPERATIONS: usize = 128;
+    const PUTS: usize = 8;
+
+    pub const STOCK: Stock = Stock {
+        prefix: "/stock/short/",
+        keys: 10_000,
+        value_bytes: 256,
+    };
+
+    /// The size of the values in an answer.
+    pub fn bytes(self) -> usize {
+        let keys = match self {
+            Self::Gets => 1,
+            Self::Prefixes => 5,
+            Self::Deletes => 0,
+        };
+        Self::OPERATIONS * keys * Self::STOCK.value_bytes
+    }
+
+    pub fn request(self, client: u64, mut random: impl FnMut() -> u32) -> pb::TxnRequest {
+        let stock = Self::STOCK;
+        let operation = |number| {
+            let at = random() as usize % stock.keys;
+            let own = || format!("/wide/{client:08}/{number:016}/");
+            match self {
+                Self::Gets => Request::RequestRange(calls::read(stock.key(at))),
+                Self::Prefixes => Request::RequestRange(under(&stock.parent(at))),
+                Self::Deletes if number < Self::PUTS => {
+                    Request::RequestPut(calls::put(own() + "0", vec![b'v'; stock.value_bytes]))
+                }
+                Self::Deletes => Request::RequestDeleteRange(pb::DeleteRangeRequest {
+                    key: own().into(),
+                    range_end: prefix_end(own().as_str()),
+                    prev_kv: false,
+                }),
+            }
+        };
+        pb::TxnRequest {
+            success: (0..Self::OPERATIONS).map(operation).map(op).collect(),
+            ..Default::default()
+        }
+    }
+}
+
 fn under(prefix: &str) -> pb::RangeRequest {
     pb::RangeRequest {
         range_end: prefix_end(prefix),

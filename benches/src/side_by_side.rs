@@ -12,6 +12,7 @@
 
 pub mod args;
 mod beside;
+mod distance;
 mod kubernetes;
 pub mod markdown;
 pub mod results;

@@ -201,10 +201,29 @@ fn measures_three_node_clusters() {
     assert_eq!(load["connections"], 9);
 }
 
+/// A busy machine only lengthens a put, which takes a follower two round trips.
+#[test]
+#[ignore = "tests/run release"]
+fn measures_a_distant_follower() {
+    let (json, _) = one_round(&[
+        "--nodes=3",
+        "--distance=40ms",
+        "--follower-only",
+        "--only=put-steady",
+    ]);
+    assert!(json["round_trip_ms"].is_number());
+    let steady = &json["disks"][0]["loads"][1];
+    assert_eq!(steady["load"], "put-steady");
+    for side in ["stoa", "etcd"] {
+        let median = steady["rounds"][0][side]["latency_us"]["p50"].as_f64();
+        assert!(median.unwrap() > 75_000.0, "{steady:#}");
+    }
+}
+
 #[test]
 #[ignore = "tests/run release"]
 fn measures_lists_and_mutexes_over_mutual_tls() {
-    let loads = "mutex,lease-life,get-2k,prefix-5,page-500,swap-2k";
+    let loads = "mutex,lease-life,txn-gets-1,txn-deletes-1,get-2k,prefix-5,page-500,swap-2k";
     let (json, _) = one_round(&["--nodes=3", "--tls", "--executors=1", "--only", loads]);
     assert_eq!(json["tls"], true);
     let measured = json["disks"][0]["loads"].as_array().unwrap();
@@ -288,6 +307,7 @@ fn bad_arguments_give_one_line_error() {
         (&["--stoa", "/bin/true"][..], "is not a Stoa binary"),
         (&["--before", "/nowhere/at/all"][..], "--before /nowhere"),
         (&["--shards=1,2,3", "--executors=1,2"][..], "one for each"),
+        (&["--distance", "2ms"][..], "need --nodes"),
         (&["--html", "-"][..], "--html takes a file"),
         (&["--json", "-", "--markdown", "-"][..], "only one of"),
         (&["--json", "/nowhere/at/all"][..], "/nowhere/at/all"),

@@ -5,11 +5,13 @@ use thiserror::Error;
 
 pub use auth::AuthError;
 pub use io::IoFailure;
+pub use limit::Limit;
 
 use crate::limits::RESPONSE_BYTES_MAX;
 
 mod auth;
 mod io;
+mod limit;
 
 /// How a caller should handle an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,9 +88,11 @@ pub enum Error {
     /// The response exceeds [`RESPONSE_BYTES_MAX`]. Holds its size in bytes.
     #[error("grpc: trying to send message larger than max ({0} vs. {RESPONSE_BYTES_MAX})")]
     ResponseTooLarge(u64),
-    /// A queue is full.
+    /// Too many requests are in flight.
     #[error("etcdserver: too many requests")]
     TooManyRequests,
+    #[error("etcdserver: too many requests: {0}")]
+    Limit(#[from] Limit),
     #[error("etcdserver: no leader")]
     NoLeader,
     /// The leader changed. A write may or may not have taken effect.
@@ -205,6 +209,7 @@ impl Error {
                 AuthError::StalePermit | AuthError::OldRevision | AuthError::InvalidToken,
             ) => Class::Retry,
             Self::Auth(_) => Class::Caller,
+            Self::Limit(_) => Class::Retry,
             Self::NoMemory | Self::NoMemoryToDelete | Self::NoMemoryToRead => Class::Retry,
             Self::LearnerNotReady | Self::NotEnoughStarted | Self::Unhealthy => Class::Retry,
             Self::NoSpace | Self::Corrupt | Self::TooManyRequests | Self::NoLeader => Class::Retry,

@@ -92,10 +92,21 @@ impl ShardMask {
         Self(1 << (shard.0 % 64))
     }
 
+    pub fn has(self, shard: ShardId) -> bool {
+        self.0 & Self::of(shard).0 != 0
+    }
+
     /// Its members in a cluster of `shards`, ascending.
     pub fn among(self, shards: u16) -> impl Iterator<Item = ShardId> {
         (0..shards)
             .map(ShardId)
-            .filter(move |shard| self.0 & Self::of(*shard).0 != 0)
+            .filter(move |shard| self.has(*shard))
+    }
+}
+
+/// The union.
+impl FromIterator<Self> for ShardMask {
+    fn from_iter<I: IntoIterator<Item = Self>>(masks: I) -> Self {
+        Self(masks.into_iter().fold(0, |all, mask| all | mask.0))
     }
 }

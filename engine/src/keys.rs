@@ -1,6 +1,10 @@
 //! Ranges of keys by etcd's conventions, used by every request.
 
+mod intervals;
+
 use bytes::Bytes;
+
+pub(crate) use intervals::{IntervalId, Intervals};
 
 /// The keys that a request applies to.
 ///
@@ -46,6 +50,15 @@ impl KeyRange {
             Self::One(one) => one.as_ref() == key,
             Self::Span(start, end) => start.as_ref() <= key && key < end.as_ref(),
             Self::From(start) => start.as_ref() <= key,
+        }
+    }
+
+    /// Whether `key` is in the range or below it.
+    pub(crate) fn ends_above(&self, key: &[u8]) -> bool {
+        match self {
+            Self::One(one) => key <= one.as_ref(),
+            Self::Span(_, end) => key < end.as_ref(),
+            Self::From(_) => true,
         }
     }
 

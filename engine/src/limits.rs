@@ -164,6 +164,15 @@ pub const CHANGE_KEYS_MAX: u64 = 1 << 20;
 /// remaining values are read later.
 pub const CHANGE_PREVIOUS_BYTES: usize = 256 * PAGE_BYTES;
 
+/// A write claims at most this many spans to read, and as many to delete. More are joined.
+pub const CLAIMED_SPANS_MAX: usize = 16;
+
+/// How often a request begins again because a compaction, or a change of users, has overtaken it.
+pub const RETRIES_MAX: usize = 64;
+
+/// Attempts at a transaction that writes. It may lose one for each seal while it waits for room.
+pub const WRITE_ATTEMPTS_MAX: usize = 1024;
+
 /// A node runs this many heavy reads concurrently, or one per core if that is more.
 pub const HEAVY_MIN: usize = 4;
 
@@ -175,6 +184,9 @@ pub const HEAVY_WAITING_MAX: usize = 4096;
 
 /// Maximum number of open dumps. Each one delays space reclamation.
 pub const DUMPS_MAX: usize = 16;
+
+/// Maximum number of login tokens. Each takes about 250 bytes on every member.
+pub const TOKENS_MAX: usize = 1 << 18;
 
 /// Default of `--max-request-bytes`.
 pub const REQUEST_BYTES_DEFAULT: usize = 1_572_864;

@@ -28,8 +28,8 @@ pub mod tls;
 pub mod whole_file;
 mod workers;
 
-/// A core of the engine on this server's runtime.
-pub type Core = engine::node::core::Core<runtime::NodeEnv>;
+/// A core of the engine, by default on this server's runtime.
+pub type Core<E = runtime::NodeEnv> = engine::node::core::Core<E>;
 
 #[cfg(test)]
 mod testing;

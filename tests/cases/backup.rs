@@ -265,11 +265,11 @@ fn backlog_of_etcd_need_not_fit_in_memory() {
     assert!(peak < 250 << 20, "{peak} bytes");
 }
 
-/// Made by the first build that had `stoa backup` and by each release, from etcd 3.7, which also
-/// gave the hashes.
+/// Made from etcd 3.7, which also gave the hashes. A release's is named for its commit, and the
+/// others are of development builds.
 #[test]
 fn kept_backups_are_restored_and_continued() {
-    for name in ["format1", "a4a6e5cd", "0.2.0"] {
+    for name in ["format1", "a4a6e5cd", "0.2.0", "7d54fb7b"] {
         let mut source = Target::prepare(Kind::Stoa(2), &[]).unwrap();
         let mut backup = Backup::prepare(source.endpoint());
         std::fs::create_dir(&backup.dir).unwrap();

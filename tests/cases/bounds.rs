@@ -311,3 +311,43 @@ fn response_over_2_gib_is_rejected() {
         client.put_pair("k", "others are served").await.unwrap();
     });
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_waiter_that_gives_up_after_its_lease_has_ended_leaves_no_watch() {
+    const WATCHERS: &str = "etcd_debugging_mvcc_watcher_total";
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    run(async {
+        let client = Client::connect(target.addr())
+            .await
+            .unwrap()
+            .with_timeout(WAIT_TIMEOUT);
+        let lock = async |client: Client, lease| {
+            client
+                .lease_grant(&pb::LeaseGrantRequest {
+                    id: lease,
+                    ttl: 600,
+                })
+                .await?;
+            let lock = lo::LockRequest {
+                name: "door".into(),
+                lease,
+            };
+            client
+                .unary::<_, lo::LockResponse>("/v3lockpb.Lock/Lock", &lock)
+                .await
+        };
+        let addr = target.addr();
+        let watchers =
+            |count| tokio::task::spawn_blocking(move || wait_for(addr, WATCHERS, |it| it == count));
+        lock(client.clone(), 1).await.unwrap();
+        let waiter = tokio::spawn(lock(client.clone(), 2));
+        watchers(1.0).await.unwrap();
+        client
+            .lease_revoke(&pb::LeaseRevokeRequest { id: 2 })
+            .await
+            .unwrap();
+        waiter.abort();
+        watchers(0.0).await.unwrap();
+    });
+}

@@ -18,7 +18,9 @@ mod interrupted;
 mod refused;
 
 /// The archives of one member that have an `expected.json`.
-const SINGLE: [&str; 12] = [
+const SINGLE: [&str; 14] = [
+    "7d54fb7b-deltas",
+    "7d54fb7b-torn",
     "format1-restored",
     "format1-stopped",
     "format1-torn",
@@ -33,7 +35,12 @@ const SINGLE: [&str; 12] = [
     "format4-deltas",
 ];
 
-const CLUSTERS: [&str; 3] = ["format2-cluster", "format3-cluster", "format4-cluster"];
+const CLUSTERS: [&str; 4] = [
+    "7d54fb7b-cluster",
+    "format2-cluster",
+    "format3-cluster",
+    "format4-cluster",
+];
 
 const STANDBY: &str = "format3-standby";
 
@@ -84,6 +91,12 @@ fn format_3_stores_open() {
 #[test]
 fn format_4_store_opens() {
     opens_whole("format4-deltas");
+}
+
+#[test]
+fn stores_of_0_2_open() {
+    let names = SINGLE.iter().filter(|name| name.starts_with("7d54fb7b"));
+    names.for_each(|name| opens_whole(name));
 }
 
 #[test]

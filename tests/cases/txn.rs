@@ -174,3 +174,30 @@ fn key_recreated_in_txn_has_no_prev_kv() {
         }
     });
 }
+
+/// Regression test: each range's claim was compared with all others, until the watchdog ended the
+/// member.
+#[test]
+fn tens_of_thousands_of_nested_deletes_leave_the_member_running() {
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
+    let mut prefixes = (0..).map(|n| delete(&format!("p{n:05}-"), &format!("p{n:05}.")));
+    let mut inner = || inside(prefixes.by_ref().take(36).collect(), vec![]);
+    let mut middle = || inside((0..36).map(|_| inner()).collect(), vec![]);
+    let deletes = (0..36).map(|_| middle()).collect();
+    run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        let puts = ["p00007-gone", "p00007_kept", "p46655-gone"].map(|key| put(key, 0, false));
+        txn(&client, puts.into()).await.unwrap();
+        txn(&client, deletes).await.unwrap();
+        let all = pb::RangeRequest {
+            key: "p".into(),
+            range_end: "q".into(),
+            ..Default::default()
+        };
+        let left = client.range(&all).await.unwrap().kvs;
+        assert_eq!(
+            Vec::from_iter(left.iter().map(|kv| &kv.key)),
+            ["p00007_kept"]
+        );
+    });
+}

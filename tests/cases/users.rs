@@ -463,3 +463,33 @@ fn permissions_are_checked_per_watcher() {
     }
     assert_eq!(told[0], told[1]);
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_watch_is_denied_without_a_quorum_and_its_stream_goes_on() {
+    let mut targets = Target::cluster(&Kind::Stoa(1), 2, &["--bcrypt-cost", "4"]).unwrap();
+    run(async {
+        secure(&connect(&targets[0]).await).await;
+        let ann = with_token(&targets[0], log_in(&targets[0], "ann").await.unwrap()).await;
+        ann.put_pair("a", "1").await.unwrap();
+        ann.range(&pb::RangeRequest {
+            key: "a".into(),
+            ..Default::default()
+        })
+        .await
+        .unwrap();
+        targets[1].kill();
+        let (mut requests, mut responses) = ann.watch().await.unwrap();
+        for (key, is_denied) in [("b", true), ("a", false)] {
+            let create = pb::WatchCreateRequest {
+                key: key.into(),
+                start_revision: 1,
+                ..Default::default()
+            };
+            requests.send(&testkit::client::create(create)).unwrap();
+            let response = responses.next().await.unwrap().unwrap();
+            assert_eq!(response.cancel_reason.contains("denied"), is_denied);
+        }
+        assert_eq!(responses.next().await.unwrap().unwrap().events.len(), 1);
+    });
+}

@@ -22,6 +22,11 @@ enum Clause {
     ListBeforeRevision,
     RecheckDirectory,
     RecheckLease,
+    /// A write that is refused, or changes nothing, looks at the directory again too.
+    RecheckRefusal,
+    RecheckNoOp,
+    /// A write that has missed a lease evaluates again, now that it holds all its claims.
+    RepeatMissedLease,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -31,6 +36,8 @@ enum Violation {
     StagedOutOfOrder,
     KeyOutlivesLease,
     Deadlock,
+    /// No state between a write's start and its end would have refused it.
+    GroundlessRefusal,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -42,7 +49,32 @@ enum Kind {
     /// Reads and puts all keys.
     Swap,
     Revoke,
+    /// Reads the directory, and is refused if that has key 0 alone. It changes nothing.
+    IfAlone,
+    /// Reads all keys, and is refused if key 1 exists before the bystander's lease does. Core 0
+    /// looks that up. It changes nothing.
+    IfUngranted,
 }
+
+impl Kind {
+    fn is_refused(self, keys: [Pair; CORES], lacks_lease: bool) -> bool {
+        match self {
+            Self::IfAlone => keys[0].0 > 0 && keys[1].0 == 0,
+            Self::IfUngranted => keys[1].0 > 0 && lacks_lease,
+            _ => false,
+        }
+    }
+}
+
+const WRITERS: [Kind; 6] = {
+    use Kind::{Lock, Put, Revoke, Swap};
+    [Put(0), Put(1), Lock(0), Lock(1), Swap, Revoke]
+};
+
+const WITH_REFUSALS: [Kind; 5] = {
+    use Kind::{IfAlone, IfUngranted, Put, Swap};
+    [Put(0), Put(1), Swap, IfAlone, IfUngranted]
+};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum Phase {
@@ -62,6 +94,11 @@ struct Write {
     visits: [bool; CORES],
     read: [Option<Pair>; CORES],
     revision: Option<u8>,
+    has_missed_lease: bool,
+    is_repeated: bool,
+    /// Some state since this attempt began would have refused it.
+    may_be_refused: bool,
+    is_refused: bool,
 }
 
 /// A key's mod revision, and whether it has the lease.
@@ -86,7 +123,7 @@ struct State {
     cores: [Core; CORES],
     last: u8,
     is_revoked: bool,
-    /// A put of an unrelated key is still to come on core 0.
+    /// A put of an unrelated key is still to come on core 0, and with it the grant of a lease.
     has_bystander: bool,
     /// The keys as they would be if each write ran alone at its revision.
     serial: [Pair; CORES],
@@ -131,6 +168,7 @@ impl State {
 #[derive(Debug)]
 struct Leader {
     without: Option<Clause>,
+    kinds: &'static [Kind],
     writes: usize,
 }
 
@@ -201,6 +239,9 @@ impl Leader {
                 return Some(self.commit(state, kind, write));
             }
             Phase::Evaluating if write.visits[at] && is_free && !state.is_blocked(id, at) => {
+                if (kind, at, write.read[at]) == (Kind::IfUngranted, 0, None) {
+                    write.has_missed_lease = state.has_bystander;
+                }
                 write.read[at].get_or_insert(state.cores[at].staged);
                 state.cores[at].is_listed |=
                     changes(kind, write, at) && self.has(Clause::ListBeforeRevision);
@@ -224,11 +265,28 @@ impl Leader {
     }
 
     fn commit(&self, state: &mut State, kind: Kind, write: &mut Write) -> Phase {
+        let keys = write.read.map(Option::unwrap_or_default);
+        let is_refused = kind.is_refused(keys, write.has_missed_lease);
+        let is_in_doubt = is_refused && write.has_missed_lease && !write.is_repeated;
+        if is_in_doubt && self.has(Clause::RepeatMissedLease) {
+            (write.read, write.is_repeated) = ([None; CORES], true);
+            return Phase::Evaluating;
+        }
         let recheck = match kind {
+            _ if is_refused => Clause::RecheckRefusal,
+            Kind::IfAlone | Kind::IfUngranted => Clause::RecheckNoOp,
             Kind::Revoke => Clause::RecheckLease,
             _ => Clause::RecheckDirectory,
         };
         if self.has(recheck) && (0..CORES).any(|at| needs(state, kind, at) && !write.visits[at]) {
+            return Phase::Releasing;
+        }
+        if let Kind::IfAlone | Kind::IfUngranted = kind {
+            (write.revision, write.is_refused) = (Some(state.last), is_refused);
+            match is_refused {
+                true => state.check(write.may_be_refused, Violation::GroundlessRefusal),
+                false => state.check(keys == state.serial, Violation::NotSerial),
+            }
             return Phase::Releasing;
         }
         state.is_revoked |= kind == Kind::Revoke;
@@ -258,6 +316,11 @@ impl Leader {
             let revision = state.take_revision();
             self.stage_own(&mut state, 0, revision, None);
         }
+        for (kind, write) in &mut state.writes {
+            if let Phase::Claiming | Phase::Evaluating = write.phase {
+                write.may_be_refused |= kind.is_refused(state.serial, state.has_bystander);
+            }
+        }
         Some(state).filter(|state| state != before)
     }
 
@@ -269,7 +332,8 @@ impl Leader {
 fn needs(state: &State, kind: Kind, at: usize) -> bool {
     match kind {
         Kind::Put(own) | Kind::Lock(own) => own == at || state.cores[at].is_listed,
-        Kind::Swap => true,
+        Kind::IfAlone => at == 0 || state.cores[at].is_listed,
+        Kind::Swap | Kind::IfUngranted => true,
         Kind::Revoke => state.cores[at].holds_lease,
     }
 }
@@ -278,6 +342,7 @@ fn changes(kind: Kind, write: &Write, at: usize) -> bool {
     match kind {
         Kind::Put(own) | Kind::Lock(own) => own == at,
         Kind::Swap => true,
+        Kind::IfAlone | Kind::IfUngranted => false,
         Kind::Revoke => write.read[at].is_some_and(|pair| pair.1),
     }
 }
@@ -297,8 +362,7 @@ impl Model for Leader {
 
     /// Every choice of so many different writes.
     fn init_states(&self) -> Vec<State> {
-        use Kind::{Lock, Put, Revoke, Swap};
-        let kinds = [Put(0), Put(1), Lock(0), Lock(1), Swap, Revoke];
+        let kinds = self.kinds;
         let choices =
             (0..1_u32 << kinds.len()).filter(|it| it.count_ones() as usize == self.writes);
         let state = |choice: u32| {
@@ -333,6 +397,9 @@ impl Model for Leader {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(SAFE, |_, state: &State| state.violation.is_none()),
+            Property::sometimes("refused", |model: &Self, state: &State| {
+                model.kinds == WRITERS || state.writes.iter().any(|it| it.1.is_refused)
+            }),
             Property::sometimes("outrun", |_, state: &State| {
                 state.writes.iter().any(|it| it.1.is_outrun)
             }),
@@ -347,6 +414,7 @@ fn concurrent_writes_are_serial_in_revision_order() {
     assert_eq!(
         find_violation(Leader {
             without: None,
+            kinds: &WRITERS,
             writes
         }),
         None
@@ -367,12 +435,43 @@ fn every_clause_of_rule_3_is_needed() {
     ] {
         let found = find_violation(Leader {
             without: Some(clause),
+            kinds: &WRITERS,
             writes: 2,
         });
         assert_eq!(
             found.and_then(|state| state.violation),
             Some(expected),
             "{clause:?}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn refusal_or_no_op_rests_on_one_state_and_needs_its_clauses() {
+    for (without, writes, expected) in [
+        (None, if is_full() { 4 } else { 3 }, None),
+        (
+            Some(Clause::RecheckRefusal),
+            2,
+            Some(Violation::GroundlessRefusal),
+        ),
+        (
+            Some(Clause::RepeatMissedLease),
+            2,
+            Some(Violation::GroundlessRefusal),
+        ),
+        (Some(Clause::RecheckNoOp), 2, Some(Violation::NotSerial)),
+    ] {
+        let found = find_violation(Leader {
+            without,
+            kinds: &WITH_REFUSALS,
+            writes,
+        });
+        assert_eq!(
+            found.and_then(|state| state.violation),
+            expected,
+            "{without:?}"
         );
     }
 }

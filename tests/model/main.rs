@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout)]
 
 mod claims;
+mod confirmation;
 mod disk_loss;
 mod levels;
 mod members;

@@ -21,6 +21,17 @@ enum Safeguard {
     AllParts,
     /// Rule 4: a write is acknowledged only when all earlier ones are committed too.
     SettledAnswers,
+    /// Rule 4: a refusal waits for the last revision that was allocated when it was evaluated.
+    SettledRefusals,
+    /// Rule 4: a put that finds its lease ended also waits for the revoke's revision, which may not
+    /// be allocated yet.
+    RefusalsAwaitRevokes,
+    /// Rules 4 and 9: a refusal is confirmed like a read.
+    ConfirmedRefusals,
+    /// Rule 5: a count takes back each part that is staged, also of a revision that lacks others.
+    CountsUndoParts,
+    /// Rule 7: the keys of void parts leave the counts.
+    CountsForgetVoidParts,
     /// Rules 5 and 9: before a read, a quorum of some group confirms the term of the fence.
     ConfirmedReads,
     /// Rule 6: no revision is allocated before every log has the fence.
@@ -56,6 +67,11 @@ enum Safeguard {
 enum Violation {
     AcknowledgedWriteLost,
     StaleRead,
+    /// A refusal rests on a state older than a write that was acknowledged before it began.
+    StaleRefusal,
+    /// A refusal rests on a state that a later read may not see.
+    EarlyRefusal,
+    WrongCount,
     HalfATransaction,
     /// A member that lags shows something that the whole logs do not.
     MembersDiffer,
@@ -86,6 +102,30 @@ enum Request {
     Compact,
     /// The removal of a lease whose keys are in shard 1.
     Revoke,
+    /// The first step of a revoke, where it has two: puts can no longer use the lease.
+    EndLease,
+    /// A write that the leader's latest state refuses, for its lease if that has ended.
+    Refused,
+}
+
+/// A refusal that is evaluated and not yet answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Refusal {
+    reign: u8,
+    /// The last revision that it saw, or has to wait for.
+    revision: u8,
+    is_stale: bool,
+    lease: Lease,
+}
+
+/// The lease as a reign's puts see it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+enum Lease {
+    #[default]
+    Usable,
+    Ending,
+    /// Its revoke has a revision.
+    Ended,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -103,6 +143,7 @@ struct Reign {
     is_open: bool,
     settled: u8,
     allocated: u8,
+    lease: Lease,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -114,6 +155,7 @@ struct State {
     revisions: u8,
     /// As bits, the extras that have happened.
     extras: u8,
+    refusal: Option<Refusal>,
     violation: Option<Violation>,
 }
 
@@ -131,6 +173,7 @@ enum Step {
     Help(u8, usize),
     Serve(u8, Request),
     Commit(usize),
+    AnswerRefusal,
 }
 
 impl Group {
@@ -160,6 +203,11 @@ impl State {
                 record,
             });
         }
+    }
+
+    /// Either group may confirm a reign, each only in its present term.
+    fn confirms(&self, reign: usize) -> bool {
+        reign + 1 == self.reigns.len() || self.groups[1].writers & 1 << reign != 0
     }
 
     fn fence(&mut self, reign: u8, group: usize) {
@@ -199,6 +247,21 @@ impl Order {
         let (settled, revision) = (own.settled, own.allocated + 1);
         let groups: &[usize] = match request {
             Request::Compact => return state.append(reign, 0, Record::Compact(settled)),
+            Request::EndLease => {
+                if own.lease == Lease::Usable {
+                    own.lease = Lease::Ending;
+                }
+                return;
+            }
+            Request::Refused => {
+                state.refusal = Some(Refusal {
+                    reign,
+                    revision: own.allocated,
+                    is_stale: state.acknowledged.iter().any(|it| it.1 > reign),
+                    lease: own.lease,
+                });
+                return;
+            }
             Request::Put(0) => &[0],
             Request::Put(_) => &[1],
             Request::Revoke if !self.keeps(Safeguard::PartBehindRemoval) => &[1],
@@ -208,6 +271,14 @@ impl Order {
         state.revisions += 1;
         let (parts, ends_lease) = (groups.len() as u8, request == Request::Revoke);
         if ends_lease {
+            if own.lease == Lease::Ending {
+                own.lease = Lease::Ended;
+            }
+            if let Some(it) = &mut state.refusal
+                && (it.reign, it.lease) == (reign, Lease::Ending)
+            {
+                (it.revision, it.lease) = (revision, Lease::Ended);
+            }
             state.append(reign, 0, Record::Removal(revision));
         }
         for group in groups {
@@ -255,17 +326,45 @@ impl Order {
                 return Err(Violation::AcknowledgedWriteLost);
             }
         }
-        // Either group may confirm a read, each only in its present term.
-        let is_confirmed = |reign: usize| {
-            let is_last = reign + 1 == state.reigns.len();
-            let leads_group_1 = state.groups[1].writers & 1 << reign != 0;
-            is_last || leads_group_1 || !self.keeps(Safeguard::ConfirmedReads)
-        };
+        let is_confirmed = |reign| state.confirms(reign) || !self.keeps(Safeguard::ConfirmedReads);
         let newest = state.acknowledged.last().map_or(0, |it| it.0);
         let mut reigns = state.reigns.iter().enumerate();
         match reigns.any(|(at, it)| is_confirmed(at) && it.is_open && it.settled < newest) {
             true => Err(Violation::StaleRead),
             false => Ok(()),
+        }
+    }
+
+    fn may_answer(self, state: &State, refusal: Refusal) -> bool {
+        let reign = refusal.reign as usize;
+        let conditions = [
+            (
+                Safeguard::SettledRefusals,
+                refusal.revision <= state.reigns[reign].settled,
+            ),
+            (
+                Safeguard::RefusalsAwaitRevokes,
+                refusal.lease != Lease::Ending,
+            ),
+            (Safeguard::ConfirmedRefusals, state.confirms(reign)),
+        ];
+        conditions
+            .into_iter()
+            .all(|(safeguard, holds)| holds || !self.keeps(safeguard))
+    }
+
+    /// Compares what a refusal saw with what the committed logs show as it is answered.
+    fn check_refusal(self, state: &State, refusal: Refusal) -> Result<(), Violation> {
+        let shown = check_members(self, state.groups.each_ref().map(Group::committed))?;
+        let seen = shown.writes.get(..refusal.revision as usize);
+        let exists = seen.is_some_and(|seen| {
+            seen.iter().all(|it| it.reign <= refusal.reign)
+                && (refusal.lease == Lease::Usable || seen.iter().any(|it| it.ends_lease))
+        });
+        match (exists, refusal.is_stale) {
+            (false, _) => Err(Violation::EarlyRefusal),
+            (true, true) => Err(Violation::StaleRefusal),
+            (true, false) => Ok(()),
         }
     }
 
@@ -292,8 +391,12 @@ impl Order {
         let is_left = |(at, _): &(usize, &Request)| state.extras & 1 << at == 0;
         let extras = self.extras.iter().enumerate().filter(is_left);
         let puts = [Request::Put(0), Request::Put(1)];
+        let writers = state.groups[0].writers | state.groups[1].writers;
         for request in extras.map(|it| *it.1).chain(puts) {
             let is_possible = match request {
+                // It needs no log.
+                Request::Refused => true,
+                _ if writers & 1 << reign == 0 => false,
                 Request::Compact => state.reigns[reign as usize].settled > 0,
                 _ => state.revisions < self.revisions,
             };
@@ -322,10 +425,12 @@ impl Model for Order {
                 steps.push(Step::Resume);
             }
         }
-        let writers = state.groups[0].writers | state.groups[1].writers;
+        if state.refusal.is_some_and(|it| self.may_answer(state, it)) {
+            steps.push(Step::AnswerRefusal);
+        }
         for (reign, own) in (0..).zip(&state.reigns) {
             self.takeover_steps(state, reign, steps);
-            if own.is_open && writers & 1 << reign != 0 {
+            if own.is_open {
                 self.client_steps(state, reign, steps);
             }
         }
@@ -350,6 +455,10 @@ impl Model for Order {
             }
             Step::Serve(reign, request) => {
                 self.serve(&mut state, reign, request);
+                return Some(state);
+            }
+            Step::AnswerRefusal => {
+                state.violation = self.check_refusal(before, state.refusal.take()?).err();
                 return Some(state);
             }
             Step::Fence(reign, group, kept) => {
@@ -391,16 +500,18 @@ impl Model for Order {
 #[test]
 #[ignore = "tests/run release"]
 fn members_agree_on_order_and_keep_acked_writes() {
-    use Request::{Compact, Revoke, Transaction};
+    use Request::{Compact, EndLease, Refused, Revoke, Transaction};
     let bounds: &[(_, _, &[_])] = match is_full() {
         true => &[
             (3, 4, &[Transaction]),
             (3, 2, &[Transaction, Compact, Revoke]),
             (4, 2, &[Transaction]),
+            (3, 2, &[EndLease, Revoke, Refused]),
         ],
         false => &[
             (3, 3, &[Transaction]),
             (2, 3, &[Transaction, Compact, Revoke]),
+            (2, 2, &[EndLease, Revoke, Refused]),
         ],
     };
     for &(reigns, revisions, extras) in bounds {
@@ -417,11 +528,21 @@ fn members_agree_on_order_and_keep_acked_writes() {
 #[test]
 #[ignore = "tests/run release"]
 fn every_ordering_safeguard_is_needed() {
-    use Request::{Compact, Revoke, Transaction};
+    use Request::{Compact, EndLease, Refused, Revoke, Transaction};
     use {Safeguard as S, Violation as V};
     let cases: [(_, _, &[_], _); _] = [
         (S::AllParts, 1, &[Transaction], V::HalfATransaction),
         (S::SettledAnswers, 2, &[], V::StaleRead),
+        (S::SettledRefusals, 1, &[Refused], V::EarlyRefusal),
+        (
+            S::RefusalsAwaitRevokes,
+            1,
+            &[EndLease, Revoke, Refused],
+            V::EarlyRefusal,
+        ),
+        (S::ConfirmedRefusals, 1, &[Refused], V::StaleRefusal),
+        (S::CountsUndoParts, 1, &[Transaction], V::WrongCount),
+        (S::CountsForgetVoidParts, 2, &[], V::WrongCount),
         (S::ConfirmedReads, 1, &[], V::StaleRead),
         (S::FenceInEveryLog, 1, &[], V::StaleRead),
         (S::FenceInOwnEpoch, 1, &[], V::StaleRead),

@@ -10,6 +10,7 @@ pub mod history;
 pub mod linear;
 pub mod migration;
 pub mod partitions;
+pub mod rivals;
 pub mod sim;
 pub mod snapshots;
 pub mod tls_client;

@@ -8,6 +8,9 @@ use bytes::Bytes;
 
 use crate::history::History;
 
+/// The prefix of the keys that a test may write and delete beside the clients.
+pub const UNCHECKED: &str = "unchecked/";
+
 /// A client request and its outcome.
 #[derive(Clone, Debug)]
 pub struct Operation {
@@ -52,6 +55,9 @@ impl<'a> Store<'a> {
         let (mut keys, mut values) = (BTreeMap::<_, BTreeMap<_, _>>::new(), BTreeMap::new());
         for (revision, changes) in &history.revisions {
             for (key, value) in changes {
+                if key.starts_with(UNCHECKED.as_bytes()) {
+                    continue;
+                }
                 let value = value.as_ref().ok_or("nobody deleted anything")?;
                 keys.entry(&key[..]).or_default().insert(*revision, value);
                 if let Some(before) = values.insert(&value[..], *revision) {

@@ -39,6 +39,8 @@ pub enum Form {
     Layouts,
     /// The default runtime against the others.
     Runtimes,
+    /// The latencies of both servers, with the distance and the clients' member.
+    Latency,
 }
 
 pub fn measure(args: &Args, form: Form, stop: Stop) -> Result<String, Failure> {
@@ -58,6 +60,7 @@ pub fn measure(args: &Args, form: Form, stop: Stop) -> Result<String, Failure> {
         Form::WithMedian => ran(table(&measured, &[("p50", Figure::P50)])),
         Form::Headline => headline(&plan, &measured, ran(table(&measured, &[]))),
         Form::Layouts => markdown::table(&layouts(&plan, &ended, &measured)),
+        Form::Latency => markdown::table(&latency(&plan, &measured)),
         Form::Runtimes => ran(runtimes(&plan, &measured)),
     })
 }
@@ -106,6 +109,30 @@ fn table(measured: &[Measured<'_>], more: &[Column]) -> Table {
     };
     let figures = OWN.iter().chain(compared()).map(|it| it.0);
     let columns = ["load"].into_iter().chain(figures);
+    Table::new("", columns, measured.iter().map(row))
+}
+
+fn latency(plan: &Plan, measured: &[Measured<'_>]) -> Table {
+    let apart = plan.settings.distance.map_or(0.0, |it| it.millis());
+    let member = plan.settings.only.map_or("all members", |it| it.name());
+    let row = |load: &Measured<'_>| {
+        let mut row = vec![name(load)];
+        for figure in [Figure::P50, Figure::P99] {
+            let millis = |side| Some(number::plain(load.side(side, figure)?.median / 1e3));
+            row.extend([STOA, ETCD].map(millis).map(Option::unwrap_or_default));
+        }
+        row.push(markdown::spread(load.ratio(Figure::P50, (STOA, ETCD))));
+        row
+    };
+    let place = format!("{apart:.1} ms apart, at {member}");
+    let columns = [
+        &place,
+        "p50, ms",
+        "etcd's",
+        "p99, ms",
+        "etcd's",
+        "p50 / etcd's",
+    ];
     Table::new("", columns, measured.iter().map(row))
 }
 

@@ -9,8 +9,9 @@ use loadgen::span;
 use testkit::target::{Kind, disk_dir};
 use testkit::{node, peer};
 
+use super::distance::Distance;
 use super::results::{ETCD, STOA};
-use super::run::{Plan, Settings, Side};
+use super::run::{Plan, Role, Settings, Side};
 use super::workload::{Disk, chosen, named};
 
 /// Compares Stoa with etcd over several rounds, using the same load generator and disk.
@@ -61,9 +62,12 @@ pub struct Args {
     /// Connects only to the leader, and measures only its CPU
     #[arg(long)]
     pub leader_only: bool,
-    /// One-way delay between members, added by a proxy
+    /// Connects only to one follower, and measures only its CPU
+    #[arg(long, conflicts_with = "leader_only")]
+    pub follower_only: bool,
+    /// Round trip between members, such as 2ms, added by a relay in front of each
     #[arg(long, value_parser = span::parse)]
-    pub peer_delay: Option<Duration>,
+    pub distance: Option<Duration>,
     /// Numbers of Stoa shards, separated by commas; each is measured as a server of its own
     /// [default: Stoa's]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
@@ -115,6 +119,10 @@ impl Args {
         if self.duration < Duration::from_millis(100) {
             return Err("--duration must be at least 100ms".to_owned());
         }
+        if self.nodes == 1 && (self.follower_only || self.distance.is_some()) {
+            return Err("--follower-only and --distance need --nodes 2 or more".to_owned());
+        }
+        let distance = self.distance.map(Distance::calibrate).transpose();
         let dir = self.dir.clone().unwrap_or_else(disk_dir);
         let dir = dir
             .canonicalize()
@@ -142,8 +150,12 @@ impl Args {
                 throttle: self.throttle,
                 busy_cores: self.busy_cores,
                 nodes: usize::from(self.nodes),
-                leader_only: self.leader_only,
-                peer_delay: self.peer_delay,
+                only: match (self.leader_only, self.follower_only) {
+                    (true, _) => Some(Role::Leader),
+                    (_, true) => Some(Role::Follower),
+                    _ => None,
+                },
+                distance: distance.map_err(|e| format!("--distance: the relay failed: {e}"))?,
                 tls: self.tls,
             },
         };
@@ -255,8 +267,9 @@ impl Args {
             (!self.only.is_empty()).then(|| format!(" --only {}", self.only.join(","))),
             (self.nodes != 1).then(|| format!(" --nodes {}", self.nodes)),
             text(self.leader_only, " --leader-only"),
-            self.peer_delay
-                .map(|delay| format!(" --peer-delay {}us", delay.as_micros())),
+            text(self.follower_only, " --follower-only"),
+            self.distance
+                .map(|it| format!(" --distance {}us", it.as_micros())),
             list("--shards", &self.shards),
             list("--executors", &self.executors),
             text(self.tls, " --tls"),

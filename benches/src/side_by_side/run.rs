@@ -20,9 +20,9 @@ use tokio::runtime::Runtime;
 use tokio::task::LocalSet;
 
 use super::beside::{BackgroundWriter, BusyCores, Wrote};
+use super::distance::Distance;
 use super::kubernetes;
 use super::results::{Results, Sample};
-use super::script::Script;
 use super::tls::Tls;
 use super::workload::{Disk, KEYS, RANGE_KEYS, Setup, Shape, VALUE_BYTES, Workload};
 use crate::{Failure, connect, options};
@@ -66,10 +66,9 @@ pub struct Settings {
     pub busy_cores: u16,
     /// Cluster size; 1 for a standalone server.
     pub nodes: usize,
-    /// Whether requests go only to the leader.
-    pub leader_only: bool,
-    /// One-way delay between members.
-    pub peer_delay: Option<Duration>,
+    /// The one member that requests go to, if not to all.
+    pub only: Option<Role>,
+    pub distance: Option<Distance>,
     /// Whether clients and peers use mutual TLS.
     pub tls: bool,
 }
@@ -77,9 +76,21 @@ pub struct Settings {
 impl Settings {
     /// Number of members that receive requests.
     pub fn asked(&self) -> usize {
-        match self.leader_only {
-            true => 1,
-            false => self.nodes,
+        self.only.map_or(self.nodes, |_| 1)
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Role {
+    Leader,
+    Follower,
+}
+
+impl Role {
+    pub fn name(self) -> &'static str {
+        match self {
+            Role::Leader => "the leader",
+            Role::Follower => "a follower",
         }
     }
 }
@@ -276,7 +287,7 @@ impl Turn<'_> {
             stop: Some(self.stop.flag()),
             is_bound: true,
             hosts: None,
-            peer_delay: self.settings.peer_delay,
+            peer_delay: self.settings.distance.map(|it| it.delay),
             peers_secured: false,
             no_io_uring: None,
         };
@@ -342,8 +353,10 @@ impl Turn<'_> {
         let local = LocalSet::new();
         let found = local.block_on(runtime, self.endpoints(targets, tls));
         let (leader, options) = found.map_err(named)?;
-        if let Shape::Script(Script::Read(read)) = workload.shape {
-            let filled = local.block_on(runtime, read.stock().fill(targets));
+        if let Shape::Script(script) = workload.shape
+            && let Some(stock) = script.stock()
+        {
+            let filled = local.block_on(runtime, stock.fill(targets));
             filled.map_err(|why| named(why.to_string()))?;
         }
         if let Shape::Kubernetes(nodes) = workload.shape {
@@ -383,8 +396,13 @@ impl Turn<'_> {
         let leader = tokio::time::timeout(START_TIMEOUT, Target::leader(targets)).await;
         let leader = leader.map_err(|_| "the cluster has no leader")?;
         let mut members: Vec<usize> = (0..targets.len()).collect();
-        members.rotate_left((leader + self.round) % targets.len());
-        members.retain(|at| *at == leader || !self.settings.leader_only);
+        let past_leader = match self.settings.only {
+            Some(Role::Leader) => 0,
+            Some(Role::Follower) => 1,
+            None => self.round,
+        };
+        members.rotate_left((leader + past_leader) % targets.len());
+        members.truncate(self.settings.asked());
         let addrs: Vec<_> = members.iter().map(|at| targets[*at].addr()).collect();
         let options = tls.map_or_else(|| options(&addrs), |tls| tls.options(&members));
         Ok((targets[leader].addr(), options))

@@ -13,7 +13,7 @@ use loadgen::session::{Called, Caller, Outcome, Session, Slot, Source};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::requests::{self, Read};
+use crate::requests::{self, Read, Stock, Wide};
 
 /// Outlasts a run, in seconds.
 const TTL: i64 = 86_400;
@@ -21,6 +21,7 @@ const TTL: i64 = 86_400;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Script {
     Read(Read),
+    Wide(Wide),
     /// Locks and unlocks a mutex that no other client wants.
     Mutex,
     /// Grants a lease, puts a key with it, and revokes it.
@@ -28,7 +29,16 @@ pub enum Script {
 }
 
 impl Script {
-    /// Runs in place of the operations of `load`. A read needs its stock filled.
+    /// What must be filled before it runs.
+    pub fn stock(self) -> Option<Stock> {
+        match self {
+            Self::Read(read) => Some(read.stock()),
+            Self::Wide(_) => Some(Wide::STOCK),
+            Self::Mutex | Self::LeaseLife => None,
+        }
+    }
+
+    /// Runs in place of the operations of `load`.
     pub async fn run(
         self,
         load: &Load,
@@ -101,6 +111,13 @@ impl Client {
                 let request = frame(&mut self.buffer, &read.request(self.random.random()));
                 let bytes = channel.count(paths::RANGE, request).await?;
                 check(bytes > read.bytes(), "an answer lacks values")
+            }
+            Script::Wide(wide) => {
+                let request = wide.request(self.number, || self.random.random());
+                let bytes = channel
+                    .count(paths::TXN, frame(&mut self.buffer, &request))
+                    .await?;
+                check(bytes > wide.bytes(), "an answer lacks values")
             }
             Script::Mutex => {
                 let lease = match self.session {

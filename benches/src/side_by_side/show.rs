@@ -90,12 +90,16 @@ fn facts(plan: &Plan) -> Vec<(String, String)> {
         fact("TLS", "mutual, for clients and peers".to_owned());
     }
     if plan.settings.nodes > 1 {
-        let asked = if plan.settings.leader_only {
-            ", only the leader is contacted and measured"
-        } else {
-            ""
-        };
-        fact("Nodes", format!("{}{asked}", plan.settings.nodes));
+        fact("Nodes", plan.settings.nodes.to_string());
+    }
+    if let Some(role) = plan.settings.only {
+        fact("Contacted and measured", format!("only {}", role.name()));
+    }
+    if let Some(distance) = plan.settings.distance {
+        fact(
+            "Round trip between members",
+            format!("{:.2} ms", distance.millis()),
+        );
     }
     fact("Rounds", plan.settings.rounds.to_string());
     if plan.settings.busy_cores > 0 {
@@ -334,6 +338,7 @@ fn json(plan: &Plan, ended: &Ended) -> Value {
         "sides": plan.sides.iter().map(side).collect::<Vec<_>>(),
         "shards": shards(plan),
         "nodes": plan.settings.nodes,
+        "round_trip_ms": plan.settings.distance.map(|it| it.millis()),
         "tls": plan.settings.tls,
         "device": Device::behind(&plan.settings.dir).ok(),
         "rounds": plan.settings.rounds,

@@ -11,7 +11,7 @@ use loadgen::threads::Share;
 
 use super::beside;
 use super::script::Script;
-use crate::requests::{Read, SWAP_BYTES};
+use crate::requests::{Read, SWAP_BYTES, Wide};
 
 pub const VALUE_BYTES: usize = 256;
 /// Number of keys that puts pick from at random.
@@ -19,6 +19,9 @@ pub const PUT_KEYS: u64 = 100_000;
 /// Number of keys that other loads cycle through.
 pub const KEYS: u64 = 10_000;
 pub const RANGE_KEYS: u64 = 1000;
+/// Operations a second of a steady load, and its keys, which are quickly filled at any distance.
+const STEADY_RATE: f64 = 100.0;
+const STEADY_KEYS: u64 = 256;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Workload {
@@ -37,6 +40,8 @@ pub struct Workload {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     Usual,
+    /// A fixed rate, at which requests overlap and the CPUs have time to spare.
+    Steady,
     /// This many watchers on the one prefix, in 100 streams.
     Watchers(u64),
     /// `stoa-loadgen kubernetes` with this many nodes, at its own pace. Latency is that of writes.
@@ -276,6 +281,20 @@ pub const ALL: &[Workload] = &[
         clients: 64,
         bars: &[],
     },
+    steady("get-steady", "linearizable gets", Operation::Get),
+    steady("put-steady", "puts", Operation::Put),
+    steady(
+        "grant-steady",
+        "pairs of a grant and a revoke",
+        Operation::LeaseGrant,
+    ),
+    steady("renew-steady", "lease renewals", Operation::LeaseKeepalive),
+    wide("txn-gets-1", Wide::Gets, 1),
+    wide("txn-gets-64", Wide::Gets, 64),
+    wide("txn-prefixes-1", Wide::Prefixes, 1),
+    wide("txn-prefixes-64", Wide::Prefixes, 64),
+    wide("txn-deletes-1", Wide::Deletes, 1),
+    wide("txn-deletes-256", Wide::Deletes, 256),
     // The rest make the store large, which would show in the memory of any load after them.
     Workload {
         name: "get-2k",
@@ -324,6 +343,34 @@ pub const ALL: &[Workload] = &[
     },
 ];
 
+const fn steady(name: &'static str, about: &'static str, operation: Operation) -> Workload {
+    Workload {
+        name,
+        about,
+        operation,
+        shape: Shape::Steady,
+        conns: 4,
+        clients: 4,
+        bars: &[],
+    }
+}
+
+const fn wide(name: &'static str, wide: Wide, clients: usize) -> Workload {
+    Workload {
+        name,
+        about: match wide {
+            Wide::Gets => "transactions of 128 gets",
+            Wide::Prefixes => "transactions that read 128 prefixes of 5 keys",
+            Wide::Deletes => "transactions that put 8 keys and delete 120 empty prefixes",
+        },
+        operation: Operation::Txn,
+        shape: Shape::Script(Script::Wide(wide)),
+        conns: if clients == 1 { 1 } else { 8 },
+        clients,
+        bars: &[Goal(Disk::Plain, Figure::ServerCpu, 0.4)],
+    }
+}
+
 impl Workload {
     /// The goals on `disk`.
     pub fn bars_on(&self, disk: Disk, setup: Setup) -> impl Iterator<Item = Goal> + '_ {
@@ -333,7 +380,7 @@ impl Workload {
                 let own = CLUSTER.iter().filter(|(name, _)| *name == self.name);
                 own.map(|(_, goal)| *goal).collect()
             }
-            (Setup::BusyHost, Operation::Put) => BUSY_HOST.to_vec(),
+            (Setup::BusyHost, Operation::Put) if self.shape == Shape::Usual => BUSY_HOST.to_vec(),
             (Setup::BusyHost | Setup::WithoutEtcd, _) => Vec::new(),
         };
         bars.into_iter().filter(move |bar| bar.0 == disk)
@@ -352,6 +399,9 @@ impl Workload {
             return format!("{} apiservers", self.clients);
         }
         let (clients, conns) = (self.clients, self.conns_to(nodes));
+        if self.shape == Shape::Steady {
+            return format!("{STEADY_RATE} a second on {conns} connections");
+        }
         let text = format!("{clients} on {conns} connections");
         match clients % conns {
             0 => format!("{text}, {} on each", clients / conns),
@@ -365,12 +415,16 @@ impl Workload {
             _ => (64, 1),
         };
         let (keys, key_space) = match self.operation {
+            _ if self.shape == Shape::Steady => (STEADY_KEYS, Space::Sequential),
             Operation::Put => (PUT_KEYS, Space::Uniform),
             _ => (KEYS, Space::Sequential),
         };
         Load {
             mix: Mix(vec![(self.operation, 1)]),
-            schedule: Schedule::Closed,
+            schedule: match self.shape {
+                Shape::Steady => Schedule::Rate(STEADY_RATE),
+                _ => Schedule::Closed,
+            },
             clients: self.clients,
             conns: self.conns_to(nodes),
             duration,
@@ -386,7 +440,7 @@ impl Workload {
             txn_keys: 4,
             watchers,
             watches_per_stream,
-            lease_ttl: 2,
+            lease_ttl: 60,
             seed,
             check: false,
             threads: 1,
@@ -402,7 +456,7 @@ impl Workload {
 pub fn chosen(disk: Disk, only: &[String]) -> Vec<&'static Workload> {
     let is_chosen = |w: &&Workload| {
         if only.is_empty() {
-            disk == Disk::Plain || w.operation == Operation::Put
+            disk == Disk::Plain || (w.operation, w.shape) == (Operation::Put, Shape::Usual)
         } else {
             only.iter().any(|name| name == w.name)
         }

@@ -315,6 +315,19 @@ impl Accounts {
         role.ok_or(AuthError::RoleNotFound)
     }
 
+    /// # Errors
+    /// `user` may not change users and roles. It is `None` for a caller without credentials.
+    pub fn check_admin(&self, user: Option<&str>) -> Result<(), AuthError> {
+        if !self.is_enabled {
+            return Ok(());
+        }
+        let name = user
+            .filter(|it| !it.is_empty())
+            .ok_or(AuthError::UserEmpty)?;
+        let user = self.users.get(name).ok_or(AuthError::UserNotFound)?;
+        Self::is_root(user).then_some(()).ok_or(AuthError::Denied)
+    }
+
     /// Whether the user has the root role.
     pub(super) fn is_root(user: &User) -> bool {
         user.roles.iter().any(|role| role == ROOT)

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::auth::published::Session;
+use crate::auth::sessions::Session;
 use crate::auth::{Accounts, PermissionKind, Ranges, SharedAuth};
 use crate::error::AuthError;
 use crate::keys::KeyRange;

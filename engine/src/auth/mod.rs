@@ -8,6 +8,7 @@ mod guard;
 mod published;
 mod ranges;
 mod record;
+mod sessions;
 
 pub use accounts::{
     Accounts, Change, NAME_BYTES_MAX, Permission, PermissionKind, ROOT, Role, User,

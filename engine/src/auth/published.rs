@@ -3,61 +3,12 @@
 //! each change and by every other core once afterwards, because [`Guard`](super::Guard) caches the
 //! result.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::auth::sessions::{Session, Sessions};
 use crate::auth::{Accounts, LogIn};
-
-/// Maximum number of live tokens. Each takes about 200 bytes on every node.
-const SESSIONS_MAX: usize = 1 << 18;
-
-/// Minimum interval between renewals of a token. Tokens with a short TTL are renewed more often.
-const RENEWED_EVERY_NS: u64 = 1_000_000_000;
-
-/// The owner and expiry of a login token.
-#[derive(Debug)]
-pub(super) struct Session {
-    pub user: Arc<str>,
-    /// When the token expires; 0 once it is revoked.
-    pub until_ns: AtomicU64,
-}
-
-impl Session {
-    /// Returns whether the token is valid at `now_ns`. If so, it stays valid for about `ttl_ns`.
-    pub fn renew(&self, now_ns: u64, ttl_ns: u64) -> bool {
-        let until = self.until_ns.load(SeqCst);
-        let holds = now_ns < until;
-        // Renew coarsely, or all cores would write to this atomic on every request.
-        let coarse_ns = RENEWED_EVERY_NS.min(ttl_ns / 8);
-        if holds && until < now_ns.saturating_add(ttl_ns - coarse_ns) {
-            let later = now_ns.saturating_add(ttl_ns);
-            // Must not revive a token that was revoked concurrently.
-            let _ = self.until_ns.compare_exchange(until, later, SeqCst, SeqCst);
-        }
-        holds
-    }
-}
-
-#[derive(Debug, Default)]
-struct Sessions {
-    by_token: BTreeMap<Box<str>, Arc<Session>>,
-    /// Table size after the last sweep of expired tokens, and the time of that sweep.
-    left: usize,
-    dropped_ns: u64,
-}
-
-/// Minimum interval between sweeps of a full token table.
-const DROP_EVERY_NS: u64 = 1_000_000_000;
-
-impl Sessions {
-    fn remove_expired(&mut self, now_ns: u64) {
-        let holds = |session: &Session| session.until_ns.load(SeqCst) > now_ns;
-        self.by_token.retain(|_, session| holds(session));
-        self.left = self.by_token.len();
-        self.dropped_ns = now_ns;
-    }
-}
+use crate::limits::TOKENS_MAX;
 
 /// Auth state shared by all cores of a node.
 #[derive(Debug)]
@@ -125,43 +76,18 @@ impl SharedAuth {
 
     /// Registers the token of `login`. Its TTL starts at `now_ns`.
     pub fn log_in(&self, login: &LogIn, now_ns: u64) {
-        let session = Session {
-            user: login.user.as_str().into(),
-            until_ns: AtomicU64::new(now_ns.saturating_add(self.ttl_ns())),
-        };
         let mut sessions = lock(&self.sessions);
-        if sessions.by_token.len() >= (2 * sessions.left).max(1024) {
-            sessions.remove_expired(now_ns);
-        }
-        let token = login.token.as_str().into();
-        sessions.by_token.insert(token, Arc::new(session));
+        sessions.make_room(TOKENS_MAX, now_ns);
+        sessions.insert(login, now_ns.saturating_add(self.ttl_ns()));
     }
 
     /// Revokes the tokens of `user`, or all tokens if the name is empty.
     pub fn log_out(&self, user: &str) {
-        let mut sessions = lock(&self.sessions);
-        sessions.by_token.retain(|_, session| {
-            let stays = !user.is_empty() && *session.user != *user;
-            if !stays {
-                // Cores may still have the token cached.
-                session.until_ns.store(0, SeqCst);
-            }
-            stays
-        });
-    }
-
-    /// Whether the token table can take another login.
-    pub fn has_room(&self, now_ns: u64) -> bool {
-        let mut sessions = lock(&self.sessions);
-        let is_full = |sessions: &Sessions| sessions.by_token.len() >= SESSIONS_MAX;
-        if is_full(&sessions) && now_ns >= sessions.dropped_ns.saturating_add(DROP_EVERY_NS) {
-            sessions.remove_expired(now_ns);
-        }
-        !is_full(&sessions)
+        lock(&self.sessions).revoke_all_of(user);
     }
 
     pub(super) fn session(&self, token: &str) -> Option<Arc<Session>> {
-        lock(&self.sessions).by_token.get(token).cloned()
+        lock(&self.sessions).get(token)
     }
 }
 
@@ -170,20 +96,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn expired_tokens_free_session_slots() {
-        let published = SharedAuth::default();
-        published.set_ttl_ns(10 * DROP_EVERY_NS);
-        for number in 0..SESSIONS_MAX as u64 {
-            let login = LogIn {
-                number,
-                revision: 1,
-                user: "ann".to_owned(),
-                token: number.to_string(),
-            };
-            assert!(published.has_room(DROP_EVERY_NS));
-            published.log_in(&login, DROP_EVERY_NS);
+    fn root_can_log_in_after_a_flood() {
+        let (published, most) = (SharedAuth::default(), TOKENS_MAX as u64);
+        published.set_ttl_ns(10);
+        for number in 0..=most {
+            let user = if number == most { "root" } else { "ann" }.to_owned();
+            published.log_in(
+                &LogIn {
+                    number,
+                    revision: 1,
+                    user,
+                    token: number.to_string(),
+                },
+                1,
+            );
         }
-        assert!(!published.has_room(5 * DROP_EVERY_NS));
-        assert!(published.has_room(11 * DROP_EVERY_NS));
+        let are_valid = [0, 1, most].map(|it| published.session(&it.to_string()).is_some());
+        assert_eq!(are_valid, [false, true, true]);
     }
 }

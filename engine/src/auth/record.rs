@@ -25,7 +25,7 @@ pub enum Record {
 pub struct LogIn {
     /// Total number of logins, including this one.
     pub number: u64,
-    /// The auth revision at which the password was checked.
+    /// The auth revision at which the user has the password that was checked.
     pub revision: u64,
     pub user: String,
     /// The token issued to the user.

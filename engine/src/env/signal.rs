@@ -3,14 +3,15 @@
 //! arrives before the task waits.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
 /// An async condition variable for the tasks of one core.
 #[derive(Default)]
 pub struct Signal {
-    /// Wakers, sorted by their increasing entry id.
-    waiting: RefCell<Vec<(u64, Waker)>>,
+    /// Wakers, sorted by their increasing entry id. Calls mostly end in the order of their start.
+    waiting: RefCell<VecDeque<(u64, Waker)>>,
     last_entry: Cell<u64>,
 }
 
@@ -28,7 +29,7 @@ impl Waiting<'_> {
             Err(_) => {
                 self.entry = self.signal.last_entry.get() + 1;
                 self.signal.last_entry.set(self.entry);
-                waiting.push((self.entry, waker.clone()));
+                waiting.push_back((self.entry, waker.clone()));
             }
         }
     }
@@ -47,7 +48,7 @@ impl Drop for Waiting<'_> {
 
 /// Empties a list of waiters and keeps its memory. It is not borrowed meanwhile, because waking may
 /// drop a task that owns other waiters.
-pub(super) fn drain_each<T>(list: &RefCell<Vec<T>>, wake: impl FnMut(T)) {
+pub(super) fn drain_each<T>(list: &RefCell<VecDeque<T>>, wake: impl FnMut(T)) {
     if list.borrow().is_empty() {
         return;
     }
@@ -69,7 +70,7 @@ impl Signal {
         let mut waiting = self.waiting.borrow_mut();
         if !waiting.iter().any(|(_, known)| known.will_wake(waker)) {
             self.last_entry.update(|last| last + 1);
-            waiting.push((self.last_entry.get(), waker.clone()));
+            waiting.push_back((self.last_entry.get(), waker.clone()));
         }
     }
 

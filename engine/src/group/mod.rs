@@ -2,7 +2,7 @@
 //! a log in the WAL and a network, and passes committed entries to the shard.
 //!
 //! These workarounds hold for openraft 0.10.2. Check them, and the shortcuts in `commits`,
-//! `confirm`, `machine` and `pipeline`, at each update.
+//! `machine`, `pipeline` and `read_quorum`, at each update.
 //!
 //! - Its leader never steps down, so ours votes for nobody in the next term.
 //! - After a failed transfer it takes no more writes in that term, so we send the request.
@@ -19,7 +19,7 @@ mod calls;
 mod client;
 pub mod codec;
 mod commits;
-mod confirm;
+pub mod distance;
 mod entries;
 mod inbound;
 pub mod lane_access;
@@ -32,6 +32,7 @@ mod owner;
 mod pipeline;
 mod propose;
 pub mod raft;
+mod read_quorum;
 pub mod recovered;
 mod stall;
 mod storage;
@@ -52,7 +53,7 @@ use thiserror::Error as ThisError;
 
 use self::calls::Calls;
 use self::client::Clients;
-use self::confirm::Rounds;
+use self::distance::Distance;
 use self::inbound::Inbound;
 use self::lane_access::LaneAccess;
 use self::log_store::LogStore;
@@ -70,6 +71,7 @@ use crate::ids::GroupId;
 use crate::wal::WalError;
 
 pub use owner::Owner;
+pub use read_quorum::ReadQuorum;
 pub use stall::{Delivery, DeliveryWatch, Stall};
 pub use types::Timing;
 
@@ -114,7 +116,6 @@ struct State {
     apply_step_bytes: usize,
     cache_bytes: usize,
     inbound: Inbound,
-    rounds: Rounds,
     takeover: Takeover,
     stall: StallWatch,
 }
@@ -183,6 +184,7 @@ impl Group {
                     log: log.clone(),
                     sponsor: Cell::default(),
                     answered: RefCell::default(),
+                    round_trips: RefCell::default(),
                     voters_ends: RefCell::default(),
                     withheld: RefCell::default(),
                     refused_in: Cell::default(),
@@ -195,7 +197,6 @@ impl Group {
                 apply_step_bytes: start.apply_step_bytes,
                 cache_bytes: start.cache_bytes,
                 inbound: Inbound::new(start.unapplied_bytes_max),
-                rounds: Rounds::default(),
                 takeover: Takeover::default(),
                 stall: StallWatch::default(),
             }
@@ -282,6 +283,14 @@ impl Group {
         (committed && leader_id.member == self.0.member).then_some(leader_id.term)
     }
 
+    /// The term in which this node follows `leader`, if it does. It has voted in no later one,
+    /// which a member that has lost its disk cannot say.
+    pub fn followed_term(&self, leader: u64) -> Option<u64> {
+        let ballot = self.ballot();
+        let follows = ballot.committed && ballot.leader_id.member == leader;
+        (follows && self.0.owner.is_whole()).then_some(ballot.leader_id.term)
+    }
+
     /// `None` while a group above 0 has not logged a membership. Group 0 always has one.
     pub fn membership(&self) -> Option<Membership> {
         self.0.log.entries().membership(self.0.committed.get())
@@ -323,6 +332,22 @@ impl Group {
         let answered = self.0.network.answered.borrow();
         let recent = answered.iter().filter(|(_, sent_at)| **sent_at >= since);
         recent.map(|(member, _)| *member).collect()
+    }
+
+    /// How far away those members are. `None` unless they make a quorum.
+    pub fn distance(&self, since: Instant) -> Option<Distance> {
+        let (state, measured) = (&self.0, self.0.network.round_trips.borrow());
+        let answering = self.answered_since(since).into_iter();
+        let others = answering.filter_map(|id| Some((id, measured.get(&id)?.get()?)));
+        let all: BTreeMap<u64, Duration> = others.chain([(state.member, Duration::ZERO)]).collect();
+        let members = self.membership()?.logged;
+        let has_quorum = |most: &&Duration| {
+            members.has_majority(|id| all.get(&id).is_some_and(|it| it <= *most))
+        };
+        Some(Distance {
+            quorum: *all.values().filter(has_quorum).min()?,
+            farthest: *all.values().max()?,
+        })
     }
 
     /// The last entry that each other member has acknowledged. Empty unless this node leads.

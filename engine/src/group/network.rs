@@ -9,6 +9,7 @@ use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::ConflictHint;
 
 use super::calls::Calls;
+use super::distance::RoundTrip;
 use super::log_store::LogStore;
 use super::owner::Owner;
 use super::raft::Types;
@@ -23,6 +24,8 @@ pub(super) struct Network {
     pub sponsor: Cell<Option<u64>>,
     /// For each member that has all its data, when the last heartbeat that it answered was sent.
     pub answered: RefCell<BTreeMap<u64, Instant>>,
+    /// How long each member takes to answer a heartbeat.
+    pub round_trips: RefCell<BTreeMap<u64, RoundTrip>>,
     /// The term in which each member last voted for this one, and the end of its log then.
     pub voters_ends: RefCell<BTreeMap<u64, (u64, LogId)>>,
     /// The acknowledgements that openraft has not been given yet, by member.

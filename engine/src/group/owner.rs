@@ -34,6 +34,9 @@ pub trait Owner: 'static {
     /// Whether there is a large backlog of messages to `member`.
     fn is_congested(&self, member: u64) -> bool;
 
+    /// Whether any member is [far](super::distance::FAR) from this node, which leads.
+    fn has_far_member(&self) -> bool;
+
     /// Reports a fatal error. The node must stop.
     fn fail(&self, error: Error);
 }

@@ -108,13 +108,13 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
     }
 
     /// Whether the next request could only announce a commit. That goes with the next entries, or
-    /// after the last answer in a message that needs none.
+    /// in a message that needs no answer.
     fn may_defer(&self) -> bool {
-        let sent = self
-            .unanswered
-            .back()
-            .map_or(self.matched, |sent| sent.last);
-        self.is_drained && !self.is_quiet && sent == self.network.log.last()
+        self.is_drained && !self.is_quiet && self.last_sent() == self.network.log.last()
+    }
+
+    fn last_sent(&self) -> Option<LogId> {
+        (self.unanswered.back()).map_or(self.matched, |sent| sent.last)
     }
 
     /// Whether a tick would find nothing to do.
@@ -157,7 +157,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
                 last,
                 bytes,
             });
-            self.announced = head.committed;
+            self.announced = self.announced.max(head.committed.min(last));
             self.send(head, entries);
         }
         None
@@ -180,14 +180,19 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
         self.unanswered.is_empty() && self.matched.is_some()
     }
 
-    /// Tells a member that has answered everything of further commits, as they are applied here.
+    /// Tells the member of further commits, as they are applied here. A near member is told only
+    /// once it has answered everything, which saves messages. For a far one that would add up to a
+    /// round trip to its clients' calls.
     fn announce(&mut self, cx: &Context<'_>) {
+        let Network { log, owner, .. } = &*self.network;
+        let is_due = self.is_in_step() || (self.matched.is_some() && owner.has_far_member());
         // The log of a deposed leader may hold other entries than it has sent.
-        if !self.is_in_step() || !self.network.is_leading(self.term) {
+        if !is_due || !self.network.is_leading(self.term) {
             return;
         }
-        let Network { log, owner, .. } = &*self.network;
-        let (term, after, committed) = (self.term, self.matched, log.decided().min(log.applied()));
+        let (term, sent) = (self.term, self.last_sent());
+        let committed = log.decided().min(log.applied()).min(sent);
+        let after = self.matched.max(committed);
         if committed > self.announced {
             self.announced = committed;
             // If it is lost, the member asks for a heartbeat.
@@ -200,7 +205,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
                 }),
             );
         }
-        if committed < after {
+        if committed < sent {
             log.advanced().wake_next(cx.waker());
         }
     }

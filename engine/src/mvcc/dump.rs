@@ -5,7 +5,7 @@
 //! For revision R and compaction revision C, the dump has every version above C up to R, plus each
 //! key's newest version at or below C, unless that is a delete below C.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::hash::stored_fields;
 use super::history::Change;
@@ -48,6 +48,8 @@ pub struct DumpWalk {
     next: Revision,
     /// The next records to return, in revision order.
     queue: VecDeque<Change>,
+    /// The leases that the gathered keys have at the dump's revision.
+    pub leases: BTreeSet<i64>,
 }
 
 impl DumpWalk {
@@ -60,6 +62,7 @@ impl DumpWalk {
             old: Merged::new(true),
             next: Revision::default(),
             queue: VecDeque::new(),
+            leases: BTreeSet::new(),
         }
     }
 
@@ -67,11 +70,10 @@ impl DumpWalk {
     /// `after`. Returns the last key visited if more remain.
     pub fn gather(&mut self, index: &Index, after: Option<&[u8]>, count: usize) -> Option<Key> {
         let compacted = self.compacted;
-        if compacted <= 0 {
-            return None;
-        }
         let mut part = Vec::new();
         let last = index.seek_entries(after, count, |id, _, entry| {
+            let lease = entry.at(self.at).map(|version| version.lease);
+            self.leases.extend(lease.filter(|lease| *lease != 0));
             let newest = entry.versions_upto(compacted).last();
             if let Some(version) = newest
                 && (!version.is_delete() || version.main() == compacted)

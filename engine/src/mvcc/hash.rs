@@ -106,7 +106,7 @@ impl HashWalk {
     /// first is not, the slots of the next ones are appended to `missing`.
     ///
     /// # Errors
-    /// `Compacted` if a compaction has overtaken the walk.
+    /// `Compacted` if a later compaction than the hash's may have dropped some of its records.
     pub fn step<B: AsRef<[u8]>>(
         &mut self,
         index: &Index,
@@ -116,7 +116,7 @@ impl HashWalk {
     ) -> Result<Step, Error> {
         if let Phase::Gather(after) = &mut self.phase {
             // A negative revision includes no records, so compaction cannot affect it.
-            if self.ask.rev >= 0 && index.compacted() > self.ask.rev {
+            if self.ask.rev >= 0 && index.compacted() > self.ask.compacted {
                 return Err(Error::Compacted);
             }
             let after = after.take();

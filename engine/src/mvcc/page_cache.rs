@@ -138,6 +138,11 @@ impl PageCache {
         entry.pins += 1;
     }
 
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn pinned(&self) -> usize {
+        self.entries.values().filter(|it| it.pins > 0).count()
+    }
+
     /// Releases one pin. Does nothing if the page has since been removed.
     pub(crate) fn unpin(&mut self, id: PageId) {
         let Some(entry) = self.entries.get_mut(&id) else {

@@ -33,6 +33,15 @@ impl Run {
         }
     }
 
+    pub fn of_entries(entries: &[&[u8]]) -> Self {
+        let mut run = Self {
+            bytes: Vec::with_capacity(entries.iter().map(|it| it.len()).sum()),
+            ends: Vec::with_capacity(entries.len()),
+        };
+        entries.iter().for_each(|entry| run.push_entry(entry));
+        run
+    }
+
     /// Appends a pair. As in etcd, one without its value has no lease either.
     #[inline]
     pub fn push(&mut self, [prefix, suffix]: [&[u8]; 2], version: &Version, value: Option<&[u8]>) {
@@ -114,7 +123,7 @@ pub enum Step {
     Missing,
 }
 
-pub(super) fn fields<'a>(key: &'a [u8], version: &Version, value: &'a [u8]) -> KvFields<'a> {
+pub(crate) fn fields<'a>(key: &'a [u8], version: &Version, value: &'a [u8]) -> KvFields<'a> {
     KvFields {
         key,
         create_revision: version.create_revision,

@@ -2,100 +2,20 @@
 //! leases on each of them. Any other write takes a claim only to wait for such a one. A claim is
 //! granted once no earlier one conflicts with it.
 
+mod footprint;
+
 use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry as MapEntry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
 use crate::error::Error;
-use crate::keys::KeyRange;
-use crate::node::request::{Op, PutRequest, TxnRequest};
+use crate::keys::{IntervalId, Intervals, KeyRange};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
-    Read,
-    Write,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Resource {
-    /// From the first key up to the second, if there is one.
-    Span(Bytes, Option<Bytes>),
-    /// A put reads its lease, and a revoke writes it.
-    Lease(i64),
-    Key(Bytes),
-}
-
-impl From<&KeyRange> for Resource {
-    fn from(range: &KeyRange) -> Self {
-        match range {
-            KeyRange::One(key) => Self::Key(key.clone()),
-            _ => Self::Span(range.start().clone(), range.end().cloned()),
-        }
-    }
-}
-
-impl Resource {
-    /// Whether this is a span with a key of `other`.
-    fn reaches(&self, other: &Self) -> bool {
-        let is_below = |key: &Bytes, end: &Option<Bytes>| end.as_ref().is_none_or(|end| key < end);
-        match (self, other) {
-            (Self::Span(start, end), Self::Key(key)) => start <= key && is_below(key, end),
-            (Self::Span(start, end), Self::Span(from, to)) => {
-                is_below(from, end) && is_below(start, to)
-            }
-            _ => false,
-        }
-    }
-}
-
-/// All that a write may read or change.
-#[derive(Clone, Debug, Default)]
-pub struct Footprint(pub Vec<(Resource, Access)>);
-
-impl Footprint {
-    pub fn of_put(put: &PutRequest) -> Self {
-        let mut footprint = Self::default();
-        footprint.add_put(put);
-        footprint
-    }
-
-    /// Covers both branches.
-    pub fn of_txn(txn: &TxnRequest) -> Self {
-        let mut footprint = Self::default();
-        footprint.add_txn(txn);
-        footprint
-    }
-
-    fn add_put(&mut self, put: &PutRequest) {
-        self.0.push((Resource::Key(put.key.clone()), Access::Write));
-        if put.lease != 0 {
-            self.0.push((Resource::Lease(put.lease), Access::Read));
-        }
-    }
-
-    fn add_txn(&mut self, txn: &TxnRequest) {
-        self.0.extend(
-            txn.compare
-                .iter()
-                .map(|it| (Resource::from(&it.range), Access::Read)),
-        );
-        for op in txn.success.iter().chain(&txn.failure) {
-            match op {
-                Op::Range(request) => self.0.push(((&request.range).into(), Access::Read)),
-                Op::Put(request) => self.add_put(request),
-                Op::Delete { request, .. } => self.0.push(((&request.range).into(), Access::Write)),
-                Op::Txn(inner) => self.add_txn(inner),
-                Op::Refused(_) => {}
-            }
-        }
-    }
-}
+pub use footprint::{Access, Footprint, Resource};
 
 /// Clones share the table.
 #[derive(Clone, Default)]
@@ -114,8 +34,19 @@ impl Claims {
     /// `None` if a write with this footprint may be evaluated and staged now, without yielding.
     pub fn claim_if_taken(&self, footprint: impl FnOnce() -> Footprint) -> Option<Claim> {
         let footprint = (!self.0.borrow().entries.is_empty()).then(footprint)?;
-        self.0.borrow().blocker(&footprint, u64::MAX)?;
+        footprint.0.iter().find_map(|(resource, access)| {
+            let queues = &self.0.borrow().queues;
+            match resource {
+                Resource::Keys(range) => queues.on_keys(range, *access, u64::MAX),
+                Resource::Lease(id) => queues.on_lease(*id, *access, u64::MAX),
+            }
+        })?;
         Some(self.claim(footprint))
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub fn count(&self) -> usize {
+        self.0.borrow().entries.len()
     }
 
     /// Fails the claims that wait, so that their writes can go to the next leader.
@@ -138,6 +69,15 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
+    /// Whether this claim is for writing `key`, and no earlier one concerns that.
+    pub fn may_write(&self, key: &Bytes) -> bool {
+        let (queues, key) = (&self.claims.0.borrow().queues, KeyRange::One(key.clone()));
+        queues.on_keys(&key, Access::Write, self.number).is_none()
+            && queues
+                .on_keys(&key, Access::Read, self.number + 1)
+                .is_some()
+    }
+
     /// # Errors
     /// The leadership ended first, or the claim was released.
     pub fn granted(&self) -> impl Future<Output = Result<(), Error>> + use<> {
@@ -168,12 +108,13 @@ impl Drop for Claim {
 struct Table {
     last_number: u64,
     entries: BTreeMap<u64, Entry>,
-    /// The claims on each resource, oldest first.
-    queues: BTreeMap<Resource, SmallVec<[(u64, Access); 2]>>,
+    queues: Queues,
 }
 
 struct Entry {
-    footprint: Footprint,
+    places: Vec<(Place, Access)>,
+    /// No earlier claim conflicts with so many of `places`, or ever will.
+    free: usize,
     /// `None` while it waits.
     is_granted: Option<bool>,
     waker: Option<Waker>,
@@ -192,14 +133,10 @@ impl Table {
     fn add(&mut self, footprint: Footprint) -> u64 {
         self.last_number += 1;
         let number = self.last_number;
-        for (resource, access) in &footprint.0 {
-            self.queues
-                .entry(resource.clone())
-                .or_default()
-                .push((number, *access));
-        }
+        let queue = |(resource, access)| (self.queues.add(resource, access, number), access);
         let entry = Entry {
-            footprint,
+            places: footprint.0.into_iter().map(queue).collect(),
+            free: 0,
             is_granted: None,
             waker: None,
             blocks: Vec::new(),
@@ -214,51 +151,100 @@ impl Table {
             .entries
             .remove(&number)
             .expect("a claim is released once");
-        for (resource, _) in entry.footprint.0 {
-            let MapEntry::Occupied(mut queue) = self.queues.entry(resource) else {
-                unreachable!("a claim is queued for all of its footprint");
-            };
-            let at = queue.get().partition_point(|it| it.0 < number);
-            assert_eq!(queue.get_mut().remove(at).0, number, "queues are in order");
-            if queue.get().is_empty() {
-                queue.remove();
-            }
+        for place in entry.places {
+            self.queues.remove(place, number);
         }
+        assert!(
+            !self.entries.is_empty() || self.queues.is_empty(),
+            "a claim leaves nothing behind"
+        );
         let granted = entry.blocks.into_iter().filter_map(|it| self.try_grant(it));
         granted.chain(entry.waker).collect()
     }
 
+    /// Otherwise the claim waits for one of those in its way, taken at random. So of n claims on a
+    /// busy key, each is looked at about log n times.
     fn try_grant(&mut self, number: u64) -> Option<Waker> {
-        let Some(blocker) = self.blocker(&self.entries.get(&number)?.footprint, number) else {
-            return self.entries.get_mut(&number)?.decide(true);
-        };
-        let blocker = self.entries.get_mut(&blocker).expect("it is queued");
-        blocker.blocks.push(number);
-        None
+        let entry = self
+            .entries
+            .get_mut(&number)
+            .filter(|it| it.is_granted.is_none())?;
+        let blocker = |place: &(Place, Access)| self.queues.blocker(*place, number);
+        while let Some(place) = entry.places.get(entry.free) {
+            if let Some(blocker) = blocker(place) {
+                assert!(blocker < number, "a claim waits only for earlier ones");
+                let blocker = self.entries.get_mut(&blocker).expect("it is queued");
+                blocker.blocks.push(number);
+                return None;
+            }
+            entry.free += 1;
+        }
+        debug_assert_eq!(
+            entry.places.iter().find_map(blocker),
+            None,
+            "granted claims never conflict"
+        );
+        entry.decide(true)
+    }
+}
+
+/// The numbers of the claims, by what they claim.
+#[derive(Default)]
+struct Queues {
+    /// By access.
+    keys: [Intervals; 2],
+    leases: BTreeSet<(i64, Access, u64)>,
+}
+
+/// A resource in the [`Queues`].
+#[derive(Clone, Copy)]
+enum Place {
+    Keys(IntervalId),
+    Lease(i64),
+}
+
+impl Queues {
+    fn add(&mut self, resource: Resource, access: Access, number: u64) -> Place {
+        match resource {
+            Resource::Keys(range) => Place::Keys(self.keys[access as usize].insert(range, number)),
+            Resource::Lease(id) => {
+                self.leases.insert((id, access, number));
+                Place::Lease(id)
+            }
+        }
     }
 
-    /// The latest claim before `number` that conflicts. Waiting for that one, claims on a busy key
-    /// form a chain, and a release looks at few.
-    fn blocker(&self, footprint: &Footprint, number: u64) -> Option<u64> {
-        let of_resource = |(resource, access): &(Resource, Access)| {
-            let spans = self
-                .queues
-                .iter()
-                .take_while(|(it, _)| matches!(it, Resource::Span(..)));
-            let spans = spans.filter(|(span, _)| span.reaches(resource));
-            let others = match resource {
-                Resource::Span(start, _) => self.queues.range(Resource::Key(start.clone())..),
-                _ => self.queues.range(resource..),
-            };
-            let others = others.take_while(|(it, _)| *it == resource || resource.reaches(it));
-            let latest = spans.chain(others).filter_map(|(_, queue)| {
-                let mut earlier = queue[..queue.partition_point(|it| it.0 < number)].iter();
-                earlier.rfind(|it| it.1 == Access::Write || *access == Access::Write)
-            });
-            latest.map(|it| it.0).max()
-        };
-        footprint.0.iter().filter_map(of_resource).max()
+    fn remove(&mut self, (place, access): (Place, Access), number: u64) {
+        match place {
+            Place::Keys(id) => self.keys[access as usize].remove(id),
+            Place::Lease(id) => _ = self.leases.remove(&(id, access, number)),
+        }
     }
+
+    fn is_empty(&self) -> bool {
+        self.keys.iter().all(Intervals::is_empty) && self.leases.is_empty()
+    }
+
+    /// A claim before `number` that conflicts.
+    fn blocker(&self, (place, access): (Place, Access), number: u64) -> Option<u64> {
+        match place {
+            Place::Keys(id) => self.on_keys(self.keys[access as usize].range(id), access, number),
+            Place::Lease(id) => self.on_lease(id, access, number),
+        }
+    }
+
+    fn on_keys(&self, range: &KeyRange, access: Access, before: u64) -> Option<u64> {
+        conflicting(access).find_map(|other| self.keys[other as usize].overlap(range, before))
+    }
+
+    fn on_lease(&self, id: i64, access: Access, before: u64) -> Option<u64> {
+        let earlier = |other| self.leases.range((id, other, 0)..(id, other, before));
+        conflicting(access).find_map(|other| Some(earlier(other).next_back()?.2))
+    }
+}
+
+fn conflicting(access: Access) -> impl Iterator<Item = Access> {
+    std::iter::once(Access::Write).chain((access == Access::Write).then_some(Access::Read))
 }
 
 #[cfg(test)]

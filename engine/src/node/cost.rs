@@ -10,7 +10,7 @@ use crate::env::Disk;
 use crate::error::{Error, check_response_size};
 use crate::keys::KeyRange;
 use crate::limits::{HEAVY_BYTES, READ_TURN_BYTES, READ_TURN_KEYS};
-use crate::node::request::{DeleteRequest, Op, RangeRequest, ReadStrategy, SortTarget, TxnRequest};
+use crate::node::request::{RangeRequest, ReadStrategy, SortTarget};
 use crate::node::store::Store;
 
 /// Approximate memory per pair, excluding its key and value.
@@ -38,6 +38,11 @@ impl ReadCost {
     /// The cost of one pair in a response.
     pub(crate) fn of_pair(key_bytes: u64, value_bytes: u64) -> Self {
         Self(PAIR_BYTES + key_bytes + value_bytes)
+    }
+
+    /// The cost of `count` pairs, whose keys and values have `bytes` in all.
+    pub(crate) fn of_pairs(count: usize, bytes: u64) -> Self {
+        Self(PAIR_BYTES * count as u64 + bytes)
     }
 
     /// Estimates a range on one of the `shards` that have its keys: the picks, plus twice its part
@@ -69,6 +74,14 @@ impl ReadCost {
         Self(picks * (PICK_BYTES + store.index.mean_key_bytes()) + kept * 2 * pair.0)
     }
 
+    /// Estimates one shard's keys of a lease. Too many to count in a turn cost [`Self::TURN`].
+    pub(crate) fn of_lease<D: Disk>(store: &Store<D>, lease: i64) -> Self {
+        let mut lengths = store.index.attached_key_lengths(lease);
+        let counted = lengths.by_ref().take(READ_TURN_KEYS);
+        let cost: Self = counted.map(|len| Self::of_pair(len as u64, 0)).sum();
+        lengths.next().map_or(cost, |_| cost.max(Self::TURN))
+    }
+
     /// Estimates HashKV over `live_bytes` of data, which needs a record of a few bytes per version.
     pub(crate) fn of_hash(live_bytes: u64) -> Self {
         Self((live_bytes / 8).min(HEAVY_BYTES / 2))
@@ -85,6 +98,11 @@ impl ReadCost {
 
     pub(crate) fn needs_permit(self) -> bool {
         self > Self::TURN
+    }
+
+    /// One of so many equal parts.
+    pub(crate) fn divided(self, parts: usize) -> Self {
+        Self(self.0 / parts.max(1) as u64)
     }
 
     /// Twice as much, for the next attempt. Doubling keeps the retries few.
@@ -120,31 +138,8 @@ impl Sum for ReadCost {
     }
 }
 
-/// The potentially large reads in both branches of a transaction.
-pub(crate) fn large_reads_of_txn(request: &TxnRequest) -> Vec<RangeRequest> {
-    let mut reads = Vec::new();
-    gather(request, &mut reads);
-    reads
-}
-
-fn gather(request: &TxnRequest, reads: &mut Vec<RangeRequest>) {
-    for op in request.success.iter().chain(&request.failure) {
-        match op {
-            Op::Range(range) if may_be_large(range) => reads.push(range.clone()),
-            Op::Delete { request, .. } => reads.extend(large_read_of_delete(request)),
-            Op::Txn(inner) => gather(inner, reads),
-            Op::Range(_) | Op::Put(_) | Op::Refused(_) => {}
-        }
-    }
-}
-
-/// The read implied by a delete's `prev_kv`, if it may be large.
-fn large_read_of_delete(request: &DeleteRequest) -> Option<RangeRequest> {
-    let all = RangeRequest::all(request.range.clone());
-    (request.prev_kv && may_be_large(&all)).then_some(all)
-}
-
-fn may_be_large(request: &RangeRequest) -> bool {
+/// Whether a read within a write is worth an estimate.
+pub(crate) fn may_be_large(request: &RangeRequest) -> bool {
     // Reads with a small limit, such as those of locks, need no estimate.
     let few = 1..=READ_TURN_KEYS / 64;
     let is_one = matches!(request.range, KeyRange::One(_));

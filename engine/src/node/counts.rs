@@ -47,8 +47,6 @@ pub struct Counts {
     pub puts: Cell<u64>,
     /// Values that were loaded for ranges.
     pub values_read: Cell<u64>,
-    /// Keys and versions that were looked at for watchers that are behind.
-    pub history_visited: Cell<u64>,
     /// Keys deleted.
     pub deletes: Cell<u64>,
     /// Bytes of keys and values put.

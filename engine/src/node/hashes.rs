@@ -4,13 +4,34 @@
 use crate::env::Env;
 use crate::error::Error;
 use crate::limits::HASHED_COMPACTION_BYTES_MAX;
-use crate::mvcc::hash::HashFold;
+use crate::mvcc::hash::{HashFold, HashParams};
 use crate::node::counts::Sample;
 use crate::node::message::{HashKeeps, HashKv, HashShard};
 use crate::node::shards::Shards;
 
 /// Hash records folded between two yields.
 const HASH_FOLD: usize = 4096;
+
+/// A client's hash fails once compactions have interrupted it this often.
+const ATTEMPTS_MAX: usize = 8;
+
+/// Computes a client's hash at `revision`, or for 0 at the settled one.
+pub(crate) async fn for_client<E: Env>(shards: &Shards<E>, revision: i64) -> Result<HashKv, Error> {
+    for _ in 0..ATTEMPTS_MAX {
+        let current = shards.context.order.settled();
+        let wanted = if revision == 0 { current } else { revision };
+        match at(shards, wanted, false).await {
+            Err(Error::Compacted) => {}
+            hash => {
+                return Ok(HashKv {
+                    revision: current,
+                    ..hash?
+                });
+            }
+        }
+    }
+    Err(Error::Compacted)
+}
 
 /// Computes the hash that etcd takes while compacting at `revision`. Must run before the sweep.
 /// Returns `None` for large stores, where a full scan for this rarely requested hash would slow
@@ -25,29 +46,25 @@ pub(crate) async fn before_compaction<E: Env>(shards: &Shards<E>, revision: i64)
 }
 
 /// Leaves the result's `revision` at 0. `compacting` selects the hash taken during a compaction
-/// at `at`.
-pub(crate) async fn at<E: Env>(
-    shards: &Shards<E>,
-    at: i64,
-    compacting: bool,
-) -> Result<HashKv, Error> {
+/// at `at`. Fails with `Compacted` if any compaction gets in its way.
+async fn at<E: Env>(shards: &Shards<E>, at: i64, compacting: bool) -> Result<HashKv, Error> {
     let (counts, clock) = (&shards.context.counts, &*shards.context.clock);
     let began_ns = clock.now_ns();
     let hash_revision = at;
     // A negative revision hashes an empty record set, as in etcd.
     let at = at.max(-1);
-    let keeps = shards.ask_all(|| HashKeeps { at, compacting }).await?;
-    let keep_any = keeps.into_iter().any(|keeps| keeps);
-    // A compaction at 0 removes nothing but is still reported.
-    let mut compacted = shards.context.order.compacted().min(0);
-    let mut records = Vec::new();
-    for share in shards.ask_all(|| HashShard { at, keep_any }).await? {
-        if share.compacted > 0 {
-            compacted = compacted.max(share.compacted);
-        }
-        records.push(share.records);
+    // The shards begin a compaction one by one, after this is raised.
+    let compacted = shards.context.order.compacted();
+    if (0..compacted).contains(&at) {
+        return Err(Error::Compacted);
     }
-    let mut fold = HashFold::new(records);
+    let keeps = shards.ask_all(|| HashKeeps { at, compacting }).await?;
+    let params = HashParams {
+        rev: at,
+        compacted: compacted.max(0),
+        keep_any: keeps.contains(&true),
+    };
+    let mut fold = HashFold::new(shards.ask_all(|| HashShard(params)).await?);
     let hash = loop {
         match fold.step(HASH_FOLD) {
             Some(hash) => break hash,

@@ -1,12 +1,20 @@
 //! Per-core limits on the number and size of in-flight requests. Capacity is reserved before a
 //! request is sent and released with its response, even if the caller has gone away.
+//!
+//! The last request slots are a reserve, of which one connection gets only a share. Until those are
+//! needed, nothing is counted by connection.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
-use crate::error::Error;
+use crate::error::{Error, Limit};
 use crate::limits::{CORE_REQUEST_BYTES_MIN, CORE_REQUESTS_MAX, NODE_REQUEST_BYTES};
+use crate::node::connection::ConnectionId;
+
+/// The reserve is 1/N of the slots. A connection may take of it up to 1/N of what is still free.
+const RESERVE_PARTS: usize = 8;
 
 /// Limits on a core's in-flight requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +42,8 @@ pub struct Load {
     max: LoadMax,
     requests: Cell<usize>,
     bytes: Cell<usize>,
+    /// The slots that each connection has from the reserve.
+    shares: RefCell<BTreeMap<ConnectionId, usize>>,
 }
 
 impl Load {
@@ -42,6 +52,7 @@ impl Load {
             max,
             requests: Cell::new(0),
             bytes: Cell::new(0),
+            shares: RefCell::default(),
         })
     }
 
@@ -58,16 +69,34 @@ impl Load {
         if requests > self.max.requests || (self.bytes.get() > 0 && all > self.max.bytes) {
             return Err(Error::TooManyRequests);
         }
+        let share_of = self.take_share()?;
         self.requests.set(requests);
         self.bytes.set(all);
         Ok(Some(LoadReservation {
             load: self.clone(),
             bytes,
+            share_of,
         }))
     }
 
+    /// Returns the connection that is charged, if the next slot is one of the reserve.
+    fn take_share(&self) -> Result<Option<ConnectionId>, Limit> {
+        let free = self.max.requests - self.requests.get();
+        let is_short = free <= self.max.requests / RESERVE_PARTS;
+        let Some(connection) = is_short.then(ConnectionId::current).flatten() else {
+            return Ok(None);
+        };
+        let mut shares = self.shares.borrow_mut();
+        let share = shares.entry(connection).or_default();
+        if *share > free / RESERVE_PARTS {
+            return Err(Limit::ConnectionRequests);
+        }
+        *share += 1;
+        Ok(Some(connection))
+    }
+
     /// Number of requests holding a reservation.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     pub fn requests(&self) -> usize {
         self.requests.get()
     }
@@ -77,12 +106,21 @@ impl Load {
 pub struct LoadReservation {
     load: Rc<Load>,
     bytes: usize,
+    share_of: Option<ConnectionId>,
 }
 
 impl Drop for LoadReservation {
     fn drop(&mut self) {
         self.load.requests.set(self.load.requests.get() - 1);
         self.load.bytes.set(self.load.bytes.get() - self.bytes);
+        if let Some(connection) = &self.share_of {
+            let mut shares = self.load.shares.borrow_mut();
+            let share = shares.get_mut(connection).expect("it has this slot");
+            *share -= 1;
+            if *share == 0 {
+                shares.remove(connection);
+            }
+        }
     }
 }
 

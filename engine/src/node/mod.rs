@@ -7,6 +7,7 @@
 //!   leader, and `membership`, `checkpoints`, `compaction`, `hash_checks` and `permits`
 //! - `install` holds the files of a checkpoint that is copied from another member
 //! - `read` and `write` run ranges and transactions on the shards that may have their keys
+//! - `confirmation` makes sure of the leader before a read, a renewal or a refusal is answered
 //! - [`shard`] stages one shard's writes, replicates them through its Raft group, applies them,
 //!   and does its background work
 //! - [`context`] holds responses and watch events until their revision is settled
@@ -21,6 +22,8 @@ pub mod check;
 pub(crate) mod checkpoints;
 pub(crate) mod claims;
 pub(crate) mod compaction;
+pub(crate) mod confirmation;
+pub mod connection;
 pub mod context;
 pub mod core;
 pub mod cost;
@@ -56,7 +59,7 @@ pub(crate) mod steps;
 pub(crate) mod store;
 pub(crate) mod task;
 pub mod transfers;
-pub(crate) mod txn;
+pub mod txn;
 pub mod wait;
 pub(crate) mod watching;
 pub(crate) mod write;

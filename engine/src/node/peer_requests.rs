@@ -1,4 +1,4 @@
-//! Matches the answers of other members with core 0's requests.
+//! Matches the answers of other members with a core's requests.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -65,6 +65,18 @@ impl<A> Replies<A> {
         )
     }
 
+    /// The number of slots whose receiver is gone.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn abandoned(&self) -> usize {
+        let is_abandoned =
+            |slot: &Slot<A>| matches!(slot, Slot::Waiting { has_receiver, .. } if !has_receiver);
+        self.0
+            .borrow()
+            .iter()
+            .filter(|it| is_abandoned(it.1))
+            .count()
+    }
+
     fn answer(&self, slot: usize, reply: Result<A, Error>) {
         let mut slots = self.0.borrow_mut();
         let before = match slots[slot] {

@@ -90,6 +90,15 @@ impl RangeRequest {
         }
     }
 
+    /// The revision to read at, if `current` is the newest.
+    pub(crate) fn revision_or(&self, current: i64) -> i64 {
+        if self.revision > 0 {
+            self.revision
+        } else {
+            current
+        }
+    }
+
     /// The limit, or 0 for none.
     pub(crate) fn limit(&self) -> usize {
         usize::try_from(self.limit).unwrap_or(0)
@@ -181,8 +190,6 @@ pub struct TxnRequest {
     pub success: Vec<Op>,
     /// Run otherwise.
     pub failure: Vec<Op>,
-    /// See `PutRequest::stamp`. Ignored in nested transactions.
-    pub stamp: u64,
 }
 
 /// One operation of a transaction.
@@ -190,13 +197,7 @@ pub struct TxnRequest {
 pub enum Op {
     Range(RangeRequest),
     Put(PutRequest),
-    /// A delete; `raw_end` is the range end as sent, which etcd's duplicate check compares
-    /// without its special meaning.
-    Delete {
-        request: DeleteRequest,
-        /// `range_end` as it was on the wire.
-        raw_end: Bytes,
-    },
+    Delete(DeleteRequest),
     /// A nested transaction.
     Txn(Box<TxnRequest>),
     /// A malformed operation. The transaction fails with this error unless another takes
@@ -213,6 +214,20 @@ pub struct Compare {
     pub result: CompareResult,
     /// The field and operand to compare.
     pub target: CompareTarget,
+}
+
+impl Compare {
+    /// The read that evaluates it.
+    pub(crate) fn read(&self) -> RangeRequest {
+        RangeRequest {
+            // `keys_only` also omits the lease, so lease compares need full pairs.
+            keys_only: !matches!(
+                self.target,
+                CompareTarget::Value(_) | CompareTarget::Lease(_)
+            ),
+            ..RangeRequest::all(self.range.clone())
+        }
+    }
 }
 
 /// A comparison operator. The stored value is the left operand.
@@ -294,22 +309,4 @@ pub enum OpReply {
     Put(PutReply),
     Delete(DeleteReply),
     Txn(TxnReply),
-}
-
-impl TxnRequest {
-    /// Visits every range that either branch compares, reads or writes.
-    pub(crate) fn each_range(&self, visit: &mut impl FnMut(&KeyRange)) {
-        self.compare
-            .iter()
-            .for_each(|compare| visit(&compare.range));
-        for op in self.success.iter().chain(&self.failure) {
-            match op {
-                Op::Range(request) => visit(&request.range),
-                Op::Put(request) => visit(&KeyRange::One(request.key.clone())),
-                Op::Delete { request, .. } => visit(&request.range),
-                Op::Txn(inner) => inner.each_range(visit),
-                Op::Refused(_) => {}
-            }
-        }
-    }
 }

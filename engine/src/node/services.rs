@@ -19,7 +19,6 @@ use crate::node::compaction::{Compactions, auto};
 use crate::node::hash_checks::HashChecks;
 use crate::node::leadership::Leadership;
 use crate::node::leadership::epochs::Epochs;
-use crate::node::leadership::read_revision::ReadRevision;
 use crate::node::local_member::LocalMember;
 use crate::node::membership::Roster;
 use crate::node::membership::joining::Joining;
@@ -39,7 +38,6 @@ pub(crate) struct Services<E: Env> {
     joining: Rc<Joining<E>>,
     leadership: Rc<Leadership<E>>,
     epochs: Rc<Epochs<E>>,
-    read_revision: Rc<ReadRevision<E>>,
     compactions: Rc<Compactions<E>>,
     checkpoints: Rc<Checkpoints<E>>,
     fetcher: Rc<Fetcher<E>>,
@@ -64,7 +62,6 @@ impl<E: Env> Services<E> {
             sender: Rc::new(Sender::new(&local, &checkpoints)),
             joining: Rc::new(Joining::new(&local, &roster)),
             epochs: Rc::new(Epochs::new(&local, &leadership)),
-            read_revision: Rc::new(ReadRevision::new(&local, &leadership, &requests)),
             fetcher: Rc::new(Fetcher::new(&local, &checkpoints, &requests)),
             hash_checks: Rc::new(HashChecks::new(&local, &requests)),
             local,
@@ -125,7 +122,7 @@ impl<E: Env> Services<E> {
 
     async fn wait_for_leader(&self) -> Result<(), Error> {
         let context = &self.local.context;
-        while let Err(error) = context.leader_revision::<E>().await {
+        while let Err(error) = self.local.shards.confirmation.revision().await {
             context.check_running()?;
             if context.is_alone() {
                 let is_open = || context.order.is_open().then_some(());
@@ -211,8 +208,9 @@ impl<E: Env> Services<E> {
                 reign().for_each(|reign| reign.reconfiguration.on_published(from, &peer));
             }
             PeerMessage::Members(members) => self.roster.on_members_received(*members),
-            PeerMessage::ReadRevision { token, .. } => self.read_revision.answer(from, token),
-            PeerMessage::Revision { token, .. } => self.requests.answer(token, message),
+            PeerMessage::ReadRevision { .. } | PeerMessage::Revision { .. } => {
+                self.local.shards.confirmation.receive(from, message);
+            }
             PeerMessage::CheckpointPart { token, .. } | PeerMessage::CheckpointSent { token } => {
                 self.fetcher.note_reply();
                 self.requests.answer(token, message);
@@ -240,13 +238,8 @@ impl<E: Env> Services<E> {
         // The caller may have seen a revision that another core has only just settled.
         context.take_metas();
         let answer = match request {
-            NodeRequest::BeginHeavy(begin) => return self.permits.begin(begin.cost, responder),
-            NodeRequest::EndHeavy(EndHeavy(cost)) => return self.permits.end(cost),
-            NodeRequest::LeaderRevision(_) => {
-                let reader = self.read_revision.clone();
-                return context
-                    .respond_later::<E, _>(responder, async move { reader.find().await });
-            }
+            NodeRequest::BeginHeavy(begin) => return self.permits.begin(begin, responder),
+            NodeRequest::EndHeavy(EndHeavy(id)) => return self.permits.end(id),
             NodeRequest::Checkpoint(_) => {
                 let it = self.checkpoints.clone();
                 return context.respond_later::<E, _>(responder, async move { it.make().await });

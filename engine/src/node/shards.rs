@@ -11,15 +11,18 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::ids::{CoreId, LeaseId, ShardId, ShardMask};
 use crate::keys::KeyRange;
+use crate::limits::STEP_KEYS;
+use crate::node::confirmation::Confirmation;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::message::{
     Ask, AttachedLeases, CoreRequest, LeaseKeys, ReadProgress, Reply, Request, ShardRequest,
-    WeighReads,
+    WeighLease, WeighReads,
 };
-use crate::node::request::{RangeRequest, TxnRequest};
+use crate::node::request::RangeRequest;
 use crate::node::route::{ShardList, shard_of};
 use crate::node::shard::Shard;
+use crate::node::txn::plan::TxnPlan;
 
 /// Shards by their owners, ascending.
 pub(crate) type ByCore = SmallVec<[(CoreId, ShardList); 4]>;
@@ -27,6 +30,7 @@ pub(crate) type ByCore = SmallVec<[(CoreId, ShardList); 4]>;
 /// The node's shards as one core reaches them: its own directly, the others by mail.
 pub struct Shards<E: Env> {
     pub(crate) context: Rc<CoreContext>,
+    pub(crate) confirmation: Rc<Confirmation<E>>,
     /// By shard; `None` for those of other cores.
     own: Vec<Option<Rc<Shard<E>>>>,
 }
@@ -38,7 +42,13 @@ impl<E: Env> Shards<E> {
             usize::from(context.shards),
             "every shard has a place"
         );
-        Self { context, own }
+        let owned = own.iter().flatten().cloned().collect();
+        let confirmation = Rc::new(Confirmation::new(context.clone(), owned));
+        Self {
+            context,
+            confirmation,
+            own,
+        }
     }
 
     /// The shards this core owns.
@@ -70,16 +80,20 @@ impl<E: Env> Shards<E> {
         let context = &self.context;
         match range {
             KeyRange::One(key) => smallvec![shard_of(key, context.shards)],
-            _ if context.shards == 1 => smallvec![ShardId(0)],
-            _ => context
-                .directories
-                .holders(range)
-                .among(context.shards)
-                .collect(),
+            _ => self.mask(range).among(context.shards).collect(),
         }
     }
 
-    /// The same for a read of revision `from` or later ones.
+    /// At least those shards.
+    pub(crate) fn mask(&self, range: &KeyRange) -> ShardMask {
+        match range {
+            KeyRange::One(key) => ShardMask::of(shard_of(key, self.context.shards)),
+            _ if self.context.shards == 1 => ShardMask::ALL,
+            _ => self.context.directories.holders(range),
+        }
+    }
+
+    /// The holders for a read of revision `from` or later ones.
     ///
     /// # Errors
     /// That is compacted. A shard that has swept its keys is no holder, and so could not say so.
@@ -95,7 +109,8 @@ impl<E: Env> Shards<E> {
         &self,
         ranges: impl Iterator<Item = &'a KeyRange>,
     ) -> ShardList {
-        distinct(ranges.flat_map(|range| self.holders(range)).collect())
+        let all: ShardMask = ranges.map(|range| self.mask(range)).collect();
+        all.among(self.context.shards).collect()
     }
 
     pub(crate) fn by_core(&self, shards: &[ShardId]) -> ByCore {
@@ -175,16 +190,30 @@ impl<E: Env> Shards<E> {
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
     pub(crate) async fn lease_keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
-        // Only a leader knows the holders.
-        let holders = match self.context.order.is_open() {
-            true => self.context.writes.leases.shards(LeaseId(id)),
-            false => ShardMask::ALL,
-        };
-        let holders = holders.among(self.context.shards).collect();
-        let keys = self.ask_each(holders, || LeaseKeys(id)).await?;
-        let mut keys: Vec<Bytes> = keys.into_iter().flatten().collect();
+        let mut keys = self.keys_of_leases(&[id]).await?;
         keys.sort();
         Ok(keys)
+    }
+
+    /// The keys of several leases in no order, with one visit to each shard.
+    pub(crate) async fn keys_of_leases(&self, ids: &[i64]) -> Result<Vec<Bytes>, Error> {
+        let keys = self.ask_each(self.lease_holders(ids), || LeaseKeys(ids.to_vec()));
+        Ok(keys.await?.into_iter().flatten().collect())
+    }
+
+    pub(crate) async fn weigh_lease(&self, id: i64) -> Result<ReadCost, Error> {
+        let costs = self.ask_each(self.lease_holders(&[id]), || WeighLease(id));
+        Ok(costs.await?.into_iter().sum())
+    }
+
+    /// The shards that may have keys of these leases. Only a leader can rule any out.
+    fn lease_holders(&self, ids: &[i64]) -> ShardList {
+        let of = |id: &i64| self.context.writes.leases.shards(LeaseId(*id));
+        let holders = match self.context.order.is_open() {
+            true => ShardMask(ids.iter().fold(0, |all, id| all | of(id).0)),
+            false => ShardMask::ALL,
+        };
+        holders.among(self.context.shards).collect()
     }
 
     /// The leases that have keys.
@@ -221,15 +250,18 @@ impl<E: Env> Shards<E> {
     }
 
     /// Shards that a transaction may read or write, ascending.
-    pub(crate) fn of_txn(&self, txn: &TxnRequest) -> ShardList {
-        let mut all = ShardList::new();
-        txn.each_range(&mut |range| all.extend_from_slice(&self.holders(range)));
-        distinct(all)
+    pub(crate) fn of_txn(&self, txn: &TxnPlan) -> ShardList {
+        match txn.span_count {
+            0 => txn.key_shards.clone(),
+            1..=STEP_KEYS => {
+                let holders: ShardMask = txn.spans().map(|range| self.mask(range)).collect();
+                let has_key = |shard| txn.key_shards.binary_search(&shard).is_ok();
+                self.all()
+                    .filter(|it| holders.has(*it) || has_key(*it))
+                    .collect()
+            }
+            // Its commit would look all of them up again while other cores wait.
+            _ => self.all().collect(),
+        }
     }
-}
-
-fn distinct(mut shards: ShardList) -> ShardList {
-    shards.sort_unstable();
-    shards.dedup();
-    shards
 }

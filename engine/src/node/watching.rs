@@ -27,8 +27,10 @@ pub struct Watching {
     watchers: Arc<Watchers>,
     /// Events not yet settled, by revision.
     inbox: RefCell<BTreeMap<i64, SmallVec<[Part; 1]>>>,
-    /// All shards are sending events to this core, so deliveries are complete.
+    /// All shards are sending events to this core.
     open: Cell<bool>,
+    /// Revisions up to this one may have parts that were staged before that, without events.
+    incomplete_through: Cell<i64>,
     /// Number of watchers being created. They keep the event feed open.
     coming: Cell<usize>,
     streams: RefCell<HashMap<StreamId, Option<Waker>, FixedState>>,
@@ -57,16 +59,19 @@ impl Watching {
             hub: RefCell::new(Hub::new(settings, 1, 0)),
             inbox: RefCell::default(),
             open: Cell::new(false),
+            incomplete_through: Cell::new(0),
             coming: Cell::new(0),
             streams: RefCell::default(),
             catcher: RefCell::default(),
         }
     }
 
-    /// Starts delivery. All shards must be sending the events after `delivered`.
-    pub fn open(&self, delivered: i64, compacted: i64) {
-        self.hub.borrow_mut().advance(delivered);
-        self.hub.borrow_mut().compacted(compacted);
+    /// Starts delivery. All shards must be making events for what they stage from now on.
+    pub fn open(&self) {
+        let mut hub = self.hub.borrow_mut();
+        hub.advance(self.order.settled());
+        hub.compacted(self.order.oldest_readable());
+        self.incomplete_through.set(self.order.last());
         self.open.set(true);
     }
 
@@ -81,15 +86,22 @@ impl Watching {
         PendingWatcher(self)
     }
 
-    /// Stops delivery if there are no watchers. Returns whether it did.
-    pub fn close_if_idle(&self) -> bool {
-        let empty = self.coming.get() == 0 && self.hub.borrow().counts().watchers == 0;
-        let idle = self.open.get() && empty;
-        if idle {
+    /// Gives up what only past watchers needed, even those that were never fully created.
+    pub fn release_unused(&self) {
+        let mut hub = self.hub.borrow_mut();
+        self.watchers.set_held_bytes(self.core, hub.held_bytes());
+        if self.coming.get() > 0 {
+            return;
+        }
+        if hub.counts().watchers == 0 {
+            self.watchers.set_interest(self.core, Interest::None);
             self.open.set(false);
             self.inbox.borrow_mut().clear();
+            let delivered = hub.delivered();
+            hub.leave_to_history(delivered);
+        } else if hub.counts().prev_kv == 0 {
+            self.watchers.set_interest(self.core, Interest::Events);
         }
-        idle
     }
 
     /// Passes on events that this core has committed, and calls `wake` with the other cores that
@@ -133,13 +145,18 @@ impl Watching {
         self.watchers.router.iter().for_each(Router::end_epoch);
         let settled = self.collect();
         self.inbox.borrow_mut().split_off(&(settled + 1));
+        self.incomplete_through
+            .update(|through| through.min(settled));
     }
 
-    /// The lowest buffered revision waiting to settle.
+    /// The lowest revision that may have events for this core once it settles.
     pub fn next_unsettled(&self) -> Option<i64> {
         // Nothing is delivered while closed, so a wake-up would be useless.
-        let first = self.inbox.borrow().keys().next().copied();
-        first.filter(|_| self.open.get())
+        let next = self.open.get().then(|| self.hub.borrow().delivered() + 1)?;
+        match next <= self.incomplete_through.get() {
+            true => Some(next),
+            false => self.inbox.borrow().keys().next().copied(),
+        }
     }
 
     /// Delivers all settled events.
@@ -154,6 +171,10 @@ impl Watching {
     pub fn with<T>(&self, work: impl FnOnce(&mut Hub) -> T) -> T {
         let (settled, mut hub) = (self.collect(), self.hub.borrow_mut());
         if self.open.get() {
+            let incomplete = settled.min(self.incomplete_through.get());
+            if incomplete > hub.delivered() {
+                hub.leave_to_history(incomplete);
+            }
             let mut inbox = self.inbox.borrow_mut();
             while let Some(first) = inbox.first_entry().filter(|it| *it.key() <= settled) {
                 hub.deliver_batch(join(first.remove()), settled);
@@ -220,6 +241,24 @@ impl Watching {
     /// Bytes that the watchers hold.
     pub fn held_bytes(&self) -> usize {
         self.hub.borrow().held_bytes()
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub fn held_for_calls(&self) -> [(&'static str, usize); 5] {
+        let (counts, interest) = (
+            self.hub.borrow().counts(),
+            self.watchers.interest(self.core),
+        );
+        [
+            ("watch streams", counts.streams),
+            ("watchers", counts.watchers + self.coming.get()),
+            ("feeds of events", (interest >= Interest::Events).into()),
+            (
+                "feeds of previous values",
+                (interest >= Interest::Previous).into(),
+            ),
+            ("undelivered revisions", self.inbox.borrow().len()),
+        ]
     }
 
     /// Waits for output and drains up to `max` responses, totaling at most about

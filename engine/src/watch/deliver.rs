@@ -48,6 +48,19 @@ impl Hub {
         }
     }
 
+    /// Like [`Hub::advance`], for revisions whose events are unknown. Watchers read those from
+    /// history, and the recent events before them are dropped.
+    pub fn leave_to_history(&mut self, through: i64) {
+        assert!(through >= self.delivered, "revisions ascend");
+        let live = self.watchers.iter().filter(|it| it.1.state == State::Live);
+        let nexts = live.map(|(watcher, it)| (watcher as u32, it.next.max(self.delivered + 1)));
+        for (watcher, next) in Vec::from_iter(nexts.filter(|it| it.1 <= through)) {
+            self.requeue(watcher, next);
+        }
+        self.advance(through);
+        self.recent.restart(through + 1);
+    }
+
     /// Notes that the revisions so far may lack events of keys that nobody watched.
     pub fn note_gaps(&mut self) {
         self.skipped = self.delivered;

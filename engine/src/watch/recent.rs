@@ -50,6 +50,12 @@ impl Recent {
         }
     }
 
+    /// Drops all revisions, and goes on at `from`.
+    pub(super) fn restart(&mut self, from: i64) {
+        (self.revisions, self.bytes) = (VecDeque::new(), 0);
+        self.from = self.from.max(from);
+    }
+
     fn pop(&mut self) {
         if let Some((oldest, batch)) = self.revisions.pop_front() {
             self.bytes -= batch.held_bytes();

@@ -5,6 +5,7 @@
 use crate::auth::permission;
 use bytes::Bytes;
 use engine::auth::{Change, User};
+use engine::env::Env;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -44,7 +45,7 @@ pub(super) fn is_audited(method: Method) -> bool {
     is_cluster_action || method.service() == "etcdserverpb.Auth" && !only_reads
 }
 
-impl Api {
+impl<E: Env> Api<E> {
     /// Builds the audit record of a call. Returns `None` for a read-only or undecodable request.
     pub(super) fn audit_begin(
         &self,

@@ -1,23 +1,29 @@
 //! The Auth service: logins, users and roles. Error messages, order of checks and required
 //! permissions match etcd (`etcdserver/v3_server.go`, `apply/auth.go`).
 
-use crate::auth::permission;
+use std::sync::Arc;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use engine::auth::{Change, Permission, ROOT, User};
+use engine::auth::{Accounts, Change, Permission, ROOT, User};
+use engine::env::Env;
 use engine::error::{AuthError, Error};
 use engine::node::message::LogInUser;
 use prost::Message;
 use proto::etcdserverpb as pb;
 
 use super::{Api, decode};
+use crate::auth::permission;
 use crate::grpc::{Code, Metadata, Reply, Status};
 
 /// The error message of Go's bcrypt.
 const TOO_LONG: &str = "bcrypt: password length exceeds 72 bytes";
 
 const VERIFY_ONLY: &str = "auth: token signing attempted with verify-only key";
+
+/// A login fails if its password is set anew this often while it is being checked.
+const LOGIN_ATTEMPTS_MAX: usize = 8;
 
 /// Extra fields that a member appends to a request it forwards to the leader. The member re-encodes
 /// the request first, so a client cannot inject them.
@@ -39,7 +45,7 @@ impl Appended {
     }
 }
 
-impl Api {
+impl<E: Env> Api<E> {
     /// Empty unless the call came from a member.
     fn appended(&self, body: &Bytes) -> Result<Appended, Status> {
         match self.links {
@@ -106,14 +112,14 @@ impl Api {
     pub(super) async fn verify_before_forwarding(&self, body: Bytes) -> Result<Bytes, Status> {
         let request = decode(body)?;
         let appended = Appended {
-            compared: Some(self.compare(&request).await?),
+            compared: Some(self.compare(&request).await?.revision),
             cost: None,
         };
         Ok(appended.after(&request))
     }
 
-    /// Verifies the password and returns the auth revision it was verified at.
-    async fn compare(&self, request: &pb::AuthenticateRequest) -> Result<u64, Status> {
+    /// Verifies the password and returns the accounts that it was verified against.
+    async fn compare(&self, request: &pb::AuthenticateRequest) -> Result<Arc<Accounts>, Status> {
         self.core.leader.catch_up().await?;
         let accounts = self.core.context().guard.accounts();
         if !accounts.is_enabled {
@@ -125,8 +131,13 @@ impl Api {
         }
         let hash = user.map(|user| &user.password[..]);
         let password = request.password.clone();
-        match self.auth.passwords.check(hash, password).await? {
-            true => Ok(accounts.revision),
+        match self
+            .auth
+            .passwords
+            .check(&request.name, hash, password)
+            .await?
+        {
+            true => Ok(accounts),
             false => Err(AuthError::WrongPassword.into()),
         }
     }
@@ -138,23 +149,27 @@ impl Api {
     ) -> Result<String, Status> {
         // A member forwards a login only if it uses simple tokens.
         let is_simple = compared.is_some() || self.auth.has_simple_tokens;
-        loop {
-            let revision = match compared.take() {
-                Some(revision) => revision,
-                None => self.compare(request).await?,
-            };
+        for _ in 0..LOGIN_ATTEMPTS_MAX {
+            let mut accounts = self.core.context().guard.accounts();
+            if compared.take() != Some(accounts.revision) {
+                accounts = self.compare(request).await?;
+            }
             if !is_simple {
                 let jwt = self.auth.jwt.as_ref().ok_or(AuthError::WrongPassword)?;
-                let token = jwt.make(&request.name, revision);
+                let token = jwt.make(&request.name, accounts.revision);
                 return token.ok_or_else(|| Status::new(Code::Unknown, VERIFY_ONLY));
             }
-            let user = request.name.clone();
-            let login = LogInUser { user, revision };
+            let user = accounts.users.get(&request.name);
+            let login = LogInUser {
+                user: request.name.clone(),
+                password: user.ok_or(AuthError::WrongPassword)?.password.clone(),
+            };
             match self.core.context().ask_node(login).await {
                 Err(Error::Auth(AuthError::StalePermit)) => {}
                 done => return Ok(done?),
             }
         }
+        Err(AuthError::OldRevision.into())
     }
 
     pub(super) async fn user_add(&self, body: Bytes, meta: &Metadata) -> Result<Reply, Status> {
@@ -166,7 +181,7 @@ impl Api {
         };
         if !has_no_password {
             // Hashing is expensive, so check permission first.
-            self.store(meta).await?.check_admin()?;
+            self.store(meta).await?.confirm_admin().await?;
             user.password = self.hash_password(request.password, &body).await?;
         }
         self.change_accounts(Change::AddUser(request.name, user), meta)
@@ -197,13 +212,14 @@ impl Api {
     ) -> Result<Reply, Status> {
         let request: pb::AuthUserChangePasswordRequest = decode(body.clone())?;
         let store = self.store(meta).await?;
-        store.check_admin()?;
+        store.confirm_admin().await?;
         let password = match request.password.is_empty() {
             false => self.hash_password(request.password, &body).await?,
             // As in etcd, the client may supply the hash.
             true => match STANDARD.decode(&request.hashed_password) {
                 Ok(hash) => hash,
                 Err(_) => {
+                    self.core.leader.catch_up().await?;
                     let accounts = self.core.context().guard.accounts();
                     match accounts.users.get(&request.name) {
                         None => return Err(AuthError::UserNotFound.into()),
@@ -286,7 +302,7 @@ impl Api {
     pub(super) async fn role_grant(&self, body: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::AuthRoleGrantPermissionRequest = decode(body)?;
         let store = self.store(meta).await?;
-        store.check_admin()?;
+        store.confirm_admin().await?;
         let permission = request.perm.ok_or(AuthError::NoPermissionGiven)?;
         let permission = permission::from_message(permission);
         let change = Change::GrantPermission(request.name, permission);

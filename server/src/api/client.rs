@@ -3,6 +3,7 @@
 //! so a leader change does not disturb a waiting caller.
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::error::Error;
 use futures::future::LocalBoxFuture;
 use prost::Message;
@@ -17,17 +18,17 @@ const ROOT: &str = "root";
 
 /// Issues requests with one caller's credentials. Can outlive the call.
 #[derive(Clone)]
-pub(super) struct Client {
-    api: Api,
+pub(super) struct Client<E: Env> {
+    api: Api<E>,
     meta: Metadata,
 }
 
-impl Api {
-    pub(super) fn client(&self, meta: &Metadata) -> Client {
+impl<E: Env> Api<E> {
+    pub(super) fn client(&self, meta: &Metadata) -> Client<E> {
         self.client_of(self.lasting_credentials(meta))
     }
 
-    fn client_of(&self, credentials: Credentials) -> Client {
+    fn client_of(&self, credentials: Credentials) -> Client<E> {
         Client {
             api: self.clone(),
             meta: Metadata::of(credentials),
@@ -41,7 +42,7 @@ pub(super) fn unknown(error: impl Into<Status>) -> Status {
     Status::new(Code::Unknown, error.into().message)
 }
 
-impl Client {
+impl<E: Env> Client<E> {
     /// Returns a client that acts as the node itself, with root permissions.
     pub fn node(&self) -> Self {
         self.api.client_of(Credentials::Certified(ROOT.into()))
@@ -51,7 +52,7 @@ impl Client {
     ///
     /// # Errors
     /// The credentials are no longer valid.
-    pub async fn store(&self) -> Result<Store, Error> {
+    pub async fn store(&self) -> Result<Store<E>, Error> {
         self.api.store(&self.meta).await
     }
 

@@ -4,6 +4,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::group::types::Members;
 use engine::node::message::ChangeMembers;
 use proto::etcdserverpb as pb;
@@ -15,7 +16,7 @@ use crate::grpc::{Code, Metadata, Reply, Status};
 /// Maximum total size of a member's peer URLs, which every member holds in memory.
 const PEER_URLS_BYTES_MAX: usize = 64 << 10;
 
-impl Api {
+impl<E: Env> Api<E> {
     pub(super) async fn member_list(
         &self,
         message: Bytes,

@@ -75,7 +75,6 @@ pub fn txn(request: pb::TxnRequest) -> TxnRequest {
         compare: request.compare.into_iter().map(compare).collect(),
         success: request.success.into_iter().map(op).collect(),
         failure: request.failure.into_iter().map(op).collect(),
-        stamp: 0,
     }
 }
 
@@ -84,10 +83,7 @@ fn op(op: pb::RequestOp) -> Op {
     match op.request {
         Some(Request::RequestRange(request)) => range(request).map_or_else(Op::Refused, Op::Range),
         Some(Request::RequestPut(request)) => Op::Put(put(request)),
-        Some(Request::RequestDeleteRange(request)) => Op::Delete {
-            raw_end: request.range_end.clone(),
-            request: delete(request),
-        },
+        Some(Request::RequestDeleteRange(request)) => Op::Delete(delete(request)),
         Some(Request::RequestTxn(request)) => Op::Txn(Box::new(txn(request))),
         None => Op::Refused(Error::KeyNotFound),
     }

@@ -1,5 +1,5 @@
-//! Estimates the size of a response by scanning the request before it is decoded. A malformed
-//! request needs no estimate, because decoding rejects it.
+//! Scans a request before it is decoded, for the size of its response and for its route. Neither
+//! matters for a malformed request, because decoding rejects it.
 
 use engine::format::varint;
 use prost::encoding::{DecodeContext, skip_field};
@@ -9,12 +9,15 @@ use crate::grpc::{Cost, Method};
 // Field numbers and wire types, from the `.proto` files.
 const RANGE_END: u64 = 2;
 const LIMIT: u64 = 3;
+const SERIALIZABLE: u64 = 7;
 const COUNT_ONLY: u64 = 9;
 const PUT_PREV_KV: u64 = 4;
 const DELETE_PREV_KV: u64 = 3;
 const TXN_COMPARE: u64 = 1;
+const TXN_FAILURE: u64 = 3;
 const COMPARE_RANGE_END: u64 = 64;
 const OP_RANGE: u64 = 1;
+const OP_TXN: u64 = 4;
 const TTL_KEYS: u64 = 2;
 
 /// Maximum nesting depth to scan. Deeper transactions count as `Cost::Large`.
@@ -33,6 +36,18 @@ pub(super) fn of(method: Method, message: &[u8]) -> Cost {
     }
 }
 
+/// Whether a read-only call reads keys linearizably.
+pub(super) fn is_linearizable(method: Method, message: &[u8]) -> bool {
+    let of_range = |range| !fields(range).any(|field| field.is(SERIALIZABLE));
+    match method {
+        Method::KvRange => of_range(message),
+        Method::KvTxn => fields(message)
+            .filter(|field| field.number != TXN_COMPARE)
+            .any(|op| fields(op.bytes).any(|range| of_range(range.bytes))),
+        _ => method == Method::ElectionLeader,
+    }
+}
+
 /// Whether a call that may have a large response changes nothing.
 pub(super) fn is_read_only(method: Method, message: &[u8]) -> bool {
     match method {
@@ -43,6 +58,32 @@ pub(super) fn is_read_only(method: Method, message: &[u8]) -> bool {
             .all(|op| fields(op.bytes).all(|field| field.number == OP_RANGE)),
         _ => false,
     }
+}
+
+/// Whether a transaction is sure to be within `ops_max`, and to decode as [`is_read_only`] saw it:
+/// it has no unknown list or operation, and no operation that the decoder would merge.
+pub(super) fn is_plain_txn(message: &[u8], ops_max: usize) -> bool {
+    ops_needed(message, 0).is_some_and(|needed| needed <= ops_max)
+}
+
+/// The lowest `--max-txn-ops` that admits a plain transaction.
+fn ops_needed(message: &[u8], depth: usize) -> Option<usize> {
+    let (mut lengths, mut nested) = ([0; TXN_FAILURE as usize], 0);
+    for field in fields(message) {
+        *lengths.get_mut(field.number.checked_sub(TXN_COMPARE)? as usize)? += 1;
+        if field.number != TXN_COMPARE {
+            let mut ops = fields(field.bytes);
+            let op = ops.next().filter(|_| ops.next().is_none())?;
+            match op.number {
+                OP_RANGE..OP_TXN => {}
+                OP_TXN if depth < DEPTH_MAX => {
+                    nested = nested.max(ops_needed(op.bytes, depth + 1)?)
+                }
+                _ => return None,
+            }
+        }
+    }
+    Some(lengths.into_iter().max()? + nested)
 }
 
 fn range(message: &[u8]) -> Cost {
@@ -128,7 +169,7 @@ fn operation(message: &[u8], depth: usize, values: &mut usize) -> Cost {
         OP_RANGE => range(field.bytes),
         2 => put(field.bytes),
         3 => delete(field.bytes),
-        4 => txn(field.bytes, depth + 1, values),
+        OP_TXN => txn(field.bytes, depth + 1, values),
         _ => Cost::Small,
     }
 }

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::event::KeyValue;
 use engine::keys::KeyRange;
 use proto::etcdserverpb as pb_kv;
@@ -17,7 +18,7 @@ use super::store::Store;
 use super::{Api, decode};
 use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status};
 
-impl Api {
+impl<E: Env> Api<E> {
     pub(super) async fn campaign(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::CampaignRequest = decode(message)?;
         let name = request.name.clone();
@@ -52,7 +53,7 @@ impl Api {
     pub(super) async fn leader(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::LeaderRequest = decode(message)?;
         let store = self.store(meta).await.map_err(unknown)?;
-        let (revision, leader) = first(&store, &request.name).await?;
+        let (revision, leader) = first(&store, &request.name, meta.is_confirmed.get()).await?;
         match leader {
             Some(leader) => Ok(self.leads(revision, leader)),
             None => Err(Status::new(Code::Unknown, "election: no leader")),
@@ -130,13 +131,13 @@ fn place(leader: Option<pb::LeaderKey>) -> Result<QueueKey, Status> {
 }
 
 /// Returns the election's leader and a revision at which it led, waiting for one if necessary.
-async fn elected(
-    store: &Store,
+async fn elected<E: Env>(
+    store: &Store<E>,
     owner: u64,
     name: &[u8],
 ) -> Result<(i64, mvccpb::KeyValue), Status> {
     loop {
-        let (revision, leader) = first(store, name).await?;
+        let (revision, leader) = first(store, name, false).await?;
         if let Some(leader) = leader {
             return Ok((revision, leader));
         }
@@ -151,14 +152,24 @@ async fn elected(
 }
 
 /// The store's revision and the oldest candidate.
-async fn first(store: &Store, name: &[u8]) -> Result<(i64, Option<mvccpb::KeyValue>), Status> {
-    let reply = store.range(&queue::first(name)).await.map_err(unknown)?;
+async fn first<E: Env>(
+    store: &Store<E>,
+    name: &[u8],
+    is_confirmed: bool,
+) -> Result<(i64, Option<mvccpb::KeyValue>), Status> {
+    let mut request = queue::first(name);
+    request.serializable = is_confirmed;
+    let reply = store.range(&request).await.map_err(unknown)?;
     let pairs = queue::pairs(&reply).map_err(unknown)?;
     Ok((reply.revision, pairs.into_iter().next()))
 }
 
 /// Updates a candidate's value if its key is still in the queue. Returns the revision.
-async fn proclaim(client: &Client, place: &QueueKey, value: Bytes) -> Result<i64, Status> {
+async fn proclaim<E: Env>(
+    client: &Client<E>,
+    place: &QueueKey,
+    value: Bytes,
+) -> Result<i64, Status> {
     let txn = pb_kv::TxnRequest {
         compare: vec![queue::created_at(place.key.clone(), place.created)],
         success: vec![queue::put(place.key.clone(), value, place.lease)],
@@ -172,9 +183,9 @@ async fn proclaim(client: &Client, place: &QueueKey, value: Bytes) -> Result<i64
 }
 
 /// Registers the lease as a candidate, or reuses its existing key.
-async fn enter(
-    client: Client,
-    queues: Rc<QueueWatches>,
+async fn enter<E: Env>(
+    client: Client<E>,
+    queues: Rc<QueueWatches<E>>,
     request: pb::CampaignRequest,
 ) -> Result<Entered<impl Future<Output = Result<(QueueKey, i64), Status>>>, Status> {
     let (lease, value) = (request.lease, request.value.clone());
@@ -185,7 +196,7 @@ async fn enter(
         if taken.former.is_some_and(|value| value != request.value) {
             proclaim(&client, &mine, request.value).await?;
         }
-        let turn = queues.turn(&request.name, &mine).await;
+        let turn = queues.turn(&request.name, &mine, taken.revision).await;
         turn.map_err(unknown)?;
         Ok((mine, taken.revision))
     };

@@ -4,16 +4,20 @@
 use std::pin::pin;
 
 use bytes::Bytes;
-use engine::error::Error;
+use engine::env::Env;
+use engine::error::{AuthError, Error};
 use engine::node::core::leader::LeaderCall;
+use engine::node::message::Position;
 use futures::future::{Either, select};
 use prost::Message;
 use prost::encoding::{decode_key, decode_varint};
 use proto::etcdserverpb as pb;
 
-use super::{Api, cluster, convert, decode};
+use super::{Api, cluster, decode};
 use crate::grpc::{Code, Metadata, Method, Reply, Status};
-use crate::peer::dial::Links;
+use crate::peer::call_head::CallHead;
+use crate::peer::connection::Answer;
+use crate::peer::dial::Paths;
 
 /// A response header is four varint fields of at most 11 bytes each, plus its tag and length.
 const HEADER_BYTES_MAX: usize = 48;
@@ -38,6 +42,18 @@ fn is_for_learners(method: Method, message: &Bytes) -> Result<bool, Status> {
 
 fn is_auth_method(method: Method) -> bool {
     method.service() == "etcdserverpb.Auth"
+}
+
+/// Whether a call may change something that has no revision.
+pub(super) fn changes_node_state(method: Method) -> bool {
+    matches!(
+        method,
+        Method::KvCompact
+            | Method::LeaseGrant
+            | Method::LeaseRevoke
+            | Method::Alarm
+            | Method::MigrationStep
+    ) || is_auth_method(method) && method != Method::Authenticate
 }
 
 /// Maps "leader changed" to a timeout for writes, whose outcome is unknown. etcd returns "leader
@@ -68,42 +84,69 @@ fn depends_on_store(status: &Status) -> bool {
         Error::LeaseExists,
         Error::Compacted,
         Error::FutureRevision,
+        Error::MemberExists,
+        Error::MemberNotFound,
+        Error::PeerUrlExists,
+        Error::NotLearner,
+        Error::TooManyLearners,
+        AuthError::Denied.into(),
     ];
     refusals.into_iter().any(|error| *status == error.into())
 }
 
 /// A client's call on its way to the leader.
-struct Forwarded<'a> {
-    api: &'a Api,
-    links: &'a Links,
+struct Forwarded<'a, E: Env> {
+    api: &'a Api<E>,
+    links: &'a dyn Paths,
     method: Method,
     message: Bytes,
     meta: &'a Metadata,
 }
 
-impl LeaderCall for Forwarded<'_> {
-    type Reply = Reply;
+impl<E: Env> LeaderCall for Forwarded<'_, E> {
+    type Reply = (Reply, Option<Position>);
     type Failure = Status;
 
-    async fn run_here(&self) -> Result<Reply, Status> {
-        let message = self.message.clone();
-        self.api
-            .answer_leading(self.method, message, self.meta)
-            .await
+    async fn run_here(&self) -> Answer {
+        let answer = (self.api).answer_leading(self.method, self.message.clone(), self.meta);
+        Ok((answer.await?, None))
     }
 
-    async fn send(&self, leader: u64) -> Option<Result<Reply, Status>> {
-        let (credentials, message) = (self.api.credentials(self.meta), self.message.clone());
-        self.links
-            .call(leader, self.method, credentials, message)
-            .await
-    }
-
-    async fn wait_visible(&self, reply: &Reply) {
-        // A renewal changes nothing here, and must not wait for entries that are on their way.
-        if self.method != Method::LeaseKeepAlive {
-            self.api.wait_write_visible(self.method, reply).await;
+    async fn send(&self, leader: u64) -> Option<Answer> {
+        let (core, method) = (&self.api.core, self.method);
+        let mut head = CallHead {
+            method,
+            credentials: self.api.credentials(self.meta),
+            vouch: None,
+        };
+        if !matches!(method, Method::LeaseKeepAlive | Method::LeaseTimeToLive) {
+            return self.links.call(leader, head, self.message.clone()).await;
         }
+        // These commit nothing. So they need a confirmation, and may be repeated at a successor.
+        head.vouch = core.leader.vouch(leader).await;
+        let (status, changed) = (&core.context().status, &core.context().leader_changed);
+        let has_successor = || (![0, leader].contains(&status.leader())).then_some(None);
+        let answer = pin!(self.links.call(leader, head, self.message.clone()));
+        let answer = select(answer, pin!(changed.until(has_successor)))
+            .await
+            .factor_first()
+            .0;
+        answer.filter(|it| !matches!(it, Err(lost) if *lost == Error::LeaderChanged.into()))
+    }
+
+    async fn wait_visible(&self, (reply, position): &Self::Reply) {
+        let leader = &self.api.core.leader;
+        // A renewal changes nothing here, and must not wait for entries that are on their way.
+        if self.method == Method::LeaseKeepAlive {
+            return;
+        }
+        if position.is_none() && changes_node_state(self.method) {
+            // The leader speaks peer protocol 6. The response is valid even if it is gone by now.
+            let _ = leader.catch_up().await;
+        }
+        let revision = header_of(reply).unwrap_or_default().revision;
+        let position = position.unwrap_or(Position { revision, index: 0 });
+        leader.wait_write_visible(position).await;
     }
 
     fn timed_out(&self) -> Status {
@@ -111,32 +154,25 @@ impl LeaderCall for Forwarded<'_> {
     }
 }
 
-impl Api {
-    /// Serves a call on a node that believes it is the leader. Confirms leadership before rejecting
-    /// a write because of the store's contents, since a newer leader may have different data.
+impl<E: Env> Api<E> {
+    /// Serves a call on a node that believes it is the leader. A read confirms its own refusals.
     pub(super) async fn answer_leading(
         &self,
         method: Method,
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        let order = &self.core.context().order;
-        let (epoch, was_open) = (order.epoch(), order.is_open());
-        let answer = self.answer(method, message.clone(), meta).await;
-        if answer.as_ref().is_err_and(depends_on_store) && self.is_for_leader(method, &message)? {
-            // A new leader enters its epoch before its cores know the leases.
-            if !was_open {
-                return Err(Error::NoLeader.into());
-            }
-            self.core.leader.confirm_refusal(epoch).await?;
-        }
-        answer
+        let answer = || self.answer(method, message.clone(), meta);
+        let rests_on_state = |status: &Status| {
+            depends_on_store(status) && self.is_for_leader(method, &message) == Ok(true)
+        };
+        self.core.leader.decide(answer, rests_on_state).await
     }
 
     /// Serves a call locally if this node is the leader, and otherwise forwards it if necessary.
     pub(super) async fn ask_cluster(
         &self,
-        links: &Links,
+        links: &dyn Paths,
         method: Method,
         message: Bytes,
         meta: &Metadata,
@@ -157,7 +193,7 @@ impl Api {
     /// Handles a call on a follower or learner, forwarding it if it needs the leader.
     async fn ask_leader(
         &self,
-        links: &Links,
+        links: &dyn Paths,
         method: Method,
         message: Bytes,
         meta: &Metadata,
@@ -191,38 +227,21 @@ impl Api {
         };
         match removes_itself {
             true => Box::pin(self.remove_itself(call)).await,
-            false => self.core.leader.run(call).await,
+            false => Ok(self.core.leader.run(call).await?.0),
         }
     }
 
     /// Responds on the leader's behalf once this member is told of its removal.
-    async fn remove_itself(&self, call: Forwarded<'_>) -> Result<Reply, Status> {
+    async fn remove_itself(&self, call: Forwarded<'_, E>) -> Result<Reply, Status> {
         let meta = call.meta;
         let (told, answer) = (self.removal.wait(), self.core.leader.run(call));
         if let Either::Right((answer, _)) = select(pin!(told), pin!(answer)).await {
             let has_stopped = self.core.context().stopped() == Some(Error::Removed);
             if answer.is_ok() || !(has_stopped || self.removal.is_announced()) {
-                return answer;
+                return Ok(answer?.0);
             }
         }
         self.own_removal_reply(meta).await
-    }
-
-    /// Waits until the effect of a forwarded call is visible on this member.
-    async fn wait_write_visible(&self, method: Method, reply: &Reply) {
-        let has_more = matches!(
-            method,
-            Method::KvCompact
-                | Method::LeaseGrant
-                | Method::LeaseRevoke
-                | Method::Alarm
-                | Method::MigrationStep
-        ) || is_auth_method(method) && method != Method::Authenticate;
-        let revision = header_of(reply).unwrap_or_default().revision;
-        self.core
-            .leader
-            .wait_write_visible(revision, has_more)
-            .await;
     }
 
     /// Returns etcd's error for a leader that was not found or not reached in time. Counts an
@@ -246,10 +265,7 @@ impl Api {
 
     fn is_for_leader(&self, method: Method, message: &Bytes) -> Result<bool, Status> {
         Ok(match method {
-            Method::KvTxn => {
-                let request = convert::txn(decode(message.clone())?);
-                self.core.writes.check_txn(&request, self.limits.txn_ops)?
-            }
+            Method::KvTxn => self.txn_may_write(message)?,
             Method::KvPut
             | Method::KvDeleteRange
             | Method::KvCompact

@@ -5,30 +5,38 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use engine::env::Env;
 use futures::channel::oneshot;
 use futures::future::{Either, select};
-use runtime::executor::spawn_scheduled;
 
 use crate::Core;
 use crate::api::Api;
+use crate::api::forward::changes_node_state;
 use crate::auth::Authenticator;
 use crate::grpc::service::Service;
 use crate::grpc::{Code, Metadata, Status};
 use crate::peer::admission::Admission;
-use crate::peer::call_head::take_call_head;
+use crate::peer::call_head::CallHead;
 use crate::peer::frame::{self, Frame, Kind};
 use crate::peer::link::CallServer;
 use crate::peer::outbox::Outbox;
 use crate::peer::refusal::refuse;
 
+const PRUNE_AT_MIN: usize = 1024;
+
 /// Serves calls on `core`. The links get it as a function, because the API in turn uses them.
-pub fn server(core: Rc<Core>, request_bytes_max: usize, auth: Arc<Authenticator>) -> CallServer {
+pub fn server<E: Env>(
+    core: Rc<Core<E>>,
+    request_bytes_max: usize,
+    auth: Arc<Authenticator>,
+) -> CallServer {
     Box::new(move |member, outbox| {
         let api = Api::new(core.clone(), request_bytes_max, auth.clone()).on_behalf_of(member);
         let mut calls = Calls {
             api: Rc::new(api),
             outbox,
             running: BTreeMap::new(),
+            prune_at: PRUNE_AT_MIN,
             admission: Admission::default(),
         };
         Box::new(move |frame: Frame, is_member| match frame.kind {
@@ -39,14 +47,16 @@ pub fn server(core: Rc<Core>, request_bytes_max: usize, auth: Arc<Authenticator>
 }
 
 /// The calls of one connection. Dropping this cancels them.
-struct Calls {
-    api: Rc<Api>,
+struct Calls<E: Env> {
+    api: Rc<Api<E>>,
     outbox: Rc<Outbox>,
     running: BTreeMap<u64, oneshot::Sender<()>>,
+    /// The finished calls are removed once `running` has this many.
+    prune_at: usize,
     admission: Admission,
 }
 
-impl Calls {
+impl<E: Env> Calls<E> {
     fn reject(&self, token: u64, why: &Status) {
         let frame = frame::encode(Kind::Refusal, token, refuse(why));
         self.outbox.answer(frame);
@@ -57,32 +67,39 @@ impl Calls {
             token, mut payload, ..
         } = frame;
         let (bytes, unread) = (payload.len(), self.outbox.unsent());
-        let Some((method, credentials)) = take_call_head(&mut payload) else {
+        let Some(head) = CallHead::take(&mut payload, self.api.member) else {
             return self.reject(token, &Status::new(Code::Unimplemented, "unknown method"));
         };
         let reservation = match self.admission.admit(bytes, is_member, unread) {
             Ok(reservation) => reservation,
             Err(error) => return self.reject(token, &Status::from(error)),
         };
-        // Prune finished calls periodically.
-        if self.running.len().is_multiple_of(1024) {
+        // Pruning only when the number has doubled keeps its cost for each call constant.
+        if self.running.len() >= self.prune_at {
             self.running.retain(|_, call| !call.is_canceled());
+            self.prune_at = PRUNE_AT_MIN.max(2 * self.running.len());
         }
         let (sender, canceled) = oneshot::channel();
         self.running.insert(token, sender);
         let (api, outbox) = (self.api.clone(), self.outbox.clone());
-        drop(spawn_scheduled(async move {
+        E::spawn(async move {
             let _reservation = reservation;
-            let meta = Metadata::of(credentials);
+            let (method, meta) = (
+                head.method,
+                Metadata::of(head.credentials).vouched(head.vouch),
+            );
             let answer = api.unary(method, payload, &meta);
             let answered = match select(pin!(answer), canceled).await {
                 Either::Left((answered, _)) => answered,
                 Either::Right(_) => return,
             };
+            if token & frame::TAKES_POSITION != 0 && changes_node_state(method) {
+                outbox.answer(frame::encode_position(token, api.core.leader.position()));
+            }
             match answered {
                 Ok(reply) => outbox.reply(token, reply.into_message()),
                 Err(status) => outbox.answer(frame::encode(Kind::Refusal, token, refuse(&status))),
             }
-        }));
+        });
     }
 }

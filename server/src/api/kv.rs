@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use engine::env::Env;
 use engine::error::Error;
 use engine::format::kv_wire::entry_key;
 use engine::keys::KeyRange;
@@ -10,17 +11,18 @@ use engine::node::check;
 use engine::node::request::{Order, RangeReply, RangeRequest, SortTarget};
 use proto::etcdserverpb as pb;
 
-use super::{Api, convert, decode};
-use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status, wire};
+use super::{Api, convert, cost, decode};
+use crate::grpc::{Code, Inbound, Metadata, Method, Outbound, Reply, Status, wire};
 
 /// Size of etcd's proposal envelope, which counts towards the request size limit.
 const ENVELOPE_BYTES: usize = 18;
 
 const FIRST_PART_KEYS: i64 = 10;
 
-impl Api {
+impl<E: Env> Api<E> {
     pub(super) async fn range(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
-        let request = convert::range(decode(message)?)?;
+        let mut request = convert::range(decode(message)?)?;
+        request.serializable |= meta.is_confirmed.get();
         let reply = self.store(meta).await?.range(&request).await?;
         Ok(wire::range(self.header(reply.revision), &reply))
     }
@@ -50,11 +52,36 @@ impl Api {
     pub(super) async fn txn(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let is_large = self.is_large(&message);
         let request = convert::txn(decode(message)?);
-        if is_large && self.core.writes.check_txn(&request, self.limits.txn_ops)? {
-            return Err(Error::RequestTooLarge.into());
-        }
-        let reply = self.store(meta).await?.txn(request).await?;
+        let mut plan = match self.core.writes.plan(request, self.limits.txn_ops) {
+            Ok(plan) if is_large && plan.may_write => Err(Error::RequestTooLarge),
+            Ok(plan) => Ok(plan),
+            // Only the leader can raise the quota's alarm.
+            Err(invalid) if is_large || !self.core.context().order.is_open() => Err(invalid.error),
+            Err(invalid) => Err(self.core.writes.refuse(invalid).await),
+        }?;
+        plan.is_linearizable &= !meta.is_confirmed.get();
+        let reply = self.store(meta).await?.txn(&plan.into()).await?;
         Ok(wire::txn(self.header(reply.revision), &reply))
+    }
+
+    /// Whether a transaction needs the leader. That checks it, but not against this member's limit,
+    /// so it is decoded here only if it may exceed that, or would have to wait for a leader.
+    pub(super) fn txn_may_write(&self, message: &Bytes) -> Result<bool, Status> {
+        if cost::is_read_only(Method::KvTxn, message) {
+            return Ok(false);
+        }
+        let (ops_max, has_leader) = (
+            self.limits.txn_ops,
+            self.core.context().status.leader() != 0,
+        );
+        if has_leader && cost::is_plain_txn(message, ops_max) {
+            return Ok(true);
+        }
+        let plan = self
+            .core
+            .writes
+            .plan(convert::txn(decode(message.clone())?), ops_max);
+        Ok(plan.map_err(|it| it.error)?.may_write)
     }
 
     pub(super) async fn compact(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
@@ -80,8 +107,13 @@ impl Api {
         let store = self.store(meta).await?;
         // Hold the reservation from reading a part until it is sent.
         let leave = Cell::new(None);
-        let fetch = async |request: RangeRequest| {
+        let fetch = async |mut request: RangeRequest| {
             leave.set(None);
+            // No reservation is held for a round trip.
+            if !request.serializable && !self.is_alone() {
+                self.core.leader.catch_up().await?;
+                request.serializable = true;
+            }
             let measure = async || self.core.reads.measure(vec![request.clone()]).await;
             let room = outbound.reserve(measure).await;
             leave.set(Some(room.map_err(|_| Error::TooManyRequests)?));

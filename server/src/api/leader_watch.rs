@@ -7,6 +7,7 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
 
+use engine::env::Env;
 use engine::env::signal::Signal;
 use engine::error::Error;
 use futures::future::{Either, select};
@@ -42,7 +43,7 @@ impl LeaderWatch {
 
     /// Background task that ends the streams after `ELECTIONS_MAX` election timeouts without a
     /// leader.
-    pub(super) async fn watch(self: Rc<Self>, core: Rc<Core>) {
+    pub(super) async fn watch<E: Env>(self: Rc<Self>, core: Rc<Core<E>>) {
         let context = core.context();
         let has_leader = || context.status.leader() != 0;
         let changed = &context.leader_changed;

@@ -1,12 +1,13 @@
-//! The Lease service: grants, revocations, renewals and queries.
+//! The Lease service: grants, revocations and queries. Renewals are in `keep_alive`.
 
 use bytes::Bytes;
+use engine::env::Env;
 use proto::etcdserverpb as pb;
 
 use super::{Api, decode};
-use crate::grpc::{Inbound, Metadata, Method, Outbound, Reply, Service, Status};
+use crate::grpc::{Metadata, Reply, Status};
 
-impl Api {
+impl<E: Env> Api<E> {
     pub(super) async fn lease_grant(
         &self,
         message: Bytes,
@@ -38,31 +39,6 @@ impl Api {
         }))
     }
 
-    /// Processes renewals sequentially, as etcd does. A lease that does not exist gets a TTL of 0.
-    pub(super) async fn keep_alive(
-        &self,
-        mut inbound: Inbound,
-        outbound: Outbound,
-        meta: &Metadata,
-    ) -> Result<(), Status> {
-        while let Some(message) = inbound.next().await? {
-            let renewed = self.unary(Method::LeaseKeepAlive, message, meta).await?;
-            outbound.send(renewed).await?;
-        }
-        Ok(())
-    }
-
-    /// One renewal of [`Api::keep_alive`].
-    pub(super) async fn renew(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
-        let request: pb::LeaseKeepAliveRequest = decode(message)?;
-        let lease = self.store(meta).await?.lease_keep_alive(request.id).await?;
-        Ok(Reply::encode(&pb::LeaseKeepAliveResponse {
-            header: self.pb_header(lease.revision),
-            id: request.id,
-            ttl: lease.ttl_s,
-        }))
-    }
-
     pub(super) async fn lease_time_to_live(
         &self,
         message: Bytes,
@@ -70,7 +46,9 @@ impl Api {
     ) -> Result<Reply, Status> {
         let request: pb::LeaseTimeToLiveRequest = decode(message)?;
         let store = self.store(meta).await?;
-        let lease = store.lease_time_to_live(request.id, request.keys).await?;
+        let lease = store
+            .lease_time_to_live(request.id, request.keys, meta.vouch())
+            .await?;
         Ok(Reply::encode(&pb::LeaseTimeToLiveResponse {
             header: self.pb_header(lease.revision),
             id: request.id,

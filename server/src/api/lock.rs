@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::keys::KeyRange;
 use engine::node::request::RangeRequest;
 use proto::v3lockpb as pb;
@@ -13,7 +14,7 @@ use super::queue_watch::{QueueWatches, Turn};
 use super::{Api, decode};
 use crate::grpc::{Code, Metadata, Reply, Status};
 
-impl Api {
+impl<E: Env> Api<E> {
     pub(super) async fn lock(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::LockRequest = decode(message)?;
         self.store(meta).await.map_err(unknown)?;
@@ -39,16 +40,16 @@ impl Api {
 }
 
 /// Joins the lock's queue, or reuses the lease's existing key.
-async fn enter(
-    client: Client,
-    queues: Rc<QueueWatches>,
+async fn enter<E: Env>(
+    client: Client<E>,
+    queues: Rc<QueueWatches<E>>,
     request: pb::LockRequest,
 ) -> Result<Entered<impl Future<Output = Result<(Bytes, i64), Status>>>, Status> {
     let taken = queue::take(&client, &request.name, request.lease, Bytes::new()).await?;
     let (place, is_new) = (taken.place.clone(), taken.former.is_none());
     let wait = async move {
         let mine = taken.place;
-        let turn = queues.turn(&request.name, &mine).await;
+        let turn = queues.turn(&request.name, &mine, taken.revision).await;
         if turn.map_err(unknown)? == Turn::AtOnce {
             return Ok((mine.key, taken.revision));
         }

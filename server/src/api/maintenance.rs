@@ -5,6 +5,7 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::error::Error;
 use engine::group::types::Members;
 use engine::node::message::ChangeMembers;
@@ -26,7 +27,7 @@ const STALL_BYTES: usize = 1 << 20;
 
 const TRANSFER_TIMED_OUT: &str = "etcdserver: request timed out, leader transfer took too long";
 
-impl Api {
+impl<E: Env> Api<E> {
     /// Works without a leader, because it describes only this node.
     pub(super) async fn status(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let pb::StatusRequest {} = decode(message)?;
@@ -65,6 +66,7 @@ impl Api {
         let kind = u8::try_from(request.alarm).unwrap_or(u8::MAX);
         let alarms = match AlarmAction::try_from(request.action) {
             Ok(AlarmAction::Get) => {
+                self.core.leader.catch_up().await?;
                 let mut alarms = self.core.maintenance.alarms().await?;
                 alarms.retain(|(_, is)| kind == 0 || *is == kind);
                 alarms
@@ -77,8 +79,14 @@ impl Api {
             }
             // As in etcd, clear only an exact match. etcdctl lists the alarms and clears each.
             Ok(AlarmAction::Deactivate) => {
-                let up = self.core.maintenance.alarms().await?;
-                if up.contains(&(request.member_id, kind)) {
+                let is_up = async || {
+                    let up = self.core.maintenance.alarms().await?;
+                    Ok::<_, Error>(up.contains(&(request.member_id, kind)))
+                };
+                if !is_up().await? {
+                    self.core.leader.catch_up().await?;
+                }
+                if is_up().await? {
                     self.core
                         .maintenance
                         .set_alarm(kind, request.member_id, false)

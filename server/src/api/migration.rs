@@ -1,13 +1,14 @@
 //! The service through which `stoa migrate` feeds and promotes a standby.
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::node::message::migration::Piece;
 use proto::stoapb::{StepRequest, StepResponse};
 
 use super::{Api, decode};
 use crate::grpc::{Metadata, Reply, Status};
 
-impl Api {
+impl<E: Env> Api<E> {
     pub(super) async fn migration_step(
         &self,
         message: Bytes,

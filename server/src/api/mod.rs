@@ -14,6 +14,7 @@ mod cost;
 mod election;
 mod forward;
 mod health;
+mod keep_alive;
 mod kv;
 mod leader_watch;
 mod lease;
@@ -32,7 +33,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::error::Error;
+use engine::node::load::Load;
 use prost::Message;
 use proto::etcdserverpb as pb;
 
@@ -42,22 +45,24 @@ use crate::grpc::status::UNDECODABLE;
 use crate::grpc::wire::{Header, HeaderBase};
 use crate::grpc::{Code, Cost, Inbound, Metadata, Method, Outbound, Reply, Service, Status};
 use crate::metrics::CoreMetrics;
-use crate::peer::dial::Links;
+use crate::peer::dial::Paths;
 
 #[derive(Clone)]
-pub struct Api {
-    core: Rc<Core>,
+pub struct Api<E: Env> {
+    core: Rc<Core<E>>,
     /// ID of the member that the client is connected to. Goes in every response header.
     member: u64,
     header: HeaderBase,
     /// Connections for forwarding calls to the leader. `None` in an `Api` that serves forwarded
     /// calls.
-    links: Option<Rc<Links>>,
+    links: Option<Rc<dyn Paths>>,
     removal: Arc<removal::Removal>,
-    queues: Rc<queue_watch::QueueWatches>,
+    queues: Rc<queue_watch::QueueWatches<E>>,
     auth: Arc<Authenticator>,
     /// Streams that end when there is no leader.
     leader_watch: Rc<leader_watch::LeaderWatch>,
+    /// The batches of renewals in flight on this core.
+    renewal_batches: Rc<Load>,
     metrics: Option<Arc<CoreMetrics>>,
     limits: RequestLimits,
 }
@@ -75,8 +80,8 @@ const FORWARDED: RequestLimits = RequestLimits {
     txn_ops: u32::MAX as usize,
 };
 
-impl Api {
-    pub fn new(core: Rc<Core>, request_bytes_max: usize, auth: Arc<Authenticator>) -> Self {
+impl<E: Env> Api<E> {
+    pub fn new(core: Rc<Core<E>>, request_bytes_max: usize, auth: Arc<Authenticator>) -> Self {
         let about = core.about();
         Self {
             queues: queue_watch::QueueWatches::new(core.clone()),
@@ -86,6 +91,7 @@ impl Api {
             removal: Arc::default(),
             auth,
             leader_watch: Rc::default(),
+            renewal_batches: Load::new(keep_alive::CORE_BATCHES_MAX),
             metrics: None,
             limits: RequestLimits {
                 bytes: request_bytes_max,
@@ -97,7 +103,7 @@ impl Api {
 
     /// Enables forwarding to the leader and spawns the task that detects leader loss.
     #[must_use]
-    pub fn with_links(mut self, links: Rc<Links>, removal: Arc<removal::Removal>) -> Self {
+    pub fn with_links(mut self, links: Rc<dyn Paths>, removal: Arc<removal::Removal>) -> Self {
         self.links = Some(links);
         self.removal = removal;
         self.core
@@ -165,7 +171,7 @@ impl Api {
             Method::LeaseRevoke => self.lease_revoke(message, meta).await,
             Method::LeaseTimeToLive => self.lease_time_to_live(message, meta).await,
             Method::LeaseLeases => self.leases(message, meta).await,
-            Method::LeaseKeepAlive => self.renew(message, meta).await,
+            Method::LeaseKeepAlive => keep_alive::renew(self, message, meta).await,
             Method::MemberList => self.member_list(message, meta).await,
             Method::MemberUpdate => self.member_update(message, meta).await,
             Method::MemberAdd => self.member_add(message, meta).await,
@@ -209,7 +215,7 @@ impl Api {
     }
 }
 
-impl Service for Api {
+impl<E: Env> Service for Api<E> {
     fn is_auth_enabled(&self) -> bool {
         self.core
             .context()
@@ -232,6 +238,17 @@ impl Service for Api {
 
     fn is_read_only(&self, method: Method, message: &[u8]) -> bool {
         cost::is_read_only(method, message)
+    }
+
+    fn needs_confirmation(&self, method: Method, message: &[u8]) -> bool {
+        !self.is_alone() && cost::is_linearizable(method, message) && !self.is_learner()
+    }
+
+    async fn confirm(&self, meta: &Metadata) -> Result<(), Status> {
+        self.check_leader(meta)?;
+        self.core.leader.catch_up().await?;
+        meta.is_confirmed.set(true);
+        Ok(())
     }
 
     async fn unary(
@@ -265,7 +282,7 @@ impl Service for Api {
     }
 }
 
-impl Api {
+impl<E: Env> Api<E> {
     /// [`Api::ask`] with audit logging. Separate so that the future of other calls stays small.
     async fn dispatch_audited(
         &self,
@@ -284,10 +301,10 @@ impl Api {
         self.check_leader(meta)?;
         let answer = match &self.links {
             Some(links) if !self.is_alone() => {
-                Box::pin(self.ask_cluster(links, method, message, meta)).await
+                Box::pin(self.ask_cluster(&**links, method, message, meta)).await
             }
-            _ if self.is_alone() => self.answer(method, message, meta).await,
-            // Forwarded by a member that considers this node the leader.
+            _ if method == Method::KvRange => self.answer(method, message, meta).await,
+            // A sole member, or one that the sender of a forwarded call considers the leader.
             _ => Box::pin(self.answer_leading(method, message, meta)).await,
         };
         answer.map_err(|status| forward::proposal_lost(method, status))
@@ -311,7 +328,7 @@ impl Api {
         match method {
             Method::Watch => self.watch(inbound, outbound, meta).await,
             Method::KvRangeStream => self.range_stream(inbound, outbound, meta).await,
-            Method::LeaseKeepAlive => self.keep_alive(inbound, outbound, meta).await,
+            Method::LeaseKeepAlive => keep_alive::serve(self, inbound, outbound, meta).await,
             Method::ElectionObserve => self.observe(inbound, outbound, meta).await,
             Method::Snapshot => {
                 let record = self.audit_begin(method, &Bytes::new(), meta);
@@ -346,7 +363,7 @@ mod tests {
     /// Every call moves this whole future. At 3.3 KB, gets used 13 to 29% more CPU.
     #[test]
     fn call_future_is_small() {
-        let bytes = call_bytes::<Api, LocalTime>();
+        let bytes = call_bytes::<Api<runtime::NodeEnv>, LocalTime>();
         assert!(bytes <= 2048, "{bytes}: box what is rare or long");
     }
 }

@@ -7,9 +7,11 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use engine::error::Error;
+use engine::env::Env;
+use engine::error::{Error, Limit};
 use engine::event::Event;
 use engine::keys::KeyRange;
+use engine::node::connection::ConnectionId;
 use engine::node::core::watches::WatchStream;
 use engine::node::request::{Order, RangeReply, RangeRequest, SortTarget};
 use engine::watch::{CreateRequest, Kind, Response as WatchResponse};
@@ -21,7 +23,6 @@ use proto::etcdserverpb::compare::TargetUnion;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::mvccpb;
-use runtime::NodeEnv;
 
 use super::client::{Client, unknown};
 use crate::Core;
@@ -49,7 +50,7 @@ pub(super) struct Entered<W> {
 }
 
 /// Returns `named`, or grants a new lease if that is 0.
-pub(super) async fn lease(client: &Client, named: i64) -> Result<i64, Status> {
+pub(super) async fn lease<E: Env>(client: &Client<E>, named: i64) -> Result<i64, Status> {
     match named {
         0 => client.grant(LEASE_TTL_S).await,
         named => Ok(named),
@@ -122,8 +123,8 @@ pub(super) struct Taken {
 
 /// Creates a lease's key in the queue `name`, or finds the existing one. Matches etcd's client
 /// library, except that it does not read the queue, which would take time linear in its length.
-pub(super) async fn take(
-    client: &Client,
+pub(super) async fn take<E: Env>(
+    client: &Client<E>,
     name: &[u8],
     named_lease: i64,
     value: Bytes,
@@ -167,7 +168,7 @@ pub(super) async fn take(
 }
 
 /// Deletes a queue key unless it has since been recreated. Returns the store's revision.
-pub(super) async fn leave(client: &Client, place: &QueueKey) -> Result<i64, Status> {
+pub(super) async fn leave<E: Env>(client: &Client<E>, place: &QueueKey) -> Result<i64, Status> {
     let delete = pb::DeleteRangeRequest {
         key: place.key.clone(),
         ..pb::DeleteRangeRequest::default()
@@ -182,7 +183,7 @@ pub(super) async fn leave(client: &Client, place: &QueueKey) -> Result<i64, Stat
 
 /// Deletes the queue key of an ended call, as root because the caller's permissions may have
 /// changed. If that fails, the key expires with its lease.
-async fn leave_for(client: &Client, place: &QueueKey) {
+async fn leave_for<E: Env>(client: &Client<E>, place: &QueueKey) {
     let node = client.node();
     for _ in 0..LEAVE_TRIES {
         match leave(&node, place).await {
@@ -195,7 +196,11 @@ async fn leave_for(client: &Client, place: &QueueKey) {
 
 /// Waits until `place` is at the front of the queue `name`, by repeatedly waiting for its nearest
 /// predecessor to be deleted. The fallback for queues too long for `queue_watch` to cache.
-pub(super) async fn turn(core: &Rc<Core>, name: &[u8], place: &QueueKey) -> Result<(), Error> {
+pub(super) async fn turn<E: Env>(
+    core: &Rc<Core<E>>,
+    name: &[u8],
+    place: &QueueKey,
+) -> Result<(), Error> {
     loop {
         let before = RangeRequest {
             limit: 1,
@@ -221,12 +226,12 @@ pub(super) async fn turn(core: &Rc<Core>, name: &[u8], place: &QueueKey) -> Resu
 }
 
 /// An internal watch on a key range.
-pub(super) struct Changes(WatchStream<NodeEnv>, Vec<WatchResponse>);
+pub(super) struct Changes<E: Env>(WatchStream<E>, Vec<WatchResponse>);
 
-impl Changes {
+impl<E: Env> Changes<E> {
     /// Watches `range` from revision `start`. `owner` is the connection ID, or 0 for none.
     pub(super) async fn open(
-        core: &Rc<Core>,
+        core: &Rc<Core<E>>,
         owner: u64,
         range: KeyRange,
         start: i64,
@@ -248,7 +253,7 @@ impl Changes {
                     return Ok(Some((response.header_revision, batch.events().to_vec())));
                 }
                 Kind::Canceled { .. } => return Ok(None),
-                Kind::Refused { .. } => return Err(Error::TooManyRequests),
+                Kind::Refused { .. } => return Err(Limit::Watchers.into()),
                 Kind::Failed { reason } => return Err(Error::Internal(reason.to_string())),
                 Kind::Created | Kind::Progress => {}
             }
@@ -258,17 +263,22 @@ impl Changes {
 
 /// Joins a queue and waits in a separate task. The call's future is dropped when the client goes
 /// away, and the task must then delete the queue key.
-pub(super) async fn stand<R: 'static, W>(
-    core: &Rc<Core>,
-    client: Client,
+pub(super) async fn stand<E: Env, R: 'static, W>(
+    core: &Rc<Core<E>>,
+    client: Client<E>,
     enter: impl Future<Output = Result<Entered<W>, Status>> + 'static,
 ) -> Result<R, Status>
 where
     W: Future<Output = Result<R, Status>> + 'static,
 {
     let (mut tell, told) = oneshot::channel();
+    let connection = ConnectionId::current();
     core.spawn(async move {
-        let entered = match enter.await {
+        let entered = match connection {
+            Some(connection) => connection.scope(Box::pin(enter)).await,
+            None => Box::pin(enter).await,
+        };
+        let entered = match entered {
             Ok(entered) => entered,
             Err(status) => return drop(tell.send(Err(status))),
         };

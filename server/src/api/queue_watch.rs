@@ -4,13 +4,17 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
+use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use engine::env::Env;
+use engine::env::signal::Signal;
 use engine::error::Error;
 use engine::event::Event;
 use engine::node::request::RangeRequest;
 use futures::channel::oneshot;
+use futures::future::select;
 
 use super::queue::{self, Changes, QueueKey};
 use crate::Core;
@@ -35,15 +39,29 @@ enum Ended {
 
 type Waiter = oneshot::Sender<Result<Turn, Ended>>;
 
-pub(super) struct QueueWatches {
-    core: Rc<Core>,
+/// A call that waits for its turn. It stops waiting when dropped, whatever becomes of its key.
+struct Waiting {
+    queue: Rc<RefCell<QueueWatch>>,
+    created: i64,
+    told: oneshot::Receiver<Result<Turn, Ended>>,
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.told.close();
+        self.queue.borrow_mut().drop_cancelled(self.created);
+    }
+}
+
+pub(super) struct QueueWatches<E: Env> {
+    core: Rc<Core<E>>,
     queues: RefCell<HashMap<Bytes, Rc<RefCell<QueueWatch>>>>,
     /// Total number of cached keys.
     keys: Cell<usize>,
 }
 
-impl QueueWatches {
-    pub(super) fn new(core: Rc<Core>) -> Rc<Self> {
+impl<E: Env> QueueWatches<E> {
+    pub(super) fn new(core: Rc<Core<E>>) -> Rc<Self> {
         Rc::new(Self {
             core,
             queues: RefCell::default(),
@@ -51,26 +69,31 @@ impl QueueWatches {
         })
     }
 
-    /// Waits until `place` is at the front of the queue `name`.
+    /// Waits until `place` is at the front of the queue `name`, which it joined at `revision`.
     pub(super) async fn turn(
         self: &Rc<Self>,
         name: &Bytes,
         place: &QueueKey,
+        revision: i64,
     ) -> Result<Turn, Error> {
         let (tell, told) = oneshot::channel();
         let known = self.queues.borrow().get(name).cloned();
-        match known {
-            Some(queue) => queue.borrow_mut().join(place.created, tell),
-            None => {
-                let queue = Rc::new(RefCell::new(QueueWatch::default()));
-                queue.borrow_mut().join(place.created, tell);
-                self.queues.borrow_mut().insert(name.clone(), queue.clone());
-                let (queues, name) = (self.clone(), name.clone());
-                self.core
-                    .spawn(async move { queues.run(name, queue).await });
-            }
+        let queue = known.clone().unwrap_or_default();
+        queue.borrow_mut().join(place.created, tell);
+        if known.is_none() {
+            self.queues.borrow_mut().insert(name.clone(), queue.clone());
+            self.core
+                .spawn(self.clone().run(name.clone(), queue.clone(), revision));
         }
-        match told.await {
+        let created = place.created;
+        let mut waiting = Waiting {
+            queue,
+            created,
+            told,
+        };
+        let told = (&mut waiting.told).await;
+        drop(waiting);
+        match told {
             Ok(Ok(turn)) => Ok(turn),
             Ok(Err(Ended::Failed(error))) => Err(error),
             Ok(Err(Ended::TooLong)) => {
@@ -81,9 +104,16 @@ impl QueueWatches {
         }
     }
 
-    async fn run(self: Rc<Self>, name: Bytes, queue: Rc<RefCell<QueueWatch>>) {
+    async fn run(self: Rc<Self>, name: Bytes, queue: Rc<RefCell<QueueWatch>>, revision: i64) {
         let mut counted = 0;
-        let ended = self.keep_up(&name, &queue, &mut counted).await.err();
+        let deserted = queue.borrow().deserted.clone();
+        let deserted = deserted.until(|| queue.borrow().waiting.is_empty().then_some(Ok(())));
+        let kept_up = self.keep_up(&name, &queue, revision, &mut counted);
+        let ended = select(pin!(kept_up), pin!(deserted))
+            .await
+            .factor_first()
+            .0
+            .err();
         self.keys.set(self.keys.get() - counted);
         self.queues.borrow_mut().remove(&name);
         if let Some(ended) = ended {
@@ -95,10 +125,14 @@ impl QueueWatches {
         &self,
         name: &Bytes,
         queue: &RefCell<QueueWatch>,
+        mut revision: i64,
         counted: &mut usize,
     ) -> Result<(), Ended> {
         loop {
-            let start = self.load(name, queue).await? + 1;
+            let start = self
+                .load(name, queue, std::mem::take(&mut revision))
+                .await?
+                + 1;
             self.count(queue, counted)?;
             if queue.borrow().waiting.is_empty() {
                 return Ok(());
@@ -109,28 +143,44 @@ impl QueueWatches {
             while let Some((_, events)) = changes.next().await.map_err(Ended::Failed)? {
                 queue.borrow_mut().take(&events);
                 self.count(queue, counted)?;
-                if queue.borrow().waiting.is_empty() {
-                    return Ok(());
-                }
             }
         }
     }
 
-    /// Loads the queue's keys and returns the revision they were read at.
-    async fn load(&self, name: &Bytes, queue: &RefCell<QueueWatch>) -> Result<i64, Ended> {
-        let all = RangeRequest {
+    /// Loads the queue's keys and returns the revision they were read at: `revision`, which needs
+    /// no other member, or the latest if that is 0 or not available here.
+    async fn load(
+        &self,
+        name: &Bytes,
+        queue: &RefCell<QueueWatch>,
+        revision: i64,
+    ) -> Result<i64, Ended> {
+        let at = |revision| RangeRequest {
+            revision,
+            serializable: revision != 0,
             keys_only: true,
             limit: KEYS_MAX as i64,
             ..RangeRequest::all(queue::all(name))
         };
-        let reply = self.core.reads.range(&all).await.map_err(Ended::Failed)?;
+        let (reply, revision) = match self.core.reads.range(&at(revision)).await {
+            Err(Error::Compacted | Error::FutureRevision) => {
+                (self.core.reads.range(&at(0)).await, 0)
+            }
+            reply => (reply, revision),
+        };
+        let reply = reply.map_err(Ended::Failed)?;
+        let revision = if revision == 0 {
+            reply.revision
+        } else {
+            revision
+        };
         if reply.more {
             return Err(Ended::TooLong);
         }
         let pairs = queue::pairs(&reply).map_err(Ended::Failed)?;
         let keys = pairs.into_iter().map(|kv| (kv.key, kv.create_revision));
-        queue.borrow_mut().begin(reply.revision, keys);
-        Ok(reply.revision)
+        queue.borrow_mut().begin(revision, keys);
+        Ok(revision)
     }
 
     fn count(&self, queue: &RefCell<QueueWatch>, counted: &mut usize) -> Result<(), Ended> {
@@ -153,6 +203,8 @@ struct QueueWatch {
     through: i64,
     /// Waiters by the create revision of their key.
     waiting: BTreeMap<i64, Vec<Waiter>>,
+    /// Signaled when the last waiter has given up.
+    deserted: Rc<Signal>,
 }
 
 impl QueueWatch {
@@ -203,12 +255,17 @@ impl QueueWatch {
                 self.order.remove(&created);
             }
         }
-        // A cancelled waiter deletes its key, so drop cancelled waiters here.
+    }
+
+    fn drop_cancelled(&mut self, created: i64) {
         if let Some(tellers) = self.waiting.get_mut(&created) {
             tellers.retain(|tell| !tell.is_canceled());
             if tellers.is_empty() {
                 self.waiting.remove(&created);
             }
+        }
+        if self.waiting.is_empty() {
+            self.deserted.notify();
         }
     }
 

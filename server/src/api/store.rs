@@ -3,19 +3,25 @@
 //! is in flight, it is checked again: once an auth change is acknowledged, no write that it forbids
 //! can be sequenced.
 
-use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use engine::auth::{Caller, Change, PermissionKind, Permit};
+use engine::env::Env;
 use engine::error::{AuthError, Error};
 use engine::keys::KeyRange;
+use engine::limits::RETRIES_MAX;
 use engine::node::check;
-use engine::node::message::{ChangeAccounts, Lease, RevokeLease};
+use engine::node::message::{ChangeAccounts, Lease, RevokeLease, Vouch};
 use engine::node::request::{
-    DeleteReply, DeleteRequest, Op, PutReply, PutRequest, RangeReply, RangeRequest, TxnReply,
-    TxnRequest,
+    DeleteReply, DeleteRequest, PutReply, PutRequest, RangeReply, RangeRequest, TxnReply,
 };
+use engine::node::txn::plan::{FlatOp, TxnPlan};
+use futures::future::select;
 
 use super::Api;
 use crate::Core;
@@ -25,20 +31,25 @@ use PermissionKind::{Read, Write};
 
 const OUTRUN: Error = Error::Auth(AuthError::StalePermit);
 
+/// What etcd says the first time that a request is outrun. Its clients try again.
+const OUTRUN_TOO_OFTEN: Error = Error::Auth(AuthError::OldRevision);
+
+/// Leases whose keys one request checks at a time.
+const LEASE_CHECKS_MAX: usize = 128;
+
 /// A view of the store that enforces one caller's permissions.
 #[derive(Clone)]
-pub(super) struct Store {
-    core: Rc<Core>,
+pub(super) struct Store<E: Env> {
+    core: Rc<Core<E>>,
     caller: Option<Caller>,
-    txn_ops_max: usize,
 }
 
-impl Api {
+impl<E: Env> Api<E> {
     /// Authenticates the caller and returns its view of the store.
     ///
     /// # Errors
     /// The token is invalid.
-    pub(super) async fn store(&self, meta: &Metadata) -> Result<Store, Error> {
+    pub(super) async fn store(&self, meta: &Metadata) -> Result<Store<E>, Error> {
         let caller = match self.core.context().guard.permit_if_auth_disabled() {
             // As in etcd, tokens are ignored while authentication is disabled.
             Some(_) => None,
@@ -48,17 +59,13 @@ impl Api {
             },
         };
         let core = self.core.clone();
-        Ok(Store {
-            core,
-            caller,
-            txn_ops_max: self.limits.txn_ops,
-        })
+        Ok(Store { core, caller })
     }
 }
 
-impl Store {
+impl<E: Env> Store<E> {
     /// Returns the underlying core, which does no permission checks.
-    pub fn core(&self) -> &Rc<Core> {
+    pub fn core(&self) -> &Rc<Core<E>> {
         &self.core
     }
 
@@ -118,25 +125,39 @@ impl Store {
         Ok(permit)
     }
 
-    /// Checks that the caller may watch `range`.
+    /// Checks that the caller may watch `range`. A watch needs no quorum, and its stream waits
+    /// meanwhile, so this member's own denial stands unless a leader soon tells it better.
     pub async fn check_watch(&self, range: &KeyRange) -> Result<(), Error> {
-        let check = |permit: &Permit| permit.check(Read, range);
-        self.leave(false, check).await.map(drop)
+        let context = self.core.context();
+        if self.check_watch_locally(range).is_err() && context.status.leader() != 0 {
+            let late = pin!(self.core.sleep(context.timing.election()));
+            select(Box::pin(self.core.leader.catch_up()), late).await;
+        }
+        self.check_watch_locally(range)
+    }
+
+    /// The same by the users and roles that this member has now.
+    pub fn check_watch_locally(&self, range: &KeyRange) -> Result<(), Error> {
+        Ok(self.permit().check(Read, range)?)
+    }
+
+    /// As [`Store::check_admin`], but a denial rests on the cluster's latest users and roles.
+    pub async fn confirm_admin(&self) -> Result<(), Error> {
+        self.leave(false, Permit::check_admin).await.map(drop)
     }
 
     pub async fn range(&self, request: &RangeRequest) -> Result<RangeReply, Error> {
-        loop {
-            let check = |permit: &Permit| permit.check(Read, &request.range);
-            let permit = self.leave(request.serializable, check).await?;
-            let reply = self.core.reads.range(request).await?;
-            if self.holds(&permit) {
-                return Ok(reply);
-            }
+        let check = |permit: &Permit| permit.check(Read, &request.range);
+        let permit = self.leave(request.serializable, check).await?;
+        let reply = self.core.reads.range(request).await?;
+        if !self.holds(&permit) {
+            check(&self.permit())?;
         }
+        Ok(reply)
     }
 
     pub async fn put(&self, mut request: PutRequest) -> Result<PutReply, Error> {
-        loop {
+        for _ in 0..=RETRIES_MAX {
             let permit = self.permit();
             request.stamp = permit.stamp();
             if !permit.is_auth_disabled() {
@@ -147,6 +168,7 @@ impl Store {
                 done => return done,
             }
         }
+        Err(OUTRUN_TOO_OFTEN)
     }
 
     async fn check_put(&self, permit: Permit, request: &PutRequest) -> Result<(), Error> {
@@ -158,7 +180,7 @@ impl Store {
     }
 
     pub async fn delete(&self, request: DeleteRequest) -> Result<DeleteReply, Error> {
-        loop {
+        for _ in 0..=RETRIES_MAX {
             let permit = self.permit();
             check::delete(&request)?;
             check_change(&permit, &request.range, request.prev_kv)?;
@@ -171,44 +193,60 @@ impl Store {
                 done => return done,
             }
         }
+        Err(OUTRUN_TOO_OFTEN)
     }
 
-    pub async fn txn(&self, request: TxnRequest) -> Result<TxnReply, Error> {
-        loop {
+    pub async fn txn(&self, plan: &Arc<TxnPlan>) -> Result<TxnReply, Error> {
+        for _ in 0..=RETRIES_MAX {
             let permit = match self.permit() {
                 permit if permit.is_auth_disabled() => permit,
-                _ => Box::pin(self.check_txn(&request)).await?,
+                _ => Box::pin(self.check_txn(plan)).await?,
             };
-            let stamped = TxnRequest {
-                stamp: permit.stamp(),
-                ..request.clone()
-            };
-            match self.core.writes.txn_within(stamped, self.txn_ops_max).await {
+            match self.core.writes.run(plan, permit.stamp()).await {
                 Err(OUTRUN) => {}
-                // Auth changed, and the engine does not check the stamp of a read-only txn. Retry.
-                Ok(_) if !self.holds(&permit) && self.may_write(&request) == Ok(false) => {}
+                // The engine does not check the stamp of a transaction that only reads.
+                Ok(reply) if !plan.may_write && !self.holds(&permit) => {
+                    check_txn(&self.permit(), plan)?;
+                    return Ok(reply);
+                }
                 done => return done,
             }
         }
+        Err(OUTRUN_TOO_OFTEN)
     }
 
-    fn may_write(&self, request: &TxnRequest) -> Result<bool, Error> {
-        self.core.writes.check_txn(request, self.txn_ops_max)
-    }
-
-    /// Validates a transaction, then authorizes it, in the same order as etcd.
-    async fn check_txn(&self, request: &TxnRequest) -> Result<Permit, Error> {
-        self.may_write(request)?;
-        let leases = RefCell::default();
-        let check = |permit: &Permit| {
-            leases.replace(Vec::new());
-            check_txn(permit, request, &mut leases.borrow_mut())
-        };
-        let permit = self.leave(false, check).await?;
-        for lease in leases.into_inner() {
-            self.check_lease(&permit, Write, lease).await?;
-        }
+    async fn check_txn(&self, plan: &TxnPlan) -> Result<Permit, Error> {
+        let may_be_old = !plan.may_write && !plan.is_linearizable;
+        let permit = self
+            .leave(may_be_old, |permit| check_txn(permit, plan))
+            .await?;
+        let leases = BTreeSet::from_iter(plan.ops.iter().filter_map(|op| match op {
+            FlatOp::Put(put) if put.lease != 0 => Some(put.lease),
+            _ => None,
+        }));
+        self.check_leases(&permit, Write, &Vec::from_iter(leases))
+            .await?;
         Ok(permit)
+    }
+
+    async fn check_leases(
+        &self,
+        permit: &Permit,
+        kind: PermissionKind,
+        leases: &[i64],
+    ) -> Result<(), Error> {
+        if permit.check_admin().is_ok() {
+            return Ok(());
+        }
+        for (turn, leases) in leases.chunks(LEASE_CHECKS_MAX).enumerate() {
+            if turn > 0 {
+                self.core.sleep(Duration::ZERO).await;
+            }
+            for key in self.core.leases.keys_of_all(leases).await? {
+                permit.check(kind, &KeyRange::One(key))?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks permission on every key attached to a lease. Returns those keys, or `None` if no
@@ -238,7 +276,7 @@ impl Store {
     }
 
     pub async fn lease_revoke(&self, id: i64) -> Result<i64, Error> {
-        loop {
+        for _ in 0..=RETRIES_MAX {
             let permit = self.permit();
             permit.check_authenticated()?;
             let revoke = RevokeLease {
@@ -251,27 +289,38 @@ impl Store {
                 done => return done,
             }
         }
+        Err(OUTRUN_TOO_OFTEN)
     }
 
-    pub async fn lease_keep_alive(&self, id: i64) -> Result<Lease, Error> {
+    pub async fn lease_keep_alive(
+        &self,
+        ids: &[i64],
+        vouch: Option<Vouch>,
+    ) -> Result<(i64, Vec<i64>), Error> {
         let permit = self.permit();
         permit.check_authenticated()?;
-        self.check_lease(&permit, Write, id).await?;
-        self.core.leases.keep_alive(id).await
+        self.check_leases(&permit, Write, ids).await?;
+        self.core.leases.renew(ids, vouch).await
     }
 
-    pub async fn lease_time_to_live(&self, id: i64, keys: bool) -> Result<Lease, Error> {
-        loop {
+    pub async fn lease_time_to_live(
+        &self,
+        id: i64,
+        keys: bool,
+        vouch: Option<Vouch>,
+    ) -> Result<Lease, Error> {
+        for _ in 0..=RETRIES_MAX {
             let permit = self.permit();
             permit.check_authenticated()?;
             if keys {
                 self.check_lease(&permit, Read, id).await?;
             }
-            let lease = self.core.leases.time_to_live(id, keys).await?;
+            let lease = self.core.leases.time_to_live(id, keys, vouch).await?;
             if !keys || self.holds(&permit) {
                 return Ok(lease);
             }
         }
+        Err(OUTRUN_TOO_OFTEN)
     }
 
     /// As in etcd, a non-root caller needs read permission on every key of every lease.
@@ -279,28 +328,17 @@ impl Store {
         let permit = self.permit();
         permit.check_authenticated()?;
         let (revision, leases) = self.core.leases.list().await?;
-        if permit.check_admin().is_err() {
-            for lease in &leases {
-                self.check_lease(&permit, Read, *lease).await?;
-            }
-        }
+        self.check_leases(&permit, Read, &leases).await?;
         Ok((revision, leases))
     }
 
-    /// Changes users and roles.
+    /// Changes users and roles. The leader checks the caller's role.
     pub async fn change_accounts(&self, change: Change) -> Result<(), Error> {
-        loop {
-            let permit = self.permit();
-            permit.check_admin()?;
-            let request = ChangeAccounts {
-                change: change.clone(),
-                stamp: permit.stamp(),
-            };
-            match self.core.context().ask_node(request).await {
-                Err(OUTRUN) => {}
-                done => return done,
-            }
-        }
+        let user = self.caller.as_ref().map(|caller| caller.user.clone());
+        self.core
+            .context()
+            .ask_node(ChangeAccounts { change, user })
+            .await
     }
 }
 
@@ -313,27 +351,14 @@ fn check_change(permit: &Permit, range: &KeyRange, prev_kv: bool) -> Result<(), 
     }
 }
 
-/// Authorizes the compares and both branches. Collects the leases of puts in `leases`.
-fn check_txn(
-    permit: &Permit,
-    request: &TxnRequest,
-    leases: &mut Vec<i64>,
-) -> Result<(), AuthError> {
-    for compare in &request.compare {
+/// Authorizes the compares and both branches.
+fn check_txn(permit: &Permit, plan: &TxnPlan) -> Result<(), AuthError> {
+    for compare in &plan.compares {
         permit.check(Read, &compare.range)?;
     }
-    for op in request.success.iter().chain(&request.failure) {
-        match op {
-            Op::Range(range) => permit.check(Read, &range.range)?,
-            Op::Put(put) => {
-                check_change(permit, &KeyRange::One(put.key.clone()), put.prev_kv)?;
-                leases.push(put.lease);
-            }
-            Op::Delete { request, .. } => check_change(permit, &request.range, request.prev_kv)?,
-            Op::Txn(inner) => check_txn(permit, inner, leases)?,
-            // Validation rejects this operation anyway.
-            Op::Refused(_) => {}
-        }
-    }
-    Ok(())
+    plan.ops.iter().try_for_each(|op| match op {
+        FlatOp::Range(read) => permit.check(Read, &read.range),
+        FlatOp::Put(put) => check_change(permit, &KeyRange::One(put.key.clone()), put.prev_kv),
+        FlatOp::Delete(delete) => check_change(permit, &delete.range, delete.prev_kv),
+    })
 }

@@ -1,18 +1,19 @@
 //! The Watch service. Relays a stream between a client and the engine's watch hub, with
 //! backpressure. The hub decides what is sent and when.
 
+use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
 use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use engine::env::Env;
 use engine::error::Error;
 use engine::node::core::watches::WatchStream;
 use engine::watch::{CreateRequest, Response};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use runtime::NodeEnv;
 
 use super::{Api, convert, decode};
 use crate::grpc::{Inbound, Metadata, Outbound, Status, wire};
@@ -25,25 +26,34 @@ trait Feed {
     fn next(&self) -> impl Future<Output = Vec<Response>>;
     /// Notes how long it took to encode and queue `responses`.
     fn sent(&self, _responses: &[Response], _took: Duration) {}
+    /// Notes that no further request has arrived.
+    fn burst_ended(&self) {}
 }
 
 /// A hub stream that enforces one caller's permissions.
-struct Permitted<'a> {
-    api: &'a Api,
+struct Permitted<'a, E: Env> {
+    api: &'a Api<E>,
     meta: &'a Metadata,
     outbound: &'a Outbound,
-    stream: WatchStream<NodeEnv>,
+    stream: WatchStream<E>,
+    /// A denial first catches up with the leader, but only once in a burst of requests.
+    has_denied: Cell<bool>,
 }
 
-impl Permitted<'_> {
+impl<E: Env> Permitted<'_, E> {
     /// As in etcd, the caller is authenticated and authorized again for each new watcher.
     async fn check(&self, request: &CreateRequest) -> Result<(), Error> {
         let store = self.api.store(self.meta).await?;
-        store.check_watch(&request.range).await
+        if self.has_denied.get() {
+            return store.check_watch_locally(&request.range);
+        }
+        let checked = store.check_watch(&request.range).await;
+        self.has_denied.set(checked.is_err());
+        checked
     }
 }
 
-impl Feed for Permitted<'_> {
+impl<E: Env> Feed for Permitted<'_, E> {
     async fn create(&self, request: &CreateRequest) -> Result<(), Error> {
         // The error for a negative start revision takes precedence.
         if request.start_revision >= 0
@@ -69,6 +79,10 @@ impl Feed for Permitted<'_> {
         self.stream.progress();
     }
 
+    fn burst_ended(&self) {
+        self.has_denied.set(false);
+    }
+
     async fn next(&self) -> Vec<Response> {
         let bytes_max = || self.outbound.message_bytes_max();
         self.stream.next_within(bytes_max).await
@@ -91,7 +105,7 @@ impl Feed for Permitted<'_> {
     }
 }
 
-impl Api {
+impl<E: Env> Api<E> {
     pub(super) async fn watch(
         &self,
         inbound: Inbound,
@@ -103,6 +117,7 @@ impl Api {
             meta,
             outbound: &outbound,
             stream: self.core.watches.open(outbound.connection()),
+            has_denied: Cell::new(false),
         };
         let send = |response: &Response| {
             let header = self.header(response.header_revision);
@@ -150,7 +165,11 @@ async fn carry(
                 return Poll::Pending;
             }
             taken += 1;
-            inbound.poll_next(cx).map(Next::Input)
+            let input = inbound.poll_next(cx);
+            if input.is_pending() {
+                feed.burst_ended();
+            }
+            input.map(Next::Input)
         });
         match next.await {
             Next::Output(responses) => {

@@ -1,5 +1,6 @@
 //! Authentication: passwords and tokens. Authorization is in the engine (`engine/src/auth`).
 
+mod backlog;
 pub mod jwt;
 mod passwords;
 pub mod permission;

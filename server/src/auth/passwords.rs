@@ -3,30 +3,19 @@
 //!
 //! To make repeated logins cheap, a keyed hash of each verified password is cached, in memory only.
 //! A wrong password always goes through bcrypt.
-//!
-//! The queue is long, so that all clients can log in at once after a restart. It is cut short while
-//! passwords are being guessed, or a real login would wait behind minutes of guesses.
 
 use std::collections::HashSet;
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use engine::error::Error;
+use engine::error::{Error, Limit};
+use engine::node::connection::ConnectionId;
 use engine::node::wait::Wait;
 use futures::channel::oneshot;
 use sha2::{Digest, Sha256};
 
+use super::backlog::{Backlog, Place, Source, WAITING_MAX};
 use crate::workers::Workers;
-
-/// Maximum queued jobs; more are rejected.
-const WAITING_MAX: usize = 16 << 10;
-
-/// After this many wrong passwords in a row, they are taken for guesses.
-const WRONG_MAX: usize = 16;
-
-/// Maximum queued jobs while passwords are guessed. About 3 s of work on two CPUs.
-const GUESSES_MAX: usize = 128;
 
 /// Maximum number of cached verified passwords.
 const VERIFIED_MAX: usize = 16 << 10;
@@ -53,17 +42,16 @@ pub struct Passwords {
     cost: u32,
     key: [u8; 32],
     shared: Arc<Shared>,
+    backlog: Backlog,
     /// Started on first use.
-    threads: OnceLock<Workers<Job>>,
+    threads: OnceLock<Workers<(Job, Place)>>,
+    is_inline: bool,
 }
 
 /// What the threads share with the callers.
 #[derive(Debug, Default)]
 struct Shared {
     verified: Mutex<HashSet<Fingerprint>>,
-    waiting: AtomicUsize,
-    /// Wrong passwords since bcrypt last found a right one.
-    wrong: AtomicUsize,
 }
 
 impl Shared {
@@ -71,19 +59,20 @@ impl Shared {
         self.verified.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn check(&self, hash: &str, password: &str, fingerprint: Fingerprint) -> Result<bool, Error> {
+    fn check(
+        &self,
+        hash: &str,
+        password: &str,
+        fingerprint: Fingerprint,
+        place: &Place,
+    ) -> Result<bool, Error> {
         // Another job may have verified the same password in the meantime.
         if self.verified().contains(&fingerprint) {
             return Ok(true);
         }
-        if self.wrong.load(Relaxed) >= WRONG_MAX && self.waiting.load(Relaxed) > GUESSES_MAX {
-            return Err(Error::TooManyRequests);
-        }
-        if !bcrypt::verify(password, hash).unwrap_or_default() {
-            self.wrong.fetch_add(1, Relaxed);
+        if !place.verify(|| bcrypt::verify(password, hash).unwrap_or_default())? {
             return Ok(false);
         }
-        self.wrong.store(0, Relaxed);
         let mut verified = self.verified();
         if verified.len() >= VERIFIED_MAX {
             verified.clear();
@@ -100,15 +89,29 @@ impl Passwords {
             cost,
             key: rand::random(),
             shared: Arc::default(),
+            backlog: Backlog::default(),
             threads: OnceLock::new(),
+            is_inline: false,
         }
+    }
+
+    /// Hashes on the caller's thread, so that a simulation stays deterministic.
+    #[must_use]
+    pub fn inline(mut self) -> Self {
+        self.is_inline = true;
+        self
     }
 
     /// Whether `password` matches `hash`. Without a hash, takes just as long and returns false.
     ///
     /// # Errors
     /// The queue is full.
-    pub async fn check(&self, hash: Option<&[u8]>, password: String) -> Result<bool, Error> {
+    pub async fn check(
+        &self,
+        user: &str,
+        hash: Option<&[u8]>,
+        password: String,
+    ) -> Result<bool, Error> {
         let dummy = || format!("$2b${:02}${DUMMY_HASH}", self.cost);
         let hash = hash.map(|hash| String::from_utf8_lossy(hash).into_owned());
         let hash = hash.unwrap_or_else(dummy);
@@ -117,7 +120,7 @@ impl Passwords {
             return Ok(true);
         }
         let (reply, result) = oneshot::channel();
-        self.add(Job::Check(hash, password, fingerprint, reply))?;
+        self.add(Job::Check(hash, password, fingerprint, reply), Some(user))?;
         let _waiting = Wait::Password.begin();
         result.await.map_err(|_| Error::Stopped)?
     }
@@ -133,7 +136,7 @@ impl Passwords {
     /// The queue is full.
     pub async fn hash(&self, password: String, cost: u32) -> Result<Option<Vec<u8>>, Error> {
         let (reply, result) = oneshot::channel();
-        self.add(Job::Hash(password, cost, reply))?;
+        self.add(Job::Hash(password, cost, reply), None)?;
         let _waiting = Wait::Password.begin();
         result.await.map_err(|_| Error::Stopped)
     }
@@ -147,32 +150,36 @@ impl Passwords {
         digest.finalize().into()
     }
 
-    fn add(&self, job: Job) -> Result<(), Error> {
+    fn add(&self, job: Job, user: Option<&str>) -> Result<(), Error> {
+        let mut sources = vec![Source::Connection(ConnectionId::current())];
+        sources.extend(user.map(|name| Source::User(Sha256::digest(name).into())));
+        let place = self.backlog.enter(sources)?;
+        if self.is_inline {
+            do_job((job, place), &self.shared);
+            return Ok(());
+        }
         let threads = self.threads().map_err(|_| Error::TooManyRequests)?;
-        self.shared.waiting.fetch_add(1, Relaxed);
-        threads.try_add(job).map_err(|_| {
-            self.shared.waiting.fetch_sub(1, Relaxed);
-            Error::TooManyRequests
-        })
+        threads
+            .try_add((job, place))
+            .map_err(|_| Limit::Passwords.into())
     }
 
-    fn threads(&self) -> io::Result<&Workers<Job>> {
+    fn threads(&self) -> io::Result<&Workers<(Job, Place)>> {
         if let Some(threads) = self.threads.get() {
             return Ok(threads);
         }
         let shared = self.shared.clone();
-        let threads = Workers::start(WAITING_MAX, move |job| do_job(job, &shared))?;
+        let threads = Workers::start(2 * WAITING_MAX, move |job| do_job(job, &shared))?;
         Ok(self.threads.get_or_init(|| threads))
     }
 }
 
-fn do_job(job: Job, shared: &Shared) {
-    shared.waiting.fetch_sub(1, Relaxed);
+fn do_job((job, place): (Job, Place), shared: &Shared) {
     match job {
         Job::Check(.., reply) if reply.is_canceled() => {}
         Job::Hash(.., reply) if reply.is_canceled() => {}
         Job::Check(hash, password, fingerprint, reply) => {
-            let _ = reply.send(shared.check(&hash, &password, fingerprint));
+            let _ = reply.send(shared.check(&hash, &password, fingerprint, &place));
         }
         Job::Hash(password, cost, reply) => {
             let hash = (password.len() <= LENGTH_MAX).then(|| bcrypt::hash(password, cost));
@@ -198,7 +205,7 @@ mod tests {
         };
         let (own, other) = (hash("secret"), hash("secret2"));
         let check = |hash: Option<&[u8]>, password: &str| {
-            run(passwords.check(hash, password.to_owned())).expect("there is room")
+            run(passwords.check("ann", hash, password.to_owned())).expect("there is room")
         };
         for _ in 0..2 {
             assert!(check(Some(&own), "secret") && check(Some(&other), "secret2"));

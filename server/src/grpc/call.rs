@@ -89,7 +89,7 @@ impl<S, T: Time> Context<S, T> {
             if self.is_turn_over(cx) {
                 return Poll::Pending;
             }
-            if let Poll::Ready(result) = work.as_mut().poll(cx) {
+            if let Poll::Ready(result) = self.connection.enter(|| work.as_mut().poll(cx)) {
                 return Poll::Ready(result);
             }
             if self.link.poll_gone(id, cx).is_ready() {
@@ -180,12 +180,21 @@ async fn answer<S: Service, T: Time>(
         request: message.len(),
     };
     let measure = async || service.measure(method, message.clone(), meta).await;
+    let mut confirmed_ns = None;
+    if wanted.is_scarce() && service.needs_confirmation(method, &message) {
+        phases.restart(context.deadlines.now());
+        Box::pin(wanted.queue(service.confirm(meta))).await??;
+        confirmed_ns = Some(context.deadlines.now());
+    }
     let mut room = wanted.find(measure).await?;
     if method.waits() || method.hashes_password() {
         link.keep_request(id, message.len())?;
     }
     context.node.counters.method(method).received.inc();
-    phases.restart(context.deadlines.now());
+    // A confirmation is part of the latency, unless a wait for the client has come after it.
+    if confirmed_ns != Some(context.deadlines.now()) {
+        phases.restart(context.deadlines.now());
+    }
     let mut reply = service.unary(method, message, meta).await?;
     while !wanted.admits(&room, reply.len()) {
         let bytes = reply.len();

@@ -15,7 +15,7 @@ use runtime::seam::{Time, ns};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::call;
-use super::context::{Client, Context, Deadlines, Node};
+use super::context::{Client, Context, Deadlines, Node, next_connection};
 use super::fairness::{Pace, TURN_WORK};
 use super::http_request::Pages;
 use super::limits::{Limits, STALLED_WRITE_TIMEOUT};
@@ -58,6 +58,7 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
     let watch = drain.watch();
     let deadlines = Deadlines::default();
     let context = Rc::new(Context {
+        connection: next_connection(),
         node,
         link,
         deadlines,

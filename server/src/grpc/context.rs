@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Poll, Waker};
+
+use engine::node::connection::ConnectionId;
 
 use super::budgets::Shared;
 use super::fairness::BufferedInput;
@@ -44,7 +47,14 @@ impl<S, T> Node<S, T> {
     }
 }
 
+/// Numbers the connections of all cores.
+pub(super) fn next_connection() -> ConnectionId {
+    static NEXT: AtomicU64 = AtomicU64::new(0);
+    ConnectionId(NEXT.fetch_add(1, Relaxed))
+}
+
 pub(super) struct Context<S, T> {
+    pub connection: ConnectionId,
     pub node: Rc<Node<S, T>>,
     pub link: Rc<Transport>,
     pub deadlines: Deadlines,

@@ -1,9 +1,11 @@
 //! The headers of a request beside its path: token, leader requirement, client version, time limit.
 //! `call` parses it once per call; the API services read it.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use engine::node::message::Vouch;
 use http2::Field;
 
 use super::status::{Code, Status};
@@ -34,6 +36,9 @@ pub struct Metadata {
     is_from_gateway: bool,
     /// `hasleader: true`: reject the call, or end the stream, when there is no leader.
     pub require_leader: bool,
+    /// This member has caught up with a confirmed leader since the call arrived, so a read of its
+    /// own state is linearizable.
+    pub is_confirmed: Cell<bool>,
     pub client_api_version: Option<Box<str>>,
     /// Whether requests may be gzip-compressed and responses should be.
     pub gzip: bool,
@@ -45,6 +50,8 @@ pub struct Metadata {
     pub certified: Option<Arc<str>>,
     /// The token's user and revision according to the forwarding member.
     pub session: Option<(Arc<str>, u64)>,
+    /// Boxed, because it is rare and every call carries its metadata.
+    vouch: Option<Box<Vouch>>,
 }
 
 impl Metadata {
@@ -85,6 +92,17 @@ impl Metadata {
             }
         }
         meta
+    }
+
+    #[must_use]
+    pub fn vouched(self, vouch: Option<Vouch>) -> Self {
+        let vouch = vouch.map(Box::new);
+        Self { vouch, ..self }
+    }
+
+    /// The forwarding member's word that it follows this one.
+    pub fn vouch(&self) -> Option<Vouch> {
+        self.vouch.as_deref().copied()
     }
 
     /// Parses request headers, using `now_ns` to turn `grpc-timeout` into a deadline. Rejects the

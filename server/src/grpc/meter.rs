@@ -42,6 +42,10 @@ impl Meter {
         self.bytes.get() + more <= self.mark
     }
 
+    pub fn is_half_full(&self) -> bool {
+        self.bytes.get() > self.mark / 2
+    }
+
     pub fn is_parent_full(&self) -> bool {
         self.parent.as_ref().is_some_and(|it| !it.has_room())
     }

@@ -12,6 +12,9 @@
 //!
 //! The request tells only how large a response may be. If one of that size would have to wait, the
 //! service measures it, and the call waits with the class that it really has.
+//!
+//! A read that holds its reservation while the leader is confirmed holds it for a round trip. So
+//! once room is scarce, reads are confirmed before they reserve.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
@@ -134,7 +137,17 @@ impl ReservationRequest<'_> {
         self.queue(self.wait(bytes)).await
     }
 
-    async fn queue(&self, room: impl Future<Output = Reservation>) -> Result<Reservation, Status> {
+    /// Whether this is a read that would wait for room, or leave little of it to others.
+    pub fn is_scarce(&self) -> bool {
+        let link = self.link;
+        self.counts_for_all()
+            && (link.small.is_half_full()
+                || link.shared.values.is_half_full()
+                || self.cost == Cost::Large && !link.may_begin_now())
+    }
+
+    /// Counts the request among the connection's buffered messages until `room` is ready.
+    pub async fn queue<T>(&self, room: impl Future<Output = T>) -> Result<T, Status> {
         let evictions = &self.link.held.evictions;
         let before = evictions.get();
         let _kept = RequestCharge::new(self.link, self.request);

@@ -44,6 +44,18 @@ pub trait Service: 'static {
         method == Method::KvRange
     }
 
+    /// Whether a read waits for other members, and [`Service::confirm`] can do that first.
+    fn needs_confirmation(&self, method: Method, message: &[u8]) -> bool {
+        let _ = (method, message);
+        false
+    }
+
+    /// Waits for the other members on behalf of a read, which then no longer does.
+    fn confirm(&self, meta: &Metadata) -> impl Future<Output = Result<(), Status>> {
+        let _ = meta;
+        std::future::ready(Ok(()))
+    }
+
     /// Whether authentication is enabled.
     fn is_auth_enabled(&self) -> bool {
         false

@@ -9,6 +9,7 @@ use std::time::Duration;
 use engine::keys::KeyRange;
 use engine::node::request::RangeRequest;
 use http::{HeaderValue, Method, StatusCode};
+use runtime::NodeEnv;
 use runtime::listen::LocalTime;
 use runtime::seam::Time;
 use runtime::watchdog::StallCounts;
@@ -31,7 +32,7 @@ const PUBLISH_EVERY: Duration = Duration::from_secs(15);
 pub struct Pages {
     core: Rc<Core>,
     metrics: Metrics,
-    node: Rc<Node<Api, LocalTime>>,
+    node: Rc<Node<Api<NodeEnv>, LocalTime>>,
     stalls: StallCounts,
     auth: Arc<Authenticator>,
     /// Entries that this core's shards had applied at the start.
@@ -41,7 +42,11 @@ pub struct Pages {
 }
 
 impl Pages {
-    pub(super) fn new(core: Rc<Core>, node: Rc<Node<Api, LocalTime>>, common: &Common) -> Self {
+    pub(super) fn new(
+        core: Rc<Core>,
+        node: Rc<Node<Api<NodeEnv>, LocalTime>>,
+        common: &Common,
+    ) -> Self {
         let (metrics, config) = (common.metrics.clone(), &common.config);
         if core.context().core.0 == 0 {
             metrics

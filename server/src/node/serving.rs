@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use engine::ids::CoreId;
+use runtime::NodeEnv;
 use runtime::executor::spawn_scheduled;
 use runtime::listen::{LocalSpawn, LocalTime};
 
@@ -27,7 +28,7 @@ use crate::peer::dial::Links;
 
 pub(super) struct Serving {
     id: CoreId,
-    node: Rc<Node<Api, LocalTime>>,
+    node: Rc<Node<Api<NodeEnv>, LocalTime>>,
     pages: Rc<Pages>,
     drain: Drain,
 }
@@ -117,7 +118,12 @@ impl Serving {
     }
 }
 
-fn listen(id: CoreId, addr: &Endpoint, flag: &'static str, front: Front<Api, LocalTime, Pages>) {
+fn listen(
+    id: CoreId,
+    addr: &Endpoint,
+    flag: &'static str,
+    front: Front<Api<NodeEnv>, LocalTime, Pages>,
+) {
     // These messages match etcd's.
     let serving = match front.tls.is_some() && !front.takes_plain {
         _ if front.traffic == Traffic::Metrics => "serving metrics",

@@ -1,23 +1,67 @@
-//! The header of a forwarded call: the method and the caller's credentials.
+//! The header of a forwarded call: the method, the caller's credentials and the sender's vouch.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use engine::ids::ShardId;
+use engine::node::message::Vouch;
 
 use crate::grpc::{Credentials, Method};
 
-/// Encodes one byte for the method, one for the credential type, then the credentials. Strings have
-/// a two-byte length prefix; a session puts its revision before them.
-pub fn call_head(method: Method, credentials: &Credentials) -> Bytes {
-    let mut head = BytesMut::new();
-    head.put_u8(method as u8);
+/// Set in the method's byte if a vouch follows it: a shard u16 and a term u64.
+const HAS_VOUCH: u8 = 0x80;
+
+const _: () = assert!(Method::ALL.len() <= HAS_VOUCH as usize);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CallHead {
+    pub method: Method,
+    pub credentials: Credentials,
+    pub vouch: Option<Vouch>,
+}
+
+impl CallHead {
+    /// One byte for the method, any vouch, and the credentials.
+    pub fn encode(&self) -> Bytes {
+        let mut head = BytesMut::new();
+        head.put_u8(self.method as u8 | self.vouch.map_or(0, |_| HAS_VOUCH));
+        if let Some(vouch) = self.vouch {
+            head.put_u16_le(vouch.shard.0);
+            head.put_u64_le(vouch.term);
+        }
+        put_credentials(&mut head, &self.credentials);
+        head.freeze()
+    }
+
+    /// Consumes the header of a call from `member`. `None` if it is malformed.
+    pub fn take(payload: &mut Bytes, member: u64) -> Option<Self> {
+        let first = payload.try_get_u8().ok()?;
+        let vouch = match first & HAS_VOUCH {
+            0 => None,
+            _ => Some(Vouch {
+                member,
+                shard: ShardId(payload.try_get_u16_le().ok()?),
+                term: payload.try_get_u64_le().ok()?,
+            }),
+        };
+        Some(Self {
+            method: *Method::ALL.get(usize::from(first & !HAS_VOUCH))?,
+            credentials: take_credentials(payload)?,
+            vouch,
+        })
+    }
+}
+
+/// One byte for their type comes first. Strings have a two-byte length prefix; a session puts its
+/// revision before them.
+fn put_credentials(head: &mut BytesMut, credentials: &Credentials) {
     match credentials {
         Credentials::None => head.put_u8(0),
         Credentials::Token(token) => {
             head.put_u8(1);
-            put_text(&mut head, token);
+            put_text(head, token);
         }
         Credentials::Certified(name) => {
             head.put_u8(2);
-            put_text(&mut head, name);
+            put_text(head, name);
         }
         Credentials::Session {
             token,
@@ -26,11 +70,10 @@ pub fn call_head(method: Method, credentials: &Credentials) -> Bytes {
         } => {
             head.put_u8(3);
             head.put_u64_le(*revision);
-            put_text(&mut head, user);
-            put_text(&mut head, token);
+            put_text(head, user);
+            put_text(head, token);
         }
     }
-    head.freeze()
 }
 
 fn put_text(head: &mut BytesMut, text: &str) {
@@ -40,10 +83,8 @@ fn put_text(head: &mut BytesMut, text: &str) {
     head.put_slice(&text.as_bytes()[..usize::from(len)]);
 }
 
-/// Consumes a header written by [`call_head`]. `None` if it is malformed.
-pub fn take_call_head(payload: &mut Bytes) -> Option<(Method, Credentials)> {
-    let method = *Method::ALL.get(usize::from(payload.try_get_u8().ok()?))?;
-    let credentials = match payload.try_get_u8().ok()? {
+fn take_credentials(payload: &mut Bytes) -> Option<Credentials> {
+    Some(match payload.try_get_u8().ok()? {
         0 => Credentials::None,
         1 => Credentials::Token(take_text(payload)?.into()),
         2 => Credentials::Certified(take_text(payload)?.into()),
@@ -53,8 +94,7 @@ pub fn take_call_head(payload: &mut Bytes) -> Option<(Method, Credentials)> {
             token: take_text(payload)?.into(),
         },
         _ => return None,
-    };
-    Some((method, credentials))
+    })
 }
 
 fn take_text(payload: &mut Bytes) -> Option<String> {
@@ -81,13 +121,24 @@ mod tests {
                 revision: 7,
             },
         ] {
-            let head = call_head(Method::KvPut, &credentials);
+            let (member, shard, term) = (9, ShardId(3), 4);
+            let vouch = (credentials != Credentials::None).then_some(Vouch {
+                member,
+                shard,
+                term,
+            });
+            let call = CallHead {
+                method: Method::KvPut,
+                credentials,
+                vouch,
+            };
+            let head = call.encode();
             let mut payload = Bytes::from([&head[..], b"message"].concat());
-            let taken = take_call_head(&mut payload);
-            assert_eq!(taken, Some((Method::KvPut, credentials)));
+            let taken = CallHead::take(&mut payload, member);
+            assert_eq!(taken, Some(call));
             assert_eq!(&payload[..], b"message");
             for cut in 0..head.len() {
-                assert_eq!(take_call_head(&mut head.slice(..cut)), None);
+                assert_eq!(CallHead::take(&mut head.slice(..cut), member), None);
             }
         }
     }

@@ -8,17 +8,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::error::{Error, check_response_size};
+use engine::node::message::{PeerMessage, Position, peer_wire};
 use futures::channel::oneshot;
 
-use super::call_head::call_head;
+use super::call_head::CallHead;
 use super::frame::{self, Frame, Kind};
-use super::hello::{Hello, Lane};
+use super::hello::{Hello, Lane, VOUCHES};
 use super::outbox::Outbox;
 use super::refusal::refusal;
-use crate::grpc::{Credentials, Method, Reply, Status};
+use crate::grpc::{Reply, Status};
 use crate::metrics::peer::LinkCounters;
 
-pub type Answer = Result<Reply, Status>;
+/// A response, with the leader's position if it has sent one.
+pub type Answer = Result<(Reply, Option<Position>), Status>;
 
 /// A call that awaits its response.
 struct Awaited {
@@ -26,9 +28,10 @@ struct Awaited {
     /// The parts of the response so far, and their size.
     parts: Vec<Bytes>,
     bytes: u64,
+    position: Option<Position>,
 }
 
-pub(super) struct Connection {
+pub struct Connection {
     /// The run ID of the process at the other end.
     pub run: u64,
     /// The core that the hello named.
@@ -44,13 +47,16 @@ pub(super) struct Connection {
     pub last_pong: Cell<u64>,
     /// Why this node ends the connection.
     pub closed: Cell<Option<&'static str>>,
+    /// Whether the other end's protocol version has vouches.
+    takes_vouches: bool,
     /// Calls awaiting a response, by token.
     calls: RefCell<BTreeMap<u64, Awaited>>,
     last_token: Cell<u64>,
 }
 
 impl Connection {
-    /// A connection to the process `run` that began with `hello`, sent by either side.
+    /// A connection to the process `run` that began with `hello`, sent by either side. In one
+    /// from this side, the newest version must be the agreed one.
     pub fn new(hello: &Hello, run: u64, is_dialed: bool, counters: Arc<LinkCounters>) -> Rc<Self> {
         Rc::new(Self {
             run,
@@ -62,8 +68,9 @@ impl Connection {
             is_settled: Cell::new(false),
             last_pong: Cell::new(0),
             closed: Cell::new(None),
+            takes_vouches: hello.newest >= VOUCHES,
             calls: RefCell::default(),
-            last_token: Cell::new(frame::TAKES_PARTS),
+            last_token: Cell::new(frame::TAKES_PARTS | frame::TAKES_POSITION),
         })
     }
 
@@ -76,17 +83,20 @@ impl Connection {
         self.outbox.push(frame::encode(kind, token, payload))
     }
 
+    /// Queues an engine message, or drops it if the queue is full.
+    pub fn send_message(&self, mut message: PeerMessage) {
+        if let PeerMessage::ReadRevision { term, .. } = &mut message {
+            term.take_if(|_| !self.takes_vouches);
+        }
+        self.send(Kind::Engine, 0, peer_wire::encode(&message));
+    }
+
     /// Forwards a call. `None` if it was not sent. Dropping the future cancels the remote call.
-    pub async fn call(
-        &self,
-        method: Method,
-        credentials: Credentials,
-        message: Bytes,
-    ) -> Option<Answer> {
+    pub async fn call(&self, mut head: CallHead, message: Bytes) -> Option<Answer> {
         let token = self.last_token.get() + 1;
         self.last_token.set(token);
-        let head = call_head(method, &credentials);
-        if !self.send(Kind::Call, token, vec![head, message]) {
+        head.vouch.take_if(|_| !self.takes_vouches);
+        if !self.send(Kind::Call, token, vec![head.encode(), message]) {
             return None;
         }
         self.outbox.awaits_answers.set(true);
@@ -96,6 +106,7 @@ impl Connection {
             sender,
             parts,
             bytes,
+            position: None,
         };
         self.calls.borrow_mut().insert(token, awaited);
         let _asked = CallGuard(self, token);
@@ -104,7 +115,7 @@ impl Connection {
         Some(receiver.await.unwrap_or_else(lost))
     }
 
-    /// Passes a response, a part of one or a refusal to its call.
+    /// Passes a response, a part of one, a position or a refusal to its call.
     pub fn answered(&self, mut frame: Frame) {
         let Some(mut call) = self.calls.borrow_mut().remove(&frame.token) else {
             return;
@@ -116,9 +127,14 @@ impl Connection {
                 call.parts.push(frame.payload);
                 return drop(self.calls.borrow_mut().insert(frame.token, call));
             }
-            (Kind::Answer, _) => Ok(Reply::from_pieces(
-                call.parts.into_iter().chain([frame.payload]),
-            )),
+            (Kind::Position, _) => {
+                call.position = frame::decode_position(frame.payload);
+                return drop(self.calls.borrow_mut().insert(frame.token, call));
+            }
+            (Kind::Answer, _) => {
+                let pieces = call.parts.into_iter().chain([frame.payload]);
+                Ok((Reply::from_pieces(pieces), call.position))
+            }
             _ => Err(refusal(&mut frame.payload)),
         };
         let _ = call.sender.send(answer);

@@ -14,17 +14,15 @@ use engine::node::message::PeerMessage;
 use runtime::executor::spawn_scheduled;
 
 use super::backup_heartbeat::{Other, Others};
-use super::connection::Answer;
+use super::call_head::CallHead;
+use super::connection::{Answer, Connection};
 use super::link::{Link, Local};
 use super::redial;
 use crate::config::Url;
-use crate::grpc::{Credentials, Method};
+use crate::grpc::Method;
 
 /// With more bytes than this queued, an unacknowledged message is presumed delayed, not lost.
 const HELD_UP_BYTES: usize = 1 << 20;
-
-/// A lease's renewal travels with the heartbeats, unless its client has padded it beyond this size.
-const RENEWAL_BYTES_MAX: usize = 64;
 
 /// One core's links to the other members.
 pub struct Links {
@@ -86,29 +84,38 @@ impl Links {
             others.set(links.values().map(other).collect());
         }
     }
+}
 
+/// Where a core's forwarded calls go: over its [`Links`], or over a simulated network.
+pub trait Paths {
+    /// The connection to `member` on which to send a call, if there is one.
+    fn path(&self, member: u64, is_urgent: bool) -> Option<Rc<Connection>>;
+}
+
+impl dyn Paths + '_ {
     /// Forwards a client call to `member`. `None` if it was not sent.
-    pub async fn call(
-        &self,
-        member: u64,
-        method: Method,
-        credentials: Credentials,
-        message: Bytes,
-    ) -> Option<Answer> {
+    pub async fn call(&self, member: u64, head: CallHead, message: Bytes) -> Option<Answer> {
+        // Renewals travel with the heartbeats.
+        let path = self.path(member, head.method == Method::LeaseKeepAlive)?;
+        path.call(head, message).await
+    }
+}
+
+impl Paths for Links {
+    fn path(&self, member: u64, is_urgent: bool) -> Option<Rc<Connection>> {
         let link = self.get(member)?;
-        let is_urgent = method == Method::LeaseKeepAlive && message.len() <= RENEWAL_BYTES_MAX;
-        let Some(path) = link.path(is_urgent) else {
+        let path = link.path(is_urgent);
+        if path.is_none() {
             link.counters.sent_failures.inc();
-            return None;
-        };
-        path.call(method, credentials, message).await
+        }
+        path
     }
 }
 
 impl Peers<PeerMessage> for Links {
     fn send(&self, member: u64, message: PeerMessage) {
         if let Some(link) = self.links.borrow().get(&member) {
-            link.send(&message);
+            link.send(message);
         }
     }
 

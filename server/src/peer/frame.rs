@@ -10,19 +10,21 @@
 //! | kind | payload |
 //! |---|---|
 //! | 1 | an engine message (`engine/src/node/message/peer_wire.rs`) |
-//! | 2 | a call: method and credentials (`call_head.rs`), then the gRPC request message |
+//! | 2 | a call: its header (`call_head.rs`), then the gRPC request message |
 //! | 3 | a call's response |
 //! | 4 | a call's error: gRPC code u8, then the message |
 //! | 5 | empty; cancels a call |
 //! | 6 | a ping: empty, or the ID of the sender's data directory, u64, if that is its home |
 //! | 7 | empty; answers the ping with this token |
 //! | 8 | the next part of a call's response, whose last part is of kind 3; see [`TAKES_PARTS`] |
+//! | 9 | ahead of a response, the leader's revision i64 and index u64; see [`TAKES_POSITION`] |
 
 use std::collections::VecDeque;
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use engine::limits::{BATCH_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
+use engine::node::message::Position;
 
 pub const HEAD_BYTES: usize = 16;
 
@@ -41,6 +43,9 @@ const TOKEN_MAX: u64 = (1 << 56) - 1;
 /// parts neither sets nor reads it.
 pub const TAKES_PARTS: u64 = 1 << 55;
 
+/// The same for the leader's position, after a call that changes something without a revision.
+pub const TAKES_POSITION: u64 = 1 << 54;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Engine = 1,
@@ -51,10 +56,11 @@ pub enum Kind {
     Ping = 6,
     Pong = 7,
     Part = 8,
+    Position = 9,
 }
 
 impl Kind {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Engine,
         Self::Call,
         Self::Answer,
@@ -63,6 +69,7 @@ impl Kind {
         Self::Ping,
         Self::Pong,
         Self::Part,
+        Self::Position,
     ];
 }
 
@@ -88,6 +95,21 @@ pub fn encode(kind: Kind, token: u64, payload: Vec<Bytes>) -> VecDeque<Bytes> {
     let mut pieces = VecDeque::from(payload);
     pieces.push_front(head.freeze());
     pieces
+}
+
+pub fn encode_position(token: u64, position: Position) -> VecDeque<Bytes> {
+    let payload = [
+        position.revision.to_le_bytes(),
+        position.index.to_le_bytes(),
+    ];
+    encode(Kind::Position, token, vec![payload.concat().into()])
+}
+
+pub fn decode_position(mut payload: Bytes) -> Option<Position> {
+    Some(Position {
+        revision: payload.try_get_i64_le().ok()?,
+        index: payload.try_get_u64_le().ok()?,
+    })
 }
 
 /// Removes the next frame from `received`. `None` if it is incomplete. Only a side that has sent

@@ -19,6 +19,7 @@
 //! | 60 | 4 | CRC32C of bytes 0..60 |
 
 use bytes::{Buf, BufMut, Bytes};
+use engine::env::Env;
 
 use engine::group::types::Members;
 
@@ -48,7 +49,10 @@ pub const MAGIC: &[u8; 8] = b"STOAPEER";
 /// The protocol versions that this release speaks. A release that adds one keeps speaking that of
 /// its predecessor, so that members can be upgraded one at a time.
 pub const OLDEST: u16 = 6;
-pub const NEWEST: u16 = 6;
+pub const NEWEST: u16 = VOUCHES;
+
+/// From this version on, a member that asks the leader vouches for it.
+pub const VOUCHES: u16 = 7;
 
 /// The version of a member whose HTTP responses name none.
 pub const UNVERSIONED: u16 = 5;
@@ -121,7 +125,7 @@ pub fn too_old(version: u16) -> String {
 const UPDATE: &str = "upgrade the older member";
 
 /// The hello that `core` of process `run` sends to member `to`.
-pub fn to(core: &Core, to: u64, run: u64) -> Hello {
+pub fn to<E: Env>(core: &Core<E>, to: u64, run: u64) -> Hello {
     let (about, context) = (core.about(), core.context());
     let ms = |ms: u64| u32::try_from(ms).unwrap_or(u32::MAX);
     Hello {

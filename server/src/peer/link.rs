@@ -140,10 +140,10 @@ impl Link {
     }
 
     /// Queues an engine message, or drops it if the link is down or its queue is full.
-    pub fn send(&self, message: &PeerMessage) {
+    pub fn send(&self, message: PeerMessage) {
         message.heartbeat_term().inspect(|term| self.beats(*term));
         match self.path(message.is_urgent()) {
-            Some(path) => _ = path.send(Kind::Engine, 0, peer_wire::encode(message)),
+            Some(path) => path.send_message(message),
             None => self.counters.sent_failures.inc(),
         }
     }
@@ -278,7 +278,7 @@ impl Link {
                 let new = || (local.calls)(member, connection.outbox.clone());
                 calls.get_or_insert_with(new)(frame, counts);
             }
-            Kind::Part | Kind::Answer | Kind::Refusal => {
+            Kind::Part | Kind::Position | Kind::Answer | Kind::Refusal => {
                 connection.answered(frame);
                 if self.is_over.get() {
                     self.changed.notify();

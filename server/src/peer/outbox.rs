@@ -22,9 +22,9 @@ use crate::metrics::peer::LinkCounters;
 /// dropped and the engine retransmits them.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
 
-/// A peer with this many unread responses keeps calling without reading: its calls are limited to
-/// half as many.
-const QUEUED_ANSWERS_MAX: usize = 2 * NODE_CALLS;
+/// A peer with this many unread frames keeps calling without reading: its calls are limited to a
+/// third as many, and each is answered with two at most.
+const QUEUED_ANSWERS_MAX: usize = 3 * NODE_CALLS;
 
 /// A longer response is sent in parts of this size, and all else passes between them.
 const PART_BYTES: usize = 128 << 10;

@@ -112,6 +112,7 @@ pub fn code(error: &Error) -> Code {
         | Error::NoMemoryToDelete
         | Error::NoMemoryToRead
         | Error::TooManyRequests
+        | Error::Limit(_)
         | Error::ResponseTooLarge(_) => Code::ResourceExhausted,
         Error::Corrupt | Error::Damaged(_) => Code::DataLoss,
         Error::NoLeader

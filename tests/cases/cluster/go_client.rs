@@ -13,7 +13,7 @@ use tests::clients::Clients;
 use tests::partitions::{Cluster, FAULTS, Fault};
 
 use super::members::{of_one, start};
-use super::{WRITERS, kinds};
+use super::{WRITERS, kinds, lead};
 use crate::clients::go_story;
 
 /// Errors that etcd's client sees during fail-overs.
@@ -104,6 +104,25 @@ fn go_client_survives_partitions() {
             others.end().unwrap();
         });
     }
+}
+
+/// Leases run in real time, so `tests/nextest.toml` gives this test the machine to itself.
+#[test]
+#[ignore = "tests/run release"]
+fn go_client_keeps_many_leases_at_a_distant_follower() {
+    let program = go_story("leases");
+    let launch = Launch {
+        peer_delay: Some(Duration::from_millis(10)),
+        ..Launch::default()
+    };
+    let mut targets = Target::cluster_as(&Kind::Stoa(8), 3, &["--cores", "2"], &launch).unwrap();
+    run(lead(&targets, 2));
+    drive(&program, &endpoints(&targets[..1]), &["kill"], |_| {
+        run(lead(&targets, 2));
+        targets[2].kill();
+        // The client's member hands over if it wins.
+        run(lead(&targets[..2], 1));
+    });
 }
 
 /// Runs the Go program that adds and removes a second member, and returns its transcript.

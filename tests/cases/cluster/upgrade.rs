@@ -1,4 +1,4 @@
-//! A cluster of the released build, which `tests/peer/released` makes, is upgraded to this one a
+//! A cluster of each release, which `tests/peer/released` builds, is upgraded to this build a
 //! member at a time while clients use it.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -13,8 +13,11 @@ use testkit::target::{Kind, Launch, Target};
 use testkit::{node, peer};
 use tests::clients::Clients;
 use tests::snapshots::{LEVEL, command, said, tools};
+use tests::users;
 
-use super::{TIMEOUT, WRITERS, answered, connect, lead};
+use super::{TIMEOUT, WRITERS, answered, ask, connect, lead};
+
+mod calls;
 
 const KIND: Kind = Kind::Stoa(4);
 
@@ -24,13 +27,21 @@ const TTL: i64 = 60;
 /// Enough values of 100 kB that a response with all of them does not fit one message of a peer.
 const LARGE_VALUES: usize = 8;
 
-fn released() -> PathBuf {
+fn released(version: &str) -> PathBuf {
     let given = std::env::var_os("STOA_RELEASED_BIN").map(PathBuf::from);
-    let path = given.unwrap_or_else(|| peer::built().unwrap().join("released/stoa"));
+    let built = format!("released/{version}/stoa");
+    let path = given.unwrap_or_else(|| peer::built().unwrap().join(built));
     path.canonicalize().unwrap_or_else(|why| {
         let remedy = "run tests/peer/released, or set STOA_RELEASED_BIN to the path of one";
         panic!("no released Stoa at {}: {why}: {remedy}", path.display())
     })
+}
+
+fn launch_of(version: &str) -> Launch {
+    Launch {
+        program: Some(released(version)),
+        ..Launch::default()
+    }
 }
 
 /// Grants the lease, and puts its key and the large values. The clients' check needs every value to
@@ -113,11 +124,8 @@ async fn serves(member: &Target) {
 }
 
 /// Upgrades the members in their order. The last one leads at first, and `leader` after each step.
-fn upgrade_under(leader: usize) {
-    let launch = Launch {
-        program: Some(released()),
-        ..Launch::default()
-    };
+fn upgrade_under(version: &str, leader: usize) {
+    let launch = launch_of(version);
     // A long timeout prevents spurious elections on a busy machine.
     let patient = ["--election-timeout", "5000"];
     let mut targets = Target::cluster_as(&KIND, 3, &patient, &launch).unwrap();
@@ -129,7 +137,10 @@ fn upgrade_under(leader: usize) {
     let all_serve_under = |targets: &[Target], leader| {
         run(lead(targets, leader));
         clients.more(200).unwrap();
-        targets.iter().for_each(|member| run(serves(member)));
+        for (at, member) in targets.iter().enumerate() {
+            run(serves(member));
+            run(calls::through(member, &targets[(at + 1) % 3]));
+        }
     };
 
     all_serve_under(&targets, 2);
@@ -151,24 +162,57 @@ fn upgrade_under(leader: usize) {
 
 #[test]
 #[ignore = "tests/run release"]
-fn released_members_are_upgraded_under_an_old_leader() {
-    upgrade_under(2);
+fn members_of_0_1_are_upgraded_under_an_old_leader() {
+    upgrade_under("0.1.0", 2);
 }
 
 #[test]
 #[ignore = "tests/run release"]
-fn released_members_are_upgraded_under_a_new_leader() {
-    upgrade_under(0);
+fn members_of_0_1_are_upgraded_under_a_new_leader() {
+    upgrade_under("0.1.0", 0);
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn members_of_0_2_are_upgraded_under_an_old_leader() {
+    upgrade_under("0.2.0", 2);
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn members_of_0_2_are_upgraded_under_a_new_leader() {
+    upgrade_under("0.2.0", 0);
+}
+
+/// Apart from the upgrades under load, whose clients do not log in.
+#[test]
+#[ignore = "tests/run release"]
+fn permissions_change_at_once_in_a_mixed_cluster() {
+    for version in ["0.1.0", "0.2.0"] {
+        let flags = ["--election-timeout=5000", "--bcrypt-cost=4"];
+        let mut targets =
+            Target::prepare_cluster_as(&KIND, 3, &flags, &launch_of(version)).unwrap();
+        targets[0].become_kind(KIND).unwrap();
+        Target::restart_all(&mut targets).unwrap();
+        run(async {
+            users::secure(&connect(&targets[0]).await).await;
+            for leader in [0, 2] {
+                // `lead` does not log in.
+                let root = calls::as_user(&targets[0], "root").await;
+                let () = ask(&root, "Auth/AuthDisable", &()).await;
+                lead(&targets, leader).await;
+                let () = ask(&connect(&targets[0]).await, "Auth/AuthEnable", &()).await;
+                calls::change_permissions(&targets).await;
+            }
+        });
+    }
 }
 
 /// The new index format is written only once all members can read it, and not after a downgrade.
 #[test]
 #[ignore = "tests/run release"]
-fn members_can_return_to_the_released_build() {
-    let launch = Launch {
-        program: Some(released()),
-        ..Launch::default()
-    };
+fn members_can_return_to_0_1() {
+    let launch = launch_of("0.1.0");
     let mut targets = Target::cluster_as(&KIND, 3, &["--election-timeout=5000"], &launch).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     let [etcdctl, ..] = tools(LEVEL);
@@ -209,7 +253,7 @@ fn members_can_return_to_the_released_build() {
             deadline.check();
             clients.more(10).unwrap();
         }
-        switch(target, released());
+        switch(target, released("0.1.0"));
     }
     run(clients.end().unwrap().check(&targets)).unwrap();
 }
@@ -217,10 +261,7 @@ fn members_can_return_to_the_released_build() {
 #[test]
 #[ignore = "tests/run release"]
 fn founders_take_the_shard_count_of_a_released_one() {
-    let launch = Launch {
-        program: Some(released()),
-        ..Launch::default()
-    };
+    let launch = launch_of("0.1.0");
     let kind = Kind::StoaByDefault;
     let mut targets = Target::prepare_cluster_as(&kind, 3, &["--cores=1"], &launch).unwrap();
     for target in &mut targets[1..] {

@@ -20,7 +20,7 @@ use tests::sim::world::World;
 use super::{step_until, two_cores};
 
 /// What each operation on a slow page file takes.
-const SLOW: Duration = Duration::from_secs(1);
+pub const SLOW: Duration = Duration::from_secs(1);
 
 /// A node that caches no page.
 pub fn shape(cores: u16, shards: u16) -> Shape {
@@ -81,7 +81,7 @@ fn keys_on(shard: u16, name: &str) -> impl Iterator<Item = String> {
     keys.filter(move |key| shard_of(key.as_bytes(), 16).0 == shard)
 }
 
-fn key_on(shard: u16, name: &str) -> String {
+pub fn key_on(shard: u16, name: &str) -> String {
     keys_on(shard, name).next().unwrap()
 }
 
@@ -93,7 +93,7 @@ pub async fn fill(core: &SimCore, keys: impl IntoIterator<Item = String>, value_
 }
 
 /// Moves all values into pages, and makes those slow.
-async fn cool(core: &SimCore, disk: &MemoryDisk) {
+pub async fn cool(core: &SimCore, disk: &MemoryDisk) {
     core.maintenance.defragment().await.unwrap();
     disk.delay_path("pages", Rc::new(|| Box::pin(sleep(SLOW))));
 }

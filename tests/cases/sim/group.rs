@@ -11,7 +11,7 @@ use engine::group::outgoing::Outgoing;
 use engine::group::raft::Ballot;
 use engine::group::recovered::GroupLog;
 use engine::group::types::{Entry, LogId, Members, Payload, Peer};
-use engine::group::{Group, Owner, Start, Timing};
+use engine::group::{Group, Owner, ReadQuorum, Start, Timing};
 use engine::ids::GroupId;
 use futures::FutureExt;
 use tests::sim::clock::SimEnv;
@@ -39,6 +39,9 @@ impl Owner for Witness {
         self.1.borrow_mut().push((to, message));
     }
     fn is_congested(&self, _: u64) -> bool {
+        false
+    }
+    fn has_far_member(&self) -> bool {
         false
     }
     fn fail(&self, error: Error) {
@@ -126,7 +129,7 @@ fn only_a_heartbeat_sent_after_a_read_confirms_it() {
     tasks::run(async {
         let (group, witness) = open().await;
         let term = elect(&group, &witness).await;
-        let (mut first, mut second) = (group.confirm(term), group.confirm(term));
+        let [mut first, mut second] = [(); 2].map(|()| ReadQuorum::new(&group, term).gather());
         assert_eq!((&mut first).now_or_never(), None);
         let early = answers(&witness).remove(0);
         assert_eq!((&mut second).now_or_never(), None);
@@ -137,6 +140,22 @@ fn only_a_heartbeat_sent_after_a_read_confirms_it() {
         assert_eq!((&mut second).now_or_never(), None);
         group.receive(1, answers(&witness).remove(0));
         assert_eq!(second.now_or_never(), Some(true));
+    });
+}
+
+#[test]
+fn asker_counts_only_as_another_voter_in_the_term_that_this_node_leads() {
+    tasks::run(async {
+        let (group, witness) = open().await;
+        let term = elect(&group, &witness).await;
+        let counts = |asker, its_term| ReadQuorum::new(&group, term).is_made_by(asker, its_term);
+        assert!(counts(1, term));
+        for (asker, its_term) in [(1, term + 1), (1, term - 1), (9, term), (3, term)] {
+            assert!(!counts(asker, its_term), "{asker} in term {its_term}");
+        }
+        group.resign(term);
+        settle().await;
+        assert!(!counts(1, term));
     });
 }
 

@@ -197,38 +197,3 @@ fn miss_reads_a_small_page_that_no_list_evicts() {
         assert_eq!(get_some().await, 0);
     });
 }
-
-#[test]
-fn watchers_resume_at_the_cost_of_their_events() {
-    let visited = |watchers: usize| {
-        on_node(shape(2, 4), async move |cores, _| {
-            let (core, names) = (&cores[0], (0..watchers).map(|n| format!("quiet/{n}")));
-            let quiet = || {
-                names
-                    .clone()
-                    .flat_map(|name| ["a", "b"].map(|it| format!("{name}/{it}")))
-            };
-            fill(
-                core,
-                quiet()
-                    .chain(scattered("busy", 100 * watchers))
-                    .chain(quiet()),
-                1,
-            )
-            .await;
-            resume(
-                core,
-                1,
-                names.clone().map(|name| directory(&name)),
-                4 * watchers,
-            )
-            .await;
-            cores
-                .iter()
-                .map(|it| it.context().counts.history_visited.get())
-                .sum::<u64>()
-        })
-    };
-    let (few, many) = (visited(20), visited(200));
-    assert!(few >= 80 && many <= 20 * few, "{few} and {many}");
-}

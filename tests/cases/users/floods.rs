@@ -22,7 +22,7 @@ async fn guess(client: Client) -> Result<pb::AuthenticateResponse, Status> {
 
 #[test]
 #[ignore = "tests/run system"]
-fn login_flood_does_not_affect_other_members() {
+fn login_flood_does_not_affect_other_members_or_users() {
     let cheap = ["--bcrypt-cost", "7"];
     let targets = Target::cluster(&Kind::Stoa(4), 3, &cheap).unwrap();
     run(async {
@@ -36,7 +36,7 @@ fn login_flood_does_not_affect_other_members() {
             guessing.spawn(async move {
                 while !IS_OVER.load(Ordering::Relaxed) {
                     let refused = guess(client.clone()).await.unwrap_err();
-                    if refused.message == "etcdserver: too many requests" {
+                    if refused.message.starts_with("etcdserver: too many requests") {
                         IS_FULL.store(true, Ordering::Relaxed);
                         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
                     }
@@ -48,6 +48,7 @@ fn login_flood_does_not_affect_other_members() {
             deadline.check();
             tokio::task::yield_now().await;
         }
+        log_in(&targets[(leader + 1) % 3], "root").await.unwrap();
         for other in [leader, (leader + 2) % 3] {
             for name in ["ann", "root"] {
                 log_in(&targets[other], name).await.unwrap();

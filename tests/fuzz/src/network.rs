@@ -10,7 +10,7 @@ use server::api::convert;
 use server::grpc::message::Decoder;
 use server::http::parse::take_head;
 use server::net::http_body::{Body, Framing};
-use server::peer::call_head::{call_head, take_call_head};
+use server::peer::call_head::CallHead;
 use server::peer::hello::{HELLO_BYTES, Hello, NEWEST, OLDEST, Welcome};
 use server::peer::{frame, join, refusal, upgrade};
 
@@ -153,10 +153,10 @@ pub fn peer_messages(bytes: &[u8]) {
 /// Parses a call forwarded by another member.
 pub fn peer_calls(bytes: &[u8]) {
     let mut payload = Bytes::copy_from_slice(bytes);
-    if let Some((method, credentials)) = take_call_head(&mut payload) {
-        let again = [&call_head(method, &credentials)[..], &payload].concat();
-        let taken = take_call_head(&mut again.into());
-        assert_eq!(taken, Some((method, credentials)));
+    if let Some(head) = CallHead::take(&mut payload, 1) {
+        let again = [&head.encode()[..], &payload].concat();
+        let taken = CallHead::take(&mut again.into(), 1);
+        assert_eq!(taken, Some(head));
     }
 }
 

@@ -31,8 +31,9 @@ pub enum Record {
 pub struct Write {
     pub reign: u8,
     revision: u8,
+    parts: u8,
     missing: u8,
-    ends_lease: bool,
+    pub ends_lease: bool,
 }
 
 /// A member's visible state, or a checkpoint of it.
@@ -43,6 +44,8 @@ pub struct Shown {
     pub applied: [usize; 2],
     /// The settled revisions, from 1.
     pub writes: Vec<Write>,
+    /// Its count of the keys at the settled revision. Each part creates one.
+    count: u8,
     changes: Changes,
 }
 
@@ -76,6 +79,8 @@ impl Shown {
             || self.changes.compacted > whole.changes.compacted
         {
             Violation::MembersDiffer
+        } else if self.count != self.writes.iter().map(|it| it.parts).sum::<u8>() {
+            Violation::WrongCount
         } else {
             return Ok(());
         };
@@ -135,6 +140,8 @@ fn add(set: &mut Vec<Shown>, shown: Shown) {
 fn replay_from(order: Order, mut shown: Shown, logs: [&[Entry]; 2]) -> Shown {
     let (floor, floor_epoch) = (shown.settled(), shown.epoch);
     let (mut staged, mut waiting) = (Vec::<Write>::new(), Vec::new());
+    // The index counts keys as they are staged.
+    let mut indexed = shown.count;
     loop {
         for (log, at) in logs.iter().zip(&mut shown.applied) {
             // A shard pauses at the first entry of a later epoch.
@@ -146,11 +153,14 @@ fn replay_from(order: Order, mut shown: Shown, logs: [&[Entry]; 2]) -> Shown {
                         let is_it = |it: &&mut Write| (it.revision, it.reign) == (revision, reign);
                         if let Some(write) = staged.iter_mut().find(is_it) {
                             write.missing -= 1;
+                            indexed += 1;
                         } else if revision > floor && epoch >= floor_epoch {
+                            indexed += 1;
                             let missing = parts - 1;
                             staged.push(Write {
                                 reign,
                                 revision,
+                                parts,
                                 missing,
                                 ends_lease,
                             });
@@ -162,6 +172,7 @@ fn replay_from(order: Order, mut shown: Shown, logs: [&[Entry]; 2]) -> Shown {
             }
         }
         settle(order, &mut shown, &staged, &waiting);
+        shown.count = indexed - unsettled_keys(order, &shown, &staged);
         let next = |log: usize| logs[log].get(shown.applied[log]);
         let (Some(first), Some(second)) = (next(0), next(1)) else {
             return shown;
@@ -169,11 +180,21 @@ fn replay_from(order: Order, mut shown: Shown, logs: [&[Entry]; 2]) -> Shown {
         shown.epoch = first.epoch.min(second.epoch);
         if order.keeps(Safeguard::DropVoidParts) {
             staged.clear();
+            if order.keeps(Safeguard::CountsForgetVoidParts) {
+                indexed = shown.count;
+            }
         }
         if order.keeps(Safeguard::DropVoidRemovals) {
             waiting.clear();
         }
     }
+}
+
+/// What a count takes back from the index's.
+fn unsettled_keys(order: Order, shown: &Shown, staged: &[Write]) -> u8 {
+    let unsettled = staged.iter().filter(|it| !shown.writes.contains(it));
+    let undone = unsettled.filter(|it| it.missing == 0 || order.keeps(Safeguard::CountsUndoParts));
+    undone.map(|it| it.parts - it.missing).sum()
 }
 
 fn settle(order: Order, shown: &mut Shown, staged: &[Write], waiting: &[Record]) {

@@ -12,7 +12,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDes
 const RUN: usize = 48;
 
 /// The RPC behind a path such as `/etcdserverpb.KV/Range`.
-fn method(path: &str) -> MethodDescriptor {
+pub fn method(path: &str) -> MethodDescriptor {
     static POOL: OnceLock<DescriptorPool> = OnceLock::new();
     let pool = POOL.get_or_init(|| {
         DescriptorPool::decode(proto::DESCRIPTORS).expect("the build wrote the descriptors")

@@ -18,7 +18,7 @@ use crate::sim::invariants::linearizability::not_older;
 use crate::sim::model::{Model, Reply, Watched};
 use crate::sim::node::SimCore;
 use crate::sim::tasks;
-use crate::sim::workload::{KEYS, Request, Workload, directory, key};
+use crate::sim::workload::{KEYS, REFUSALS, Request, Workload, directory, key};
 
 /// A shared handle to the model and the first failure.
 #[derive(Clone, Default)]
@@ -117,12 +117,12 @@ pub async fn attempt(
     }
     let number = book.with(|model| model.begin(&request));
     let seen = book.with(|model| model.promise());
-    let done = change(cores, at, request, number, book).await;
+    let done = confirmed(core, change(cores, at, request, number, book)).await;
     let answered = done.clone();
     let checked = match done {
         Ok(revision) => not_older(revision, seen),
         Err(error) if matches!(error.class(), Class::Caller | Class::Retry) => {
-            book.with(|model| model.refused(number));
+            book.with(|model| model.refused_with(number, &error));
             Ok(())
         }
         // The outcome is unknown until the final audit. No run injects corruption.
@@ -131,6 +131,15 @@ pub async fn attempt(
     };
     book.check(checked);
     answered
+}
+
+/// Runs a change, and confirms a refusal as the server does.
+async fn confirmed<T>(
+    core: &SimCore,
+    change: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let rests_on_state = |error: &Error| REFUSALS.contains(error);
+    core.leader.decide(|| change, rests_on_state).await
 }
 
 /// Sends a change and returns the response's revision, if it has one.
@@ -171,7 +180,7 @@ async fn change(
         }
         Request::Grant { id, ttl_s } => {
             let lease = core.leases.grant(id, ttl_s).await?;
-            book.with(|model| model.granted(number, lease.id));
+            book.check(book.with(|model| model.granted(number, lease.id)));
             book.with(|model| model.extended(id, lease.ttl_s, lease.revision, sent_ns));
             Ok(None)
         }
@@ -188,7 +197,7 @@ async fn change(
                 book.check(book.with(|model| model.check_gone(id, term, now_ns)));
             }
             book.with(|model| model.extended(id, lease.ttl_s, lease.revision, sent_ns));
-            book.with(|model| model.refused(number));
+            book.with(|model| model.renewed(number, id, lease.ttl_s));
             Ok(None)
         }
         Request::Checkpoint => {
@@ -206,15 +215,7 @@ async fn change(
 }
 
 async fn read(core: &SimCore, mut range: RangeRequest, book: &Recorder) {
-    let (oldest, newest) = book.with(|model| (model.compaction().1.max(1), model.promise()));
-    if range.revision > 0 {
-        let span = newest - oldest + 1;
-        range.revision = if span > 0 {
-            oldest + range.revision % span
-        } else {
-            0
-        };
-    }
+    range.revision = book.with(|model| model.revision_to_read(range.revision));
     get(core, range, book).await;
 }
 
@@ -228,6 +229,7 @@ pub async fn get(core: &SimCore, range: RangeRequest, book: &Recorder) -> Option
     let answer = core.reads.range(&range).await;
     let revision = answer.as_ref().map(|reply| reply.revision);
     book.check(shown.check(range.revision, revision));
+    book.check(book.with(|model| model.check_readable(number, &range, &answer)));
     match answer {
         Ok(reply) => {
             let revision = reply.revision;
@@ -235,8 +237,7 @@ pub async fn get(core: &SimCore, range: RangeRequest, book: &Recorder) -> Option
             book.with(|model| model.read(number, range, reply));
             return Some(revision);
         }
-        // Another client compacted concurrently.
-        Err(Error::Compacted) => book.with(|model| model.refused(number)),
+        Err(Error::Compacted | Error::FutureRevision) => book.with(|model| model.refused(number)),
         Err(error) if is_of_leadership(&error) && book.is_of_cluster() => {
             book.with(|model| model.refused(number));
         }
@@ -245,21 +246,12 @@ pub async fn get(core: &SimCore, range: RangeRequest, book: &Recorder) -> Option
     None
 }
 
-/// Compacts at a revision that the observer has seen, so that the model needs nothing below it.
 async fn compact(core: &SimCore, share: u64, physical: bool, book: &Recorder) {
-    let request = Request::Compact { share, physical };
-    let (number, at) = book.with(|model| {
-        let (done, _) = model.compaction();
-        let newest = model.shown_through();
-        let at = newest - (newest - done) * share as i64 / 256;
-        if at > done {
-            model.compacting(at);
-        }
-        (model.begin(&request), at)
-    });
-    match core.maintenance.compact(at, physical).await {
-        Ok(_) => book.with(|model| model.compacted(number, at)),
-        Err(Error::Compacted) => book.with(|model| model.refused(number)),
+    let (number, at) = book.with(|model| model.begin_compaction(share, physical));
+    let outcome = confirmed(core, core.maintenance.compact(at, physical)).await;
+    book.check(book.with(|model| model.end_compaction(number, at, outcome.as_ref().map(|_| ()))));
+    match outcome {
+        Ok(_) | Err(Error::Compacted) => {}
         Err(error) if is_of_leadership(&error) && book.is_of_cluster() => {}
         // On a full disk it may or may not have been logged.
         Err(Error::NoSpace) if book.is_of_cluster() => {}
@@ -270,7 +262,7 @@ async fn compact(core: &SimCore, share: u64, physical: bool, book: &Recorder) {
 fn is_of_leadership(error: &Error) -> bool {
     matches!(
         error,
-        Error::NoLeader | Error::LeaderChanged | Error::Timeout | Error::FutureRevision
+        Error::NoLeader | Error::LeaderChanged | Error::Timeout
     )
 }
 

@@ -37,9 +37,11 @@ mod expiries;
 mod forced;
 mod hangs;
 mod hosts;
+mod leftovers;
 mod lives;
 mod load;
 mod members;
+mod minorities;
 mod plan;
 mod progress;
 mod releases;
@@ -476,6 +478,7 @@ impl Cluster {
 
     /// Compares every node with the model.
     fn audit(&self, seed: u64) -> Result<(), String> {
+        self.check_nothing_is_left()?;
         for member in self.members() {
             while !self.audit_member(member, seed)? {}
         }

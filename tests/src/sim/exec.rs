@@ -24,6 +24,10 @@ pub struct Exec {
     pub state: State,
     /// What changed, in order.
     pub changes: Vec<Change>,
+    /// The leases that its puts need.
+    pub leases: Vec<i64>,
+    /// A put was to keep the value of a key that does not exist.
+    pub lacks_key: bool,
     revision: i64,
 }
 
@@ -33,15 +37,21 @@ impl Exec {
         Self {
             state,
             changes: Vec::new(),
+            leases: Vec::new(),
+            lacks_key: false,
             revision,
         }
     }
 
     pub fn put(&mut self, request: &PutRequest) -> PutReply {
         let before = self.state.get(&request.key).cloned();
+        self.leases
+            .extend(Some(request.lease).filter(|id| *id != 0));
+        self.lacks_key |= request.ignore_value && before.is_none();
+        let kept = before.as_ref().filter(|_| request.ignore_value);
         let kv = KeyValue {
             key: request.key.clone(),
-            value: request.value.clone(),
+            value: kept.map_or(&request.value, |kv| &kv.value).clone(),
             create_revision: before
                 .as_ref()
                 .map_or(self.revision, |kv| kv.create_revision),
@@ -137,7 +147,7 @@ impl Exec {
                     Some(_) => Err("not the answer to a put".to_owned()),
                 }
             }
-            (TxnOp::Delete { request, .. }, got) => {
+            (TxnOp::Delete(request), got) => {
                 let want = self.delete(request);
                 match got {
                     None => Ok(()),
@@ -182,6 +192,9 @@ pub fn check_delete(got: &DeleteReply, want: &DeleteReply) -> Result<(), String>
 pub fn check_range(request: &RangeRequest, got: &RangeReply, state: &State) -> Result<(), String> {
     let all = within(state, &request.range);
     same("count", &got.count, &(all.len() as i64))?;
+    if request.count_only {
+        return same("pairs", &decode(got)?, &Vec::new());
+    }
     let limit = if request.limit > 0 {
         request.limit as usize
     } else {

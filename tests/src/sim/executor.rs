@@ -269,8 +269,22 @@ impl Inner {
         self.jump()
     }
 
+    /// Gives each ready task a turn, in the order of waking and in no time, and after each calls
+    /// `ended` with its life. Returns false if none was ready.
+    pub fn run_ready(&self, mut ended: impl FnMut(u64)) -> bool {
+        let ready = std::mem::take(&mut *self.ready.lock().unwrap_or_else(PoisonError::into_inner));
+        for id in &ready {
+            let life = self.tasks.borrow()[*id as usize].as_ref().map(|it| it.life);
+            if let Some(life) = life {
+                self.run(*id);
+                ended(life);
+            }
+        }
+        !ready.is_empty()
+    }
+
     /// Advances time to the next timer. Returns false if there is none.
-    fn jump(&self) -> bool {
+    pub fn jump(&self) -> bool {
         let next = self.timers.borrow().keys().next().copied();
         let Some((at, _)) = next else { return false };
         self.pass(at.max(self.now_ns()));

@@ -6,7 +6,7 @@
 //! - `executor`: seeded task scheduling and virtual timers.
 //! - `tasks`, `clock`: the engine's environment on that executor.
 //! - `node`: boots a node's cores and delivers messages between them.
-//! - `workload`, `client`: generate and send requests.
+//! - `workload`, `client`, `cancel`: generate requests, send them and give them up.
 //! - `model`, `exec`: record the responses, and compute the expected ones.
 //! - `invariants`: the checks.
 //! - `audit`: compares a recovered node with the model.
@@ -15,6 +15,7 @@
 //! - `cluster`, `network`: several nodes, their network and their faults.
 
 pub mod audit;
+pub mod cancel;
 pub mod client;
 pub mod clock;
 pub mod cluster;

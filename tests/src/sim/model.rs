@@ -1,9 +1,10 @@
 //! Records the responses and events that clients received. `invariants` checks that one history
 //! explains them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use engine::error::Error;
 use engine::event::{Event, KeyValue};
 use engine::keys::KeyRange;
 use engine::node::request::{
@@ -29,14 +30,35 @@ pub(super) enum ReadResult {
     DeletedNothing(KeyRange),
 }
 
+/// What was known when a request began, and where it ran. Requests are numbered from 1 as they
+/// begin, so the number of the latest also serves as the time at which another ends.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Call {
+    /// The highest revision that had been shown.
+    pub(super) shown: i64,
+    /// The highest revision that was known to be compacted at.
+    pub(super) oldest: i64,
+    /// By its response, it saw no later revision. `None` for a serializable read.
+    pub(super) ran_on: Option<i64>,
+}
+
+/// A request that was refused for a lease or a key.
+#[derive(Debug)]
+pub(super) struct Refusal {
+    pub(super) number: u64,
+    pub(super) ended: u64,
+    pub(super) request: Request,
+    pub(super) error: Error,
+}
+
 /// What is known of a lease.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lease {
-    /// The grant was acknowledged.
+    /// A response has shown that it was granted.
     pub(super) granted: bool,
     /// A revoke was sent, or the lease may have expired.
     pub(super) may_be_gone: bool,
-    /// The revoke was acknowledged.
+    /// A response has shown that it has ended.
     pub(super) revoked: bool,
     /// The revision that deleted its keys, if nothing but its end explains that revision.
     pub(super) ended_at: Option<i64>,
@@ -45,6 +67,27 @@ pub(super) struct Lease {
     pub(super) ttl_s: i64,
     /// One for the grant and each renewal.
     pub(super) terms: Vec<Term>,
+    /// The numbers of its grants and revokes, except those that were refused.
+    pub(super) grants: BTreeSet<u64>,
+    pub(super) revokes: BTreeSet<u64>,
+    /// Of the requests that saw it, the earliest end and the latest beginning.
+    pub(super) first_found: Option<u64>,
+    pub(super) last_found: u64,
+    /// The first and the last verified revision at which it had a key.
+    pub(super) held: Option<(i64, i64)>,
+    /// An earlier lease may have had its ID, and a refusal may be about either.
+    pub(super) is_reused: bool,
+}
+
+impl Lease {
+    /// Longer leases outlast every run.
+    pub(super) fn may_expire(&self) -> bool {
+        self.ttl_s < 1000
+    }
+
+    pub(super) fn was_found_before(&self, number: u64) -> bool {
+        self.first_found.is_some_and(|ended| ended < number)
+    }
 }
 
 /// What an acknowledged grant or renewal promises. Times are virtual.
@@ -85,7 +128,9 @@ pub struct Model {
     pub(super) jumped_ns: u64,
     pub(super) acked: BTreeMap<i64, (Request, Reply)>,
     pub(super) pending: BTreeMap<u64, Request>,
-    next: u64,
+    pub(super) calls: Vec<Call>,
+    /// Not verified yet, in the order of their ends.
+    pub(super) refusals: Vec<Refusal>,
     pub(super) looks: Vec<(i64, ReadResult)>,
     pub(super) watched: Vec<Watched>,
     pub(super) leases: BTreeMap<i64, Lease>,
@@ -94,6 +139,10 @@ pub struct Model {
     compacted: i64,
     /// The highest requested compaction.
     pub(super) compacting: i64,
+    /// The revisions of the compactions that were not refused, by request.
+    pub(super) compactions: BTreeMap<u64, i64>,
+    /// The highest compaction that any response or refusal implies.
+    pub(super) oldest: i64,
     answers: u64,
 }
 
@@ -110,25 +159,53 @@ impl Model {
 
     /// Records a request as pending, with an unknown outcome, and returns its number.
     pub fn begin(&mut self, request: &Request) -> u64 {
+        self.calls.push(Call {
+            shown: self.promise,
+            oldest: self.oldest,
+            ran_on: None,
+        });
+        let number = self.requests();
         match request {
             Request::Grant { id, ttl_s } => {
-                let lease = Lease {
-                    ttl_s: *ttl_s,
-                    ..Lease::default()
-                };
-                self.leases.insert(*id, lease);
+                let lease = self.leases.entry(*id).or_default();
+                if !lease.grants.is_empty() && (lease.may_be_gone || lease.may_expire()) {
+                    *lease = Lease {
+                        is_reused: true,
+                        ..Lease::default()
+                    };
+                }
+                (lease.ttl_s, lease.revoked) = (*ttl_s, false);
+                lease.grants.insert(number);
             }
-            Request::Revoke(id) => self.lease_may_go(*id),
+            Request::Revoke(id) => {
+                if let Some(lease) = self.leases.get_mut(id) {
+                    lease.may_be_gone = true;
+                    lease.revokes.insert(number);
+                }
+            }
             _ => {}
         }
-        self.next += 1;
-        self.pending.insert(self.next, request.clone());
-        self.next
+        self.pending.insert(number, request.clone());
+        number
+    }
+
+    pub(super) fn call(&self, number: u64) -> Call {
+        self.calls[number as usize - 1]
+    }
+
+    fn ran_on(&mut self, number: u64, revision: i64) {
+        self.calls[number as usize - 1].ran_on = Some(revision);
     }
 
     /// Records that the request completed without effect.
     pub fn refused(&mut self, number: u64) {
-        self.pending.remove(&number);
+        self.compactions.remove(&number);
+        if let Some(Request::Grant { id, .. } | Request::Revoke(id)) = self.pending.remove(&number)
+            && let Some(lease) = self.leases.get_mut(&id)
+        {
+            lease.grants.remove(&number);
+            lease.revokes.remove(&number);
+        }
     }
 
     pub fn changed(&mut self, number: u64, revision: i64, reply: Reply) -> Result<(), String> {
@@ -136,6 +213,7 @@ impl Model {
             return Err(format!("request {number} was answered twice"));
         };
         self.told(revision);
+        self.ran_on(number, revision - 1);
         if revision <= self.verified {
             return Err(format!(
                 "{request:?} was given revision {revision}, long settled"
@@ -150,6 +228,7 @@ impl Model {
     /// Records a delete that matched no key.
     pub fn deleted_nothing(&mut self, number: u64, revision: i64, range: KeyRange) {
         self.pending.remove(&number);
+        self.ran_on(number, revision);
         self.looked(revision, ReadResult::DeletedNothing(range));
     }
 
@@ -160,6 +239,7 @@ impl Model {
         }
         match self.pending.remove(&number) {
             Some(Request::Txn(request) | Request::ReadTxn(request)) => {
+                self.ran_on(number, reply.revision);
                 self.looked(reply.revision, ReadResult::Txn(request, reply));
                 Ok(())
             }
@@ -174,6 +254,9 @@ impl Model {
         } else {
             reply.revision
         };
+        if !request.serializable {
+            self.ran_on(number, reply.revision);
+        }
         self.told(reply.revision);
         self.looked(at, ReadResult::Range(request, reply));
     }
@@ -183,35 +266,61 @@ impl Model {
         self.looks.push((revision, look));
     }
 
-    pub fn granted(&mut self, number: u64, id: i64) {
+    pub fn granted(&mut self, number: u64, id: i64) -> Result<(), String> {
         self.pending.remove(&number);
         self.answers += 1;
-        if let Some(lease) = self.leases.get_mut(&id) {
-            lease.granted = true;
+        self.found_lease(number, id);
+        match self.leases.get(&id) {
+            Some(lease) if lease.was_found_before(number) && !lease.is_reused => {
+                Err(format!("lease {id} was granted twice"))
+            }
+            _ => Ok(()),
         }
+    }
+
+    /// Records the response to a renewal. A TTL of 0 means that the lease was not found.
+    pub fn renewed(&mut self, number: u64, id: i64, ttl_s: i64) {
+        if ttl_s <= 0 {
+            return self.refused_with(number, &Error::LeaseNotFound);
+        }
+        self.pending.remove(&number);
+        self.found_lease(number, id);
     }
 
     /// Records a revoke that deleted the lease's keys, if any, at `revision`.
     pub fn revoked(&mut self, number: u64, id: i64, revision: i64) {
         self.pending.remove(&number);
         self.told(revision);
+        self.ran_on(number, revision);
+        self.found_lease(number, id);
         if let Some(lease) = self.leases.get_mut(&id) {
             lease.revoked = true;
         }
     }
 
-    /// Allows the lease to disappear from now on.
-    pub fn lease_may_go(&mut self, id: i64) {
-        if let Some(lease) = self.leases.get_mut(&id) {
-            lease.may_be_gone = true;
+    /// Begins a compaction that keeps `share`/256 of the history that the observer has seen, so
+    /// that it misses nothing. Returns the request's number and its revision.
+    pub fn begin_compaction(&mut self, share: u64, physical: bool) -> (u64, i64) {
+        let newest = self.shown_through;
+        let at = newest - (newest - self.compacted) * share as i64 / 256;
+        let number = self.begin(&Request::Compact { share, physical });
+        self.compacting = self.compacting.max(at);
+        self.compactions.insert(number, at);
+        (number, at)
+    }
+
+    /// Maps a workload's placeholder to a revision that is readable, or nearly so. 0 stays.
+    pub fn revision_to_read(&self, placeholder: i64) -> i64 {
+        let (oldest, pick) = (self.compacting.max(1), placeholder / 8);
+        match placeholder % 8 {
+            _ if placeholder == 0 => 0,
+            0 => (oldest - 1 - pick % 8).max(1),
+            1 => self.promise + (1 << (pick % 8)),
+            _ => oldest + pick % (self.promise - oldest + 1),
         }
     }
 
-    pub fn compacting(&mut self, revision: i64) {
-        self.compacting = self.compacting.max(revision);
-    }
-
-    pub fn compacted(&mut self, number: u64, revision: i64) {
+    pub(super) fn compacted(&mut self, number: u64, revision: i64) {
         self.pending.remove(&number);
         self.answers += 1;
         self.compacted = self.compacted.max(revision);
@@ -250,7 +359,7 @@ impl Model {
 
     /// Number of requests that reached a node.
     pub fn requests(&self) -> u64 {
-        self.next
+        self.calls.len() as u64
     }
 
     pub fn answers(&self) -> u64 {

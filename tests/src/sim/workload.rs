@@ -2,6 +2,7 @@
 //! requests conflict, and each value identifies the request that wrote it. `client` sends them.
 
 use bytes::Bytes;
+use engine::error::Error;
 use engine::keys::KeyRange;
 use engine::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op as TxnOp, PutRequest, RangeRequest,
@@ -16,13 +17,25 @@ const DIRECTORY_KEYS: u64 = 3;
 /// Each client has this many lease ids. Those of scripted trials lie outside.
 const LEASES_EACH: i64 = 1_000_000;
 
+/// Several clients try to grant the ids from here on. None is revoked, so none is granted twice.
+const CONTESTED: i64 = 1000 * LEASES_EACH;
+
+/// The errors that depend on the store's contents.
+pub const REFUSALS: [Error; 5] = [
+    Error::KeyNotFound,
+    Error::LeaseNotFound,
+    Error::LeaseExists,
+    Error::Compacted,
+    Error::FutureRevision,
+];
+
 /// One request of a client.
 #[derive(Clone, Debug)]
 pub enum Request {
     Put(PutRequest),
     Delete(DeleteRequest),
     Txn(TxnRequest),
-    /// A read. The client maps a nonzero revision to one that is still readable.
+    /// A read. The client maps a nonzero revision to one in or near the history.
     Range(RangeRequest),
     ReadTxn(TxnRequest),
     Grant {
@@ -120,7 +133,9 @@ impl Workload {
         self.next += 1;
         match self.random.below(100) {
             0..5 => Request::Txn(self.lock()),
-            5..38 => {
+            5..9 => Request::Txn(self.hand_off()),
+            9..11 => self.contested_grant(),
+            11..38 => {
                 let key = self.key();
                 Request::Put(self.put(key))
             }
@@ -133,7 +148,7 @@ impl Workload {
             76..79 => Request::ReadTxn(self.read_txn()),
             79..85 => self.grant(),
             85..89 => match self.lease() {
-                0 => self.grant(),
+                0 | CONTESTED.. => self.grant(),
                 id => Request::Revoke(id),
             },
             89..91 => match self.lease() {
@@ -146,6 +161,26 @@ impl Workload {
             },
             94..98 => Request::Checkpoint,
             _ => Request::Defragment,
+        }
+    }
+
+    /// As [`Workload::draw`], but half of the requests use, revoke or replace `lease`.
+    pub fn draw_for_lease(&mut self, lease: i64) -> Request {
+        self.shared = Some(lease);
+        if self.random.one_in(2) {
+            return self.draw();
+        }
+        self.next += 1;
+        match (self.random.below(12), lease) {
+            (0, 1..CONTESTED) => Request::Revoke(lease),
+            (0 | 1, _) => self.grant(),
+            _ => {
+                let key = self.key();
+                Request::Put(PutRequest {
+                    lease,
+                    ..self.put(key)
+                })
+            }
         }
     }
 
@@ -177,6 +212,12 @@ impl Workload {
         Request::Grant { id, ttl_s }
     }
 
+    fn contested_grant(&mut self) -> Request {
+        let id = CONTESTED + self.next as i64 / 64;
+        self.leases.push(id);
+        Request::Grant { id, ttl_s: 100_000 }
+    }
+
     fn put(&mut self, key: Bytes) -> PutRequest {
         let lease = if self.random.one_in(4) {
             self.lease()
@@ -190,9 +231,15 @@ impl Workload {
         let mut value = format!("{}.{}.{key:?}.", self.client, self.next).into_bytes();
         let fill = self.random.bits() as u8;
         value.extend((0..len).map(|at| fill.wrapping_add(at as u8)));
+        let ignore_value = self.random.one_in(16);
         PutRequest {
             key,
-            value: value.into(),
+            value: if ignore_value {
+                Bytes::new()
+            } else {
+                value.into()
+            },
+            ignore_value,
             lease,
             prev_kv: self.random.one_in(4),
             ..PutRequest::default()
@@ -231,13 +278,14 @@ impl Workload {
         if self.random.one_in(3) {
             request.limit = self.random.between(1, 5) as i64;
         }
-        // A placeholder that the client maps to a readable revision.
+        // A placeholder that the client maps to a revision.
         request.revision = if self.random.one_in(2) {
             1 + self.random.below(1 << 20) as i64
         } else {
             0
         };
         request.serializable = self.random.one_in(4);
+        request.count_only = self.random.one_in(8);
         request
     }
 
@@ -256,7 +304,6 @@ impl Workload {
             failure: (0..self.random.between(0, 2))
                 .map(|_| reads(self))
                 .collect(),
-            stamp: 0,
         }
     }
 
@@ -298,7 +345,6 @@ impl Workload {
             limit: 1,
             ..RangeRequest::all(range.clone())
         };
-        let raw_end = range.end().cloned().unwrap_or_default();
         let request = DeleteRequest {
             range,
             ..self.delete()
@@ -306,8 +352,46 @@ impl Workload {
         TxnRequest {
             compare: vec![is_new],
             success: vec![TxnOp::Put(self.put(key(number))), TxnOp::Range(holder)],
-            failure: vec![TxnOp::Delete { request, raw_end }],
-            stamp: 0,
+            failure: vec![TxnOp::Delete(request)],
+        }
+    }
+
+    /// Moves a token between a key and another directory, or touches the key if that directory is
+    /// empty. Where the two are read in different states, the token can seem to be in neither.
+    fn hand_off(&mut self) -> TxnRequest {
+        let (home, away) = (key(KEYS - 1), KEYS + self.random.below(DIRECTORY_KEYS));
+        let delete = |range: KeyRange| {
+            TxnOp::Delete(DeleteRequest {
+                range,
+                prev_kv: false,
+                stamp: 0,
+            })
+        };
+        let is_empty = Compare {
+            range: directory(away),
+            result: CompareResult::Equal,
+            target: CompareTarget::Create(0),
+        };
+        let touch = PutRequest {
+            key: home.clone(),
+            ignore_value: true,
+            ..PutRequest::default()
+        };
+        let (compare, success) = match self.random.below(3) {
+            0 => (
+                None,
+                vec![TxnOp::Put(self.put(key(away))), delete(KeyRange::One(home))],
+            ),
+            1 => (
+                None,
+                vec![TxnOp::Put(self.put(home)), delete(directory(away))],
+            ),
+            _ => (Some(is_empty), vec![TxnOp::Put(touch)]),
+        };
+        TxnRequest {
+            compare: Vec::from_iter(compare),
+            success,
+            ..TxnRequest::default()
         }
     }
 
@@ -323,7 +407,6 @@ impl Workload {
             compare: (0..self.random.below(3)).map(|_| self.compare()).collect(),
             success: branch(self, keys),
             failure: branch(self, keys),
-            stamp: 0,
         }
     }
 
@@ -333,18 +416,15 @@ impl Workload {
                 let key = keys.pop()?;
                 self.put(key)
             })),
-            4..6 => Some(TxnOp::Delete {
-                request: DeleteRequest {
-                    range: KeyRange::One(keys.pop()?),
-                    prev_kv: self.random.one_in(2),
-                    stamp: 0,
-                },
-                raw_end: Bytes::new(),
-            }),
+            4..6 => Some(TxnOp::Delete(DeleteRequest {
+                range: KeyRange::One(keys.pop()?),
+                prev_kv: self.random.one_in(2),
+                stamp: 0,
+            })),
             6 if depth < 2 => Some(TxnOp::Txn(Box::new(self.txn(keys, depth + 1)))),
             _ => {
                 let mut range = self.range();
-                range.revision = 0;
+                (range.revision, range.serializable) = (0, false);
                 Some(TxnOp::Range(range))
             }
         }

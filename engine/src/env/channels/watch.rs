@@ -1,6 +1,7 @@
 //! The last value of something, for many readers that wait for it to change.
 
 use std::cell::{Cell, Ref, RefCell};
+use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
 use std::rc::Rc;
 use std::task::{Poll, Waker};
@@ -29,7 +30,7 @@ struct Watched<T> {
     receivers: Cell<usize>,
     next_id: Cell<u64>,
     /// Waiting receivers, in the order they began to wait.
-    waiting: RefCell<Vec<(u64, Waker)>>,
+    waiting: RefCell<VecDeque<(u64, Waker)>>,
 }
 
 impl watch::Watch for LocalWatch {
@@ -44,7 +45,7 @@ impl watch::Watch for LocalWatch {
             senders: Cell::new(1),
             receivers: Cell::new(0),
             next_id: Cell::new(0),
-            waiting: RefCell::new(Vec::new()),
+            waiting: RefCell::default(),
         });
         let receiver = Watched::receiver(&watched, 0);
         (WatchSender(watched), receiver)
@@ -135,7 +136,7 @@ impl<T> watch::WatchReceiver<LocalWatch, T> for WatchReceiver<T> {
             let mut waiting = self.watched.waiting.borrow_mut();
             match waiting.iter_mut().find(|(id, _)| *id == self.id) {
                 Some((_, waker)) => waker.clone_from(cx.waker()),
-                None => waiting.push((self.id, cx.waker().clone())),
+                None => waiting.push_back((self.id, cx.waker().clone())),
             }
             Poll::Pending
         })

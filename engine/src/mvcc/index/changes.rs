@@ -34,7 +34,7 @@ pub struct ChangeSearch<'a> {
     earliest: BinaryHeap<Change>,
     next_key: Key,
     /// Keys and versions that were looked at.
-    pub visited: u64,
+    visited: u64,
 }
 
 impl<'a> ChangeSearch<'a> {

@@ -20,7 +20,7 @@ const FEW: usize = 32;
 /// Two tree descents give the current count, which is then corrected for the creations and
 /// deletions above the revision. If those outnumber the keys in the range, it scans the keys
 /// instead. The index may change between steps: the state at the revision is immutable, and changes
-/// made after the first step are ignored.
+/// made after the first step are ignored, even further parts of the same revision.
 #[derive(Debug)]
 pub struct Counter {
     range: KeyRange,
@@ -75,7 +75,9 @@ enum Phase {
     /// Undoing the creations up to `through`, then (`dying`) the deletions.
     KeyLifetimes {
         found: u64,
-        through: i64,
+        through: Revision,
+        /// The index's count of rollbacks when `found` was taken.
+        rollbacks: u64,
         next: Revision,
         dying: bool,
     },
@@ -115,11 +117,18 @@ impl Counter {
                 true => Phase::Walk { found: 0, at: None },
                 false => Phase::KeyLifetimes {
                     found: counts.live,
-                    through: index.newest.main,
+                    through: index.newest,
+                    rollbacks: index.rollbacks,
                     next: Revision::new(self.rev.saturating_add(1), 0),
                     dying: false,
                 },
             };
+        }
+        if let Phase::KeyLifetimes { rollbacks, .. } = self.phase
+            && rollbacks != index.rollbacks
+        {
+            // The count includes void changes, which are no longer there to be undone.
+            self.phase = Phase::Walk { found: 0, at: None };
         }
         let count = match self.phase {
             Phase::Walk { .. } => self.walk(index, budget),
@@ -164,6 +173,7 @@ impl Counter {
             through,
             next,
             dying,
+            ..
         } = &mut self.phase
         else {
             return None;
@@ -171,7 +181,7 @@ impl Counter {
         let mut left = budget;
         loop {
             for change in index.lifetimes.from(*next, *dying) {
-                if change.main > *through {
+                if change.revision() > *through {
                     break;
                 }
                 if left == 0 {

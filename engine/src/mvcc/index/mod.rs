@@ -66,6 +66,8 @@ pub struct Index {
     recent_counts: RecentCounts,
     /// Upper bound on the revisions in the index.
     newest: Revision,
+    /// How often [`Index::drop_above`] has run.
+    rollbacks: u64,
     listing: Option<Listing>,
 }
 
@@ -203,6 +205,14 @@ impl Index {
         keys
     }
 
+    pub fn attached_key_lengths(&self, lease: i64) -> impl Iterator<Item = usize> {
+        let parts = self
+            .attachments
+            .entries(lease)
+            .map(|id| self.tree.leaves.key_parts(id));
+        parts.map(|[start, rest]| start.len() + rest.len())
+    }
+
     /// The leases that have keys, in ascending order.
     pub fn attached_leases(&self) -> Vec<i64> {
         self.attachments.leases().collect()
@@ -262,6 +272,7 @@ impl Index {
             }
         }
         self.lifetimes.drop_above(rev);
+        self.rollbacks += 1;
         self.recent_counts = RecentCounts::default();
         self.newest = self.newest.min(Revision::new(rev, i64::MAX));
     }

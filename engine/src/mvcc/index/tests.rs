@@ -228,3 +228,39 @@ fn later_pages_of_an_old_list_count_only_the_page_before() {
         assert_eq!(count(from, 100), Some(5000 - from as u64 / 2));
     }
 }
+
+/// Counts 200 keys at revision 201, above which a first part has deleted 50. `meanwhile` runs after
+/// the first step.
+fn count_beside(meanwhile: impl Fn(&mut Index)) {
+    let (mut index, all) = (Index::new(), KeyRange::From(Bytes::new()));
+    (0..200).for_each(|n| put(&mut index, n + 2, &n.to_string()));
+    delete_part(&mut index, 0..50);
+    let mut counter = Counter::new(all.clone(), 201);
+    assert_eq!(counter.step(&index, 10), Ok(None));
+    meanwhile(&mut index);
+    assert_eq!(counter.step(&index, usize::MAX), Ok(Some(200)));
+    assert_eq!(index.count(&all, 201), 200, "what is cached");
+}
+
+fn delete_part(index: &mut Index, keys: std::ops::Range<i64>) {
+    for n in keys {
+        index.stage(
+            n.to_string().as_bytes(),
+            Version::tombstone(Revision::new(202, n)),
+        );
+    }
+}
+
+#[test]
+fn count_ignores_later_parts_of_a_revision() {
+    count_beside(|index| delete_part(index, 50..100));
+}
+
+#[test]
+fn count_outlasts_void_writes() {
+    count_beside(|index| index.drop_above(201));
+    count_beside(|index| {
+        index.drop_above(201);
+        delete_part(index, 30..100);
+    });
+}

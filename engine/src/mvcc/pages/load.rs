@@ -21,6 +21,15 @@ type Read = Shared<LocalBoxFuture<'static, Result<Page, PageError>>>;
 /// dropped.
 pub(super) type Loading = WeakShared<LocalBoxFuture<'static, Result<Page, PageError>>>;
 
+/// Takes a read off the list of those in progress when it ends or is cancelled.
+struct Listed<D: Disk>(Rc<Inner<D>>, PageId);
+
+impl<D: Disk> Drop for Listed<D> {
+    fn drop(&mut self) {
+        self.0.loading.borrow_mut().remove(&self.1);
+    }
+}
+
 /// Keeps pages cached until dropped. Hold it until the read that missed them has been retried.
 pub struct Pinned {
     cache: Rc<RefCell<PageCache>>,
@@ -78,6 +87,11 @@ impl<D: Disk> Pages<D> {
         failure.map_or(Ok(pinned), Err)
     }
 
+    #[cfg(any(test, feature = "testing"))]
+    pub fn pinned_or_loading(&self) -> usize {
+        self.inner.cache.borrow().pinned() + self.inner.loading.borrow().len()
+    }
+
     /// Returns a page from the cache or the disk, without adding it to the cache.
     async fn page(&self, id: PageId) -> Result<Page, PageError> {
         if let Some(page) = self.inner.cache.borrow().peek(id) {
@@ -94,12 +108,11 @@ impl<D: Disk> Pages<D> {
     }
 
     fn begin(&self, id: PageId) -> Read {
-        let inner = Rc::clone(&self.inner);
+        let listed = Listed(Rc::clone(&self.inner), id);
         let read = async move {
+            let inner = &listed.0;
             inner.reads.set(inner.reads.get().wrapping_add(1));
-            let read = Reader(&inner).read(id).await;
-            inner.loading.borrow_mut().remove(&id);
-            read
+            Reader(inner).read(id).await
         };
         let read = read.boxed_local().shared();
         let weak = read.downgrade().expect("not polled yet");

@@ -28,6 +28,50 @@ pub struct Search {
     pub keys_only: bool,
 }
 
+impl Search {
+    /// Whether it takes all that it finds, in key order, so that nothing has to be ranked.
+    pub fn takes_all(&self) -> bool {
+        self.sort == Sort::BY_KEY && self.quota == usize::MAX
+    }
+
+    /// Does such a search on one shard in one step, and takes each key that it examines off
+    /// `budget`. Returns the number of keys in the range, or `None` if the budget ends first.
+    ///
+    /// # Errors
+    /// A compaction above the revision has started.
+    pub fn take_all(
+        &self,
+        (shard, index): (ShardId, &Index),
+        budget: &mut usize,
+        places: &mut Vec<Place>,
+    ) -> Result<Option<u64>, Error> {
+        if self.rev < index.compacted() {
+            return Err(Error::Compacted);
+        }
+        let (mut live, mut is_whole) = (0, true);
+        index.entries_from(
+            &self.range,
+            self.range.start(),
+            self.rev,
+            |id, key, entry| {
+                if *budget == 0 {
+                    is_whole = false;
+                    return ControlFlow::Break(());
+                }
+                *budget -= 1;
+                let version = entry.at(self.rev).inspect(|_| live += 1);
+                if let Some(version) = version.filter(|it| self.filter.admits(it)) {
+                    let bytes =
+                        (key.len() + usize::from(!self.keys_only) * version.value_len()) as u32;
+                    places.push(Place { shard, id, bytes });
+                }
+                ControlFlow::Continue(())
+            },
+        );
+        Ok(is_whole.then_some(live))
+    }
+}
+
 /// How many of `pairs` adjacent keys one of `shards` has at most, but for bad luck: its mean and
 /// four standard deviations.
 pub fn share(pairs: usize, shards: usize) -> usize {

@@ -13,16 +13,26 @@ use crate::node::shared::alarms::{ALARM_NO_SPACE, ALARM_STANDBY};
 use crate::node::state::NodeState;
 
 impl CoreContext {
-    /// Queues a committed meta and applies it as soon as its revision is settled. Only a revoke is
-    /// logged before that, and later metas do not wait for it.
+    /// Queues a committed meta until its batch has been read and its revision is settled. Only a
+    /// revoke is logged before that, and later metas do not wait for it.
     pub fn meta_committed(&self, pending: PendingMeta) {
         if let Some(state) = &self.node_state {
             let coming = &mut state.borrow_mut().coming;
             let place = coming.partition_point(|other| other.after <= pending.after);
             coming.insert(place, pending);
         }
-        self.take_metas();
-        self.publish();
+    }
+
+    /// Applies the metas of a batch that are due, and waits for the revisions of the others.
+    pub fn batch_committed(&self) {
+        if self
+            .node_state
+            .as_ref()
+            .is_some_and(|it| !it.borrow().coming.is_empty())
+        {
+            self.take_metas();
+            self.publish();
+        }
     }
 
     /// Applies the queued metas whose revision has settled, and returns the settled revision that
@@ -32,9 +42,15 @@ impl CoreContext {
         let Some(state) = &self.node_state else {
             return settled;
         };
+        let changes = state.borrow().accounts.number;
         let is_due = |pending: &mut PendingMeta| pending.after <= settled;
         while let Some(pending) = { state.borrow_mut().coming.pop_front_if(is_due) } {
             self.apply_meta(pending, &mut state.borrow_mut());
+        }
+        // Once for all changes, because the next one has to copy what is published.
+        let accounts = &state.borrow().accounts;
+        if accounts.number != changes {
+            self.auth.publish(accounts.clone());
         }
         settled
     }
@@ -119,7 +135,7 @@ impl CoreContext {
         }
     }
 
-    /// Applies a user change, role change or login, and publishes it to all cores.
+    /// Applies a user change, role change or login.
     fn auth_committed(&self, record: &[u8], state: &mut NodeState) {
         let published = &self.auth;
         match Record::decode(record) {
@@ -133,12 +149,11 @@ impl CoreContext {
                 if let Err(error) = accounts.apply(&change) {
                     tracing::error!(%error, "failed to apply auth change");
                 }
-                // Invalidate tokens first: peers trust this node's authentication at the new
-                // revision.
+                // Before the accounts are published: peers trust this node's authentication at the
+                // new revision.
                 change
                     .revokes_tokens_of()
                     .inspect(|user| published.log_out(user));
-                published.publish(state.accounts.clone());
             }
             Some(Record::LogIn(login)) => {
                 state.logins = state.logins.max(login.number);
@@ -154,7 +169,6 @@ impl CoreContext {
                 Some((copy, _)) if copy.number > state.accounts.number => {
                     state.accounts = Arc::new(copy);
                     published.log_out("");
-                    published.publish(state.accounts.clone());
                 }
                 Some(_replayed) => {}
                 None => tracing::error!("failed to decode copied users and roles"),

@@ -2,7 +2,6 @@
 //! waiting for their revision to settle, and watchers. Not generic over the environment.
 
 mod full_disk;
-pub(crate) mod leader_revision;
 mod metas;
 
 use std::cell::{Cell, RefCell};
@@ -13,7 +12,6 @@ use std::time::Duration;
 
 use slab::Slab;
 
-use self::leader_revision::LeaderRevision;
 use crate::auth::{Guard, SharedAuth};
 use crate::env::signal::Signal;
 use crate::env::{Clock, Entropy, Env, Mail, Peers};
@@ -97,7 +95,6 @@ pub struct CoreContext {
     pub peers: Rc<dyn Peers<PeerMessage>>,
     /// Signaled when [`MemberStatus::leader`] or [`Order::is_open`] changes.
     pub leader_changed: Signal,
-    leader_revision: LeaderRevision,
     /// Watchers of this core's connections.
     pub watching: Watching,
     /// Leases, alarms and compaction; on core 0 only.
@@ -195,7 +192,6 @@ impl CoreContext {
             members_changed: Signal::default(),
             peers: parts.peers,
             leader_changed: Signal::default(),
-            leader_revision: LeaderRevision::new(),
             counts: Counts::default(),
             steps: Steps::default(),
             mail: parts.mail,
@@ -460,6 +456,18 @@ impl CoreContext {
         {
             self.send(self.core, Message::Settled);
         }
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn held_for_calls(&self) -> Vec<(&'static str, usize)> {
+        let mut held = vec![
+            ("requests in flight", self.load.requests()),
+            ("abandoned reply slots", self.replies.abandoned()),
+            ("waiters for a revision", self.waiting()),
+            ("claims", self.claims.count()),
+        ];
+        held.extend(self.watching.held_for_calls());
+        held
     }
 
     /// Which watch events this core needs.

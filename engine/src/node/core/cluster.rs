@@ -5,9 +5,10 @@ use std::rc::Rc;
 use crate::env::Env;
 use crate::error::Error;
 use crate::group::types::{Members, Membership};
+use crate::ids::CoreId;
 use crate::node::context::CoreContext;
 use crate::node::markers;
-use crate::node::message::{ChangeMembers, ReadMembers, TransferLeadership};
+use crate::node::message::{ChangeMembers, ConfirmLeader, ReadMembers, TransferLeadership};
 use crate::node::services::Services;
 use crate::node::transfers::Transfers;
 
@@ -49,7 +50,7 @@ impl<E: Env> Cluster<E> {
     /// # Errors
     /// The node is stopping, there is no leader, or the leader did not respond.
     pub async fn linearizable_members(&self) -> Result<Members, Error> {
-        self.context.leader_revision::<E>().await?;
+        (self.context.ask_core(CoreId(0), ConfirmLeader(None))).await?;
         self.members().await
     }
 

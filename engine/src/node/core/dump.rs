@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::ids::{Revision, ShardId};
 use crate::limits::UNKNOWN_LEASE_TTL_S;
 use crate::mvcc::dump::{DumpBatch, DumpHead};
+use crate::node::connection::ConnectionId;
 use crate::node::core::Core;
 pub use crate::node::message::NodeSnapshot;
 use crate::node::message::{CloseDump, GatherDump, OpenDump, ReadDump, ReadNodeState, RewindDump};
@@ -54,31 +55,28 @@ impl<E: Env> Dump<E> {
             heap: BinaryHeap::new(),
             given: None,
         };
-        let id = dump.id;
-        let opened = core.shards.ask_all(|| OpenDump(id)).await?;
+        let (id, connection) = (dump.id, ConnectionId::current());
+        let opened = core.shards.ask_all(|| OpenDump { id, connection }).await?;
         dump.compacted = opened.into_iter().fold(dump.compacted, i64::max);
         let is_follower = !core.context.order.is_open();
-        let attached = async || match is_follower {
-            true => core.shards.attached_leases().await,
-            false => Ok(BTreeSet::new()),
-        };
-        let attached_before = attached().await?;
         // Read the revision and leases atomically on core 0, after sweeping is suspended. They are
         // consistent because a lease is removed only after the deletion of its keys has settled.
         dump.kept = *core.context.ask_node(ReadNodeState).await?;
-        // A follower may have a put, but not yet the grant of its lease, which is in another log.
-        // Restored without it, the key would never expire.
-        let mut lacking = &attached_before & &attached().await?;
-        for (id, _) in &dump.kept.leases {
-            lacking.remove(id);
-        }
-        (dump.kept.leases).extend(lacking.into_iter().map(|id| (id, UNKNOWN_LEASE_TTL_S)));
         let gather = GatherDump {
             id,
             at: dump.kept.revision,
             compacted: dump.compacted,
         };
-        core.shards.ask_all(|| gather.clone()).await?;
+        let attached = core.shards.ask_all(|| gather.clone()).await?;
+        // A follower may have a put, but not yet the grant of its lease, which is in another log.
+        // Restored without it, the key would never expire.
+        if is_follower {
+            let mut lacking = BTreeSet::from_iter(attached.into_iter().flatten());
+            for (id, _) in &dump.kept.leases {
+                lacking.remove(id);
+            }
+            (dump.kept.leases).extend(lacking.into_iter().map(|id| (id, UNKNOWN_LEASE_TTL_S)));
+        }
         Ok(dump)
     }
 

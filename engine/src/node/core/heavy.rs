@@ -13,15 +13,16 @@ use futures::channel::oneshot;
 use crate::env::Env;
 use crate::error::Error;
 use crate::ids::CoreId;
+use crate::node::connection::ConnectionId;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::message::{Ask, BeginHeavy, EndHeavy, Message, Request};
 use crate::node::wait::Wait;
 
-/// A permit for heavy work, released on drop.
+/// A permit for heavy work, or the place in the queue for one. Released on drop.
 struct Permit {
     context: Rc<CoreContext>,
-    cost: ReadCost,
+    id: u64,
 }
 
 impl Drop for Permit {
@@ -30,7 +31,7 @@ impl Drop for Permit {
         let message = Message::Ask {
             from: self.context.core,
             token: usize::MAX,
-            ask: Ask::Node(EndHeavy(self.cost).erase()),
+            ask: Ask::Node(EndHeavy(self.id).erase()),
         };
         self.context.send(CoreId(0), message);
     }
@@ -47,26 +48,23 @@ pub(super) async fn with_permit<E: Env, T: 'static>(
     request_bytes: usize,
     work: impl AsyncFnOnce() -> Result<T, Error> + 'static,
 ) -> Result<T, Error> {
+    let permit = Permit {
+        context: context.clone(),
+        id: context.entropy.next_u64(),
+    };
+    let begin = BeginHeavy {
+        id: permit.id,
+        connection: ConnectionId::current(),
+        cost,
+        request_bytes,
+    };
+    let waiting = Wait::Permit.begin();
+    context.ask_node(begin).await?;
+    drop(waiting);
     let (sender, receiver) = oneshot::channel();
-    let (grant, granted) = oneshot::channel::<()>();
-    let context = context.clone();
     E::spawn(async move {
-        let begin = BeginHeavy {
-            cost,
-            request_bytes,
-        };
-        let permit = match context.ask_node(begin).await {
-            Ok(()) => Permit { context, cost },
-            Err(error) => return drop(sender.send(Err(error))),
-        };
-        drop(grant);
-        if !sender.is_canceled() {
-            let _ = sender.send(work().await);
-        }
+        let _ = sender.send(work().await);
         drop(permit);
     });
-    let waiting = Wait::Permit.begin();
-    let _ = granted.await;
-    drop(waiting);
     receiver.await.unwrap_or(Err(Error::Stopped))
 }

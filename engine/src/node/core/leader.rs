@@ -2,17 +2,19 @@
 //! retried: if the connection or the leadership is lost before the response, the outcome is
 //! unknown.
 
-use std::marker::PhantomData;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use futures::future::{Either, select};
+use futures::future::{Either, select, try_join};
 
 use crate::env::Env;
 use crate::error::Error;
+use crate::node::confirmation::Confirmation;
+use crate::node::connection::ConnectionId;
 use crate::node::context::CoreContext;
-use crate::node::message::WaitForProposals;
+use crate::node::message::{Position, Vouch, WaitForProposals};
+use crate::node::shards::Shards;
 use crate::node::wait::Wait;
 
 /// A call that was sent to a lost leader waits this long for another, as in etcd.
@@ -45,13 +47,15 @@ pub trait LeaderCall {
 /// The cluster's leader as a core sees it. That may be this node.
 pub struct Leader<E: Env> {
     context: Rc<CoreContext>,
-    env: PhantomData<E>,
+    confirmation: Rc<Confirmation<E>>,
 }
 
 impl<E: Env> Leader<E> {
-    pub(super) fn new(context: Rc<CoreContext>) -> Self {
-        let env = PhantomData;
-        Self { context, env }
+    pub(super) fn new(shards: &Shards<E>) -> Self {
+        Self {
+            context: shards.context.clone(),
+            confirmation: shards.confirmation.clone(),
+        }
     }
 
     /// Waits until every change acknowledged by any member before the call is visible on this node,
@@ -60,30 +64,55 @@ impl<E: Env> Leader<E> {
     /// # Errors
     /// There is no leader, or it did not respond.
     pub async fn catch_up(&self) -> Result<(), Error> {
-        self.context.leader_revision::<E>().await.map(drop)
+        self.confirmation.revision().await.map(drop)
     }
 
-    /// Confirms that a rejection based on this node's data is valid: waits until its leadership in
-    /// `epoch` is confirmed and all that it has proposed has taken effect.
+    /// Runs a call on this node. An error that `rests_on_state` is an answer like any other: it is
+    /// returned once that state is settled and this node is confirmed as its leader.
     ///
     /// # Errors
-    /// This node lost leadership, and the next leader may decide differently.
-    pub async fn confirm_refusal(&self, epoch: u64) -> Result<(), Error> {
-        let last = self.context.order.last();
-        self.context.ask_node(WaitForProposals).await?;
-        self.context.confirm_read::<E>(last, epoch).await
+    /// The call failed, or this node lost leadership and the next leader may decide differently.
+    pub async fn decide<T, F: From<Error>, C: Future<Output = Result<T, F>>>(
+        &self,
+        call: impl FnOnce() -> C,
+        rests_on_state: impl FnOnce(&F) -> bool,
+    ) -> Result<T, F> {
+        let (epoch, was_open) = (self.context.order.epoch(), self.context.order.is_open());
+        let refusal = match call().await {
+            Ok(answer) => return Ok(answer),
+            Err(refusal) => refusal,
+        };
+        if rests_on_state(&refusal) {
+            // A new leader enters its epoch before its cores know the leases.
+            was_open.then_some(()).ok_or(Error::NoLeader)?;
+            Box::pin(self.confirm_refusal(epoch)).await?;
+        }
+        Err(refusal)
     }
 
-    /// Waits until this node has applied the leader's write at `revision` and, if `has_more`, the
-    /// leader's changes without a revision. As in etcd, a member responds to a write only once its
-    /// own reads reflect it.
-    pub async fn wait_write_visible(&self, revision: i64, has_more: bool) {
-        if has_more {
-            // The response is valid even if no leader can be reached.
-            let _ = self.context.leader_revision::<E>().await;
-        }
+    async fn confirm_refusal(&self, epoch: u64) -> Result<(), Error> {
+        // Core 0 names the revision. It ends a lease for puts just before its revoke takes one.
+        let proposed = self.context.ask_node(WaitForProposals);
+        let (last, _) = try_join(proposed, self.confirmation.revision()).await?;
+        self.confirmation.wait_settled_in(epoch, last).await
+    }
+
+    /// This member's word that it follows `leader`, for a call that it is about to forward.
+    pub async fn vouch(&self, leader: u64) -> Option<Vouch> {
+        self.confirmation.vouch(leader).await
+    }
+
+    /// What a member has to reach to see the calls that this node has run as the leader.
+    pub fn position(&self) -> Position {
+        self.confirmation.position()
+    }
+
+    /// Waits until this node has applied the leader's writes up to `position`. As in etcd, a member
+    /// responds to a write only once its own reads reflect it.
+    pub async fn wait_write_visible(&self, position: Position) {
         let _waiting = Wait::CatchUp.begin();
-        self.context.wait_settled(revision).await;
+        // The response is valid either way.
+        let _ = self.confirmation.reach(position).await;
     }
 
     /// Runs `call` on the leader, waiting for one if necessary.
@@ -104,6 +133,11 @@ impl<E: Env> Leader<E> {
             }
             let leader = status.leader();
             if leader != 0 && leader != self.context.member {
+                // The leader cannot tell this member's clients apart, so their shares apply here.
+                let _slot = match ConnectionId::current() {
+                    Some(_) => self.context.hold(0)?,
+                    None => None,
+                };
                 let _waiting = Wait::Leader.begin();
                 match select(pin!(call.send(leader)), pin!(self.given_up(leader))).await {
                     // The target is no longer, or not yet, the leader.

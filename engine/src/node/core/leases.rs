@@ -11,24 +11,23 @@ use crate::ids::LeaseId;
 use crate::node::check;
 use crate::node::context::CoreContext;
 use crate::node::core::quota;
-use crate::node::core::read_index::ReadIndex;
 use crate::node::counts;
-use crate::node::message::{GrantLease, Lease, LeaseTimeLeft, ListLeases, RenewLease, RevokeLease};
+use crate::node::message::{
+    GrantLease, Lease, LeaseTimeLeft, ListLeases, RenewLeases, RevokeLease, Vouch,
+};
 use crate::node::shards::Shards;
 
 /// Runs the lease requests of a core's clients.
 pub struct Leases<E: Env> {
     context: Rc<CoreContext>,
     shards: Rc<Shards<E>>,
-    read_index: Rc<ReadIndex<E>>,
 }
 
 impl<E: Env> Leases<E> {
-    pub(super) fn new(shards: &Rc<Shards<E>>, read_index: Rc<ReadIndex<E>>) -> Self {
+    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
         Self {
             context: shards.context.clone(),
             shards: shards.clone(),
-            read_index,
         }
     }
 
@@ -51,20 +50,37 @@ impl<E: Env> Leases<E> {
         self.context.ask_node(revoke).await
     }
 
-    /// Renews a lease. The returned TTL is 0 if the lease does not exist.
+    /// Renews leases under one confirmation of the leader. Returns the store's revision and their
+    /// TTLs, with 0 for a lease that does not exist.
     ///
     /// # Errors
     /// This node is not the leader.
-    pub async fn keep_alive(&self, id: i64) -> Result<Lease, Error> {
+    pub async fn renew(&self, ids: &[i64], vouch: Option<Vouch>) -> Result<(i64, Vec<i64>), Error> {
         let context = &self.context;
-        if context.deadlines.get(LeaseId(id)).is_some() {
-            let revision = self.read_index.revision().await?;
-            if let Some(ttl_s) = context.deadlines.renew(LeaseId(id), context.clock.now_ns()) {
-                counts::add(&context.counts.leases_renewed, 1);
-                return Ok(Lease::new(revision, id, ttl_s, ttl_s));
-            }
+        context.check_running()?;
+        context.status.reign().ok_or(Error::NoLeader)?;
+        let revision = self.shards.confirmation.confirm(vouch).await?.revision;
+        let now_ns = context.clock.now_ns();
+        let renew_lent = |id: &i64| context.deadlines.renew(LeaseId(*id), now_ns).unwrap_or(0);
+        let mut ttls: Vec<i64> = ids.iter().map(renew_lent).collect();
+        let open = ids.iter().zip(&mut ttls).filter(|(_, ttl_s)| **ttl_s == 0);
+        let (rest, open): (Vec<i64>, Vec<&mut i64>) = open.map(|(id, it)| (*id, it)).unzip();
+        counts::add(
+            &context.counts.leases_renewed,
+            (ids.len() - rest.len()) as u64,
+        );
+        if !rest.is_empty() {
+            let decided = context.ask_node(RenewLeases(rest)).await?;
+            (open.into_iter().zip(decided)).for_each(|(ttl_s, decided)| *ttl_s = decided);
         }
-        context.ask_node(RenewLease(id)).await
+        Ok((revision, ttls))
+    }
+
+    /// [`Leases::renew`] for one lease.
+    #[cfg(any(test, feature = "testing"))]
+    pub async fn keep_alive(&self, id: i64) -> Result<Lease, Error> {
+        let (revision, ttls) = self.renew(&[id], None).await?;
+        Ok(Lease::new(revision, id, ttls[0], ttls[0]))
     }
 
     /// Returns a lease's remaining TTL, or -1 if it does not exist. Includes its keys if `keys` is
@@ -72,7 +88,12 @@ impl<E: Env> Leases<E> {
     ///
     /// # Errors
     /// This node is not the leader, or cannot confirm that it still is.
-    pub async fn time_to_live(&self, id: i64, keys: bool) -> Result<Lease, Error> {
+    pub async fn time_to_live(
+        &self,
+        id: i64,
+        keys: bool,
+        vouch: Option<Vouch>,
+    ) -> Result<Lease, Error> {
         let epoch = self.context.order.epoch();
         // The keys first: if a revoke has deleted them, the lease is then found to be gone too.
         let attached = match keys {
@@ -87,7 +108,9 @@ impl<E: Env> Leases<E> {
             read_at = self.context.order.last();
         }
         // A successor may have granted, renewed or revoked the lease.
-        self.context.confirm_read::<E>(read_at, epoch).await?;
+        let confirmation = &self.shards.confirmation;
+        confirmation.confirm(vouch).await?;
+        confirmation.wait_settled_in(epoch, read_at).await?;
         Ok(lease)
     }
 
@@ -97,6 +120,20 @@ impl<E: Env> Leases<E> {
     /// Too many requests are in flight, or the node is stopping.
     pub async fn keys(&self, id: i64) -> Result<Vec<Bytes>, Error> {
         self.shards.lease_keys(id).await
+    }
+
+    /// As [`Leases::keys`] for several leases, in no order.
+    ///
+    /// # Errors
+    /// Too many requests are in flight, or the node is stopping.
+    pub async fn keys_of_all(&self, ids: &[i64]) -> Result<Vec<Bytes>, Error> {
+        self.shards.keys_of_leases(ids).await
+    }
+
+    /// Estimates the bytes that [`Leases::keys`] would return now.
+    pub async fn measure(&self, id: i64) -> usize {
+        let cost = self.shards.weigh_lease(id).await;
+        cost.map_or(usize::MAX, |cost| cost.bytes() as usize)
     }
 
     /// Returns the store's revision and all lease ids.

@@ -192,19 +192,7 @@ impl<E: Env> Maintenance<E> {
         }
         let cost = ReadCost::of_hash(self.context.space.live_bytes());
         let shards = self.shards.clone();
-        with_permit::<E, _>(&self.context, cost, 0, async move || {
-            let order = &shards.context.order;
-            if revision > 0 && revision < order.compacted() {
-                return Err(Error::Compacted);
-            }
-            let current = order.settled();
-            let at = if revision == 0 { current } else { revision };
-            let hash = hashes::at(&shards, at, false).await?;
-            Ok(HashKv {
-                revision: current,
-                ..hash
-            })
-        })
-        .await
+        let work = async move || hashes::for_client(&shards, revision).await;
+        with_permit::<E, _>(&self.context, cost, 0, work).await
     }
 }

@@ -10,7 +10,6 @@ pub mod leases;
 mod log;
 pub mod maintenance;
 mod quota;
-mod read_index;
 pub mod reads;
 pub mod watches;
 pub mod writes;
@@ -24,7 +23,6 @@ use self::leader::Leader;
 use self::leases::Leases;
 use self::log::Log;
 use self::maintenance::Maintenance;
-use self::read_index::ReadIndex;
 use self::reads::Reads;
 use self::watches::Watches;
 use self::writes::Writes;
@@ -39,7 +37,7 @@ use crate::node::message::{
     SkipVoid, UpdateMembers,
 };
 use crate::node::options::{About, Limits};
-use crate::node::read::own;
+use crate::node::read::{own, shares};
 use crate::node::services::Services;
 use crate::node::shard::Shard;
 use crate::node::shard::upkeep::reclaim::Reclaimer;
@@ -71,7 +69,6 @@ pub struct Core<E: Env> {
     context: Rc<CoreContext>,
     about: About,
     shards: Rc<Shards<E>>,
-    read_index: Rc<ReadIndex<E>>,
     /// `None` if the core writes no lane.
     log: Option<Rc<Log<E>>>,
     /// On core 0 only.
@@ -84,22 +81,20 @@ impl<E: Env> Core<E> {
     pub(crate) fn new(parts: CoreParts<E>) -> Self {
         let (shards, limits, disk) = (parts.shards, parts.limits, parts.disk);
         let (context, services) = (shards.context.clone(), parts.services.map(Rc::new));
-        let read_index = Rc::new(ReadIndex::new(&shards));
-        let reads = Rc::new(Reads::new(&shards, read_index.clone()));
+        let reads = Rc::new(Reads::new(&shards));
         let log = |lane| Log::new(&context, lane, disk.clone(), limits.reserve_total_bytes());
         Self {
             writes: Writes::new(&parts.participant, reads.clone(), limits.txn_ops_max),
             reads,
-            leases: Leases::new(&shards, read_index.clone()),
+            leases: Leases::new(&shards),
             watches: Rc::new(Watches::new(&shards)),
             maintenance: Maintenance::new(&shards),
             log: parts.lane.map(log).map(Rc::new),
             cluster: Cluster::new(context.clone(), disk, services.clone()),
-            leader: Leader::new(context.clone()),
+            leader: Leader::new(&shards),
             context,
             about: parts.about,
             shards,
-            read_index,
             services,
             participant: parts.participant,
             report: RefCell::default(),
@@ -144,6 +139,21 @@ impl<E: Env> Core<E> {
     pub fn heavy_requests(&self) -> (usize, usize) {
         let services = self.services.as_ref();
         services.map_or((0, 0), |it| it.permits.running())
+    }
+
+    /// Counts, by name, what this core holds for calls. All are zero once no call is open.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn held_for_calls(&self) -> Vec<(&'static str, usize)> {
+        let mut held = self.context.held_for_calls();
+        held.push(("permits", self.heavy_requests().0));
+        for shard in self.owned() {
+            held.extend([
+                ("dumps", shard.upkeep.dumps.borrow().len()),
+                ("parked writes", shard.parked.borrow().len()),
+                ("pages", shard.store.borrow().pages.pinned_or_loading()),
+            ]);
+        }
+        held
     }
 
     /// Resolves after `duration`.
@@ -282,8 +292,17 @@ impl<E: Env> Core<E> {
             }
             (PeerMessage::Repair(_, token, it), _) => shard.receive_repair(from, token, it),
             (message, Some(services)) if id == ShardId(0) => services.receive(from, message),
-            (message, _) => self.read_index.receive(shard, from, &message),
+            (message, _) => self.shards.confirmation.receive(from, message),
         }
+    }
+
+    fn drop_void(&self, settled: i64) {
+        let context = &self.context;
+        context.writes.parts.take(context.core, |_, _| true);
+        self.owned().for_each(|shard| shard.drop_void(settled));
+        context.watching.drop_void();
+        context.drop_void_metas();
+        context.fail_waiting();
     }
 
     fn serve(self: &Rc<Self>, request: CoreRequest, responder: Responder) {
@@ -298,6 +317,26 @@ impl<E: Env> Core<E> {
                 let work = async move { own::encode(&shards, &ask).await };
                 return self.context.respond_soon::<E, _>(responder, work);
             }
+            CoreRequest::ConfirmLeader(ask) => {
+                let it = self.shards.confirmation.clone();
+                let work = async move { it.confirm_relayed(ask.0).await };
+                return self.context.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::VouchFor(ask) => {
+                let it = self.shards.confirmation.clone();
+                let work = async move { Ok(it.vouch(ask.0).await) };
+                return self.context.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::ReachPosition(ask) => {
+                let it = self.shards.confirmation.clone();
+                let work = async move { it.in_time(it.reach(ask.0)).await };
+                return self.context.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::Batch(ask) => {
+                let shards = self.shards.clone();
+                let work = async move { shares::read(&shards, &ask).await };
+                return self.context.respond_soon::<E, _>(responder, work);
+            }
             CoreRequest::InterestBarrier(InterestBarrier) => {}
             CoreRequest::Txn(txn) => return here::serve(self.shards.clone(), txn, responder),
             CoreRequest::Step(step) => {
@@ -306,16 +345,7 @@ impl<E: Env> Core<E> {
                 return self.context.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::Release(ReleaseClaim(write)) => self.participant.release(write),
-            CoreRequest::DropVoid(DropVoid(settled)) => {
-                self.context
-                    .writes
-                    .parts
-                    .take(self.context.core, |_, _| true);
-                self.owned().for_each(|shard| shard.drop_void(settled));
-                self.context.watching.drop_void();
-                self.context.drop_void_metas();
-                self.context.fail_waiting();
-            }
+            CoreRequest::DropVoid(DropVoid(settled)) => self.drop_void(settled),
             CoreRequest::SkipVoid(SkipVoid(epoch)) => {
                 self.owned().for_each(|shard| shard.skip_void(epoch));
             }

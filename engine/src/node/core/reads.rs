@@ -1,49 +1,41 @@
 //! Linearizable and serializable reads over all shards at one settled revision
 //! (protocol.md, rule 5).
 
+use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::env::Env;
-use crate::error::{Error, check_response_size};
-use crate::event::KeyValue;
-use crate::format::kv_wire::KvFields;
-use crate::ids::ShardId;
+use crate::error::Error;
+use crate::ids::{ShardId, ShardMask};
 use crate::keys::KeyRange;
-use crate::limits::{HELD_PAGES_BYTES, READ_TURN_KEYS};
+use crate::limits::{HELD_PAGES_BYTES, READ_TURN_KEYS, RETRIES_MAX};
 use crate::mvcc::pages::HeldPages;
-use crate::mvcc::read::{Extent, Run};
+use crate::mvcc::read::Extent;
 use crate::node::context::CoreContext;
 use crate::node::core::heavy::with_permit;
-use crate::node::core::read_index::ReadIndex;
-use crate::node::cost::{ReadCost, large_reads_of_txn};
+use crate::node::cost::ReadCost;
 use crate::node::message::{GetInShard, MeasureReads, size};
-use crate::node::read::{Pairs, RangeRead};
-use crate::node::request::{
-    Compare, CompareTarget, Op, OpReply, RangeReply, RangeRequest, ReadStrategy, TxnReply,
-    TxnRequest,
-};
-use crate::node::route::shard_of;
+use crate::node::read::txn::TxnRead;
+use crate::node::read::{Found, RangeRead, reply};
+use crate::node::request::{RangeReply, RangeRequest, ReadStrategy, TxnReply};
+use crate::node::route::{ShardList, shard_of};
 use crate::node::shard::read;
 use crate::node::shards::Shards;
-use crate::node::txn::{evaluate, program};
+use crate::node::txn::plan::TxnPlan;
 use crate::node::{check, counts};
-
-/// A read's result, or `Err` with its cost if it needs a permit, or a larger one.
-type Found<T> = Result<T, ReadCost>;
 
 /// Runs the ranges and read-only transactions of a core's clients.
 pub struct Reads<E: Env> {
     context: Rc<CoreContext>,
     shards: Rc<Shards<E>>,
-    read_index: Rc<ReadIndex<E>>,
 }
 
 impl<E: Env> Reads<E> {
-    pub(super) fn new(shards: &Rc<Shards<E>>, read_index: Rc<ReadIndex<E>>) -> Self {
+    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
         Self {
             context: shards.context.clone(),
             shards: shards.clone(),
-            read_index,
         }
     }
 
@@ -57,12 +49,46 @@ impl<E: Env> Reads<E> {
         if let (KeyRange::One(key), ReadStrategy::ByKey) = (&request.range, request.way()) {
             return self.get(shard_of(key, self.context.shards), request).await;
         }
-        let bytes = |request: &RangeRequest| size::alone(&request.range);
-        let read = async |reads: &Self, request: &_, permit: Option<ReadCost>| {
-            reads.try_range(request, permit.is_some()).await
-        };
         // Boxed, so that the future of a call that only reads a key stays small.
-        Box::pin(self.permitted(request.clone(), bytes, read)).await
+        Box::pin(self.list(request.clone())).await
+    }
+
+    async fn list(self: &Rc<Self>, request: RangeRequest) -> Result<RangeReply, Error> {
+        let (is_serializable, bytes) = (request.serializable, size::alone(&request.range));
+        let read = async move |reads: &Self, current: i64, permit: Option<ReadCost>| {
+            let read = RangeRead {
+                shards: &reads.shards,
+                request: &request,
+                at: reads.read_revision(&request, current)?,
+                is_heavy: permit.is_some(),
+                held: None,
+            };
+            Ok(read
+                .run()
+                .await?
+                .map(|it| reply(current, it.runs, it.more, it.count)))
+        };
+        self.permitted(is_serializable, bytes, read).await
+    }
+
+    /// Runs a read-only transaction, with all compares and reads at one settled revision.
+    pub(super) async fn read_txn(self: &Rc<Self>, plan: Arc<TxnPlan>) -> Result<TxnReply, Error> {
+        let (is_serializable, bytes) = (!plan.is_linearizable, plan.bytes);
+        let (held, widened) = (HeldPages::new(HELD_PAGES_BYTES), Cell::new(None));
+        let read = async move |reads: &Self, current: i64, permit: Option<ReadCost>| {
+            if widened.replace(permit) != permit {
+                held.widen(permit.unwrap_or_default().bytes());
+            }
+            let read = TxnRead {
+                shards: &reads.shards,
+                plan: &plan,
+                current,
+                permit,
+                held: &held,
+            };
+            read.run().await
+        };
+        self.permitted(is_serializable, bytes, read).await
     }
 
     /// Estimates the bytes that `reads` would return now. Reads no values, and does not confirm
@@ -71,18 +97,22 @@ impl<E: Env> Reads<E> {
         if reads.len() > READ_TURN_KEYS {
             return usize::MAX;
         }
-        let holders = self
-            .shards
-            .holders_of_any(reads.iter().map(|read| &read.range));
+        let with_holders = |read: RangeRequest| {
+            let holders = self.shards.mask(&read.range);
+            (read, holders)
+        };
+        let reads: Arc<[_]> = reads.into_iter().map(with_holders).collect();
+        let holders: ShardMask = reads.iter().map(|it| it.1).collect();
+        let holders: ShardList = holders.among(self.context.shards).collect();
         let ask = MeasureReads {
             shards: holders.len(),
-            reads: reads.into(),
+            reads,
             current: self.context.order.settled(),
         };
         let Ok(shards) = self.shards.ask_each(holders, || ask.clone()).await else {
             return usize::MAX;
         };
-        let bytes = ask.reads.iter().enumerate().map(|(at, read)| {
+        let bytes = ask.reads.iter().enumerate().map(|(at, (read, _))| {
             let parts = shards.iter().map(|extents| extents[at]);
             Extent::joined_bytes(parts, read.limit())
         });
@@ -91,7 +121,7 @@ impl<E: Env> Reads<E> {
 
     /// Reads one key from any core's shard, and allocates nothing but the reply.
     async fn get(&self, shard: ShardId, request: &RangeRequest) -> Result<RangeReply, Error> {
-        loop {
+        for _ in 0..=RETRIES_MAX {
             self.context.check_running()?;
             let current = self.newest(request.serializable).await?;
             let at = self.read_revision(request, current)?;
@@ -111,60 +141,50 @@ impl<E: Env> Reads<E> {
                 found => return found.map(|it| reply(current, [it.run], false, it.count)),
             }
         }
+        Err(Error::Timeout)
     }
 
-    /// Runs `read`, retrying with a permit if it turns out to be heavy. `bytes` returns the memory
-    /// that the request holds while waiting for the permit. `read` is given the permit's size.
-    async fn permitted<Q: 'static, R: 'static>(
+    /// Runs `read`, which is given the current revision and its permit. It runs again if it turns
+    /// out to be heavy, or a compaction passes that revision. The leader is confirmed only once, so
+    /// no permit is held while a quorum is awaited. `bytes` is the memory that the request holds.
+    async fn permitted<R: 'static>(
         self: &Rc<Self>,
-        request: Q,
-        bytes: impl Fn(&Q) -> usize,
-        read: impl AsyncFn(&Self, &Q, Option<ReadCost>) -> Result<Found<R>, Error> + 'static,
+        is_serializable: bool,
+        bytes: usize,
+        read: impl AsyncFn(&Self, i64, Option<ReadCost>) -> Result<Found<R>, Error> + 'static,
     ) -> Result<R, Error> {
-        let mut cost = match read(self, &request, None).await? {
-            Ok(reply) => return Ok(reply),
-            Err(cost) => cost,
-        };
-        let request_bytes = bytes(&request);
-        let shared = Rc::new((request, read));
-        loop {
-            let (this, shared) = (self.clone(), shared.clone());
-            let work = async move || {
-                let (request, read) = &*shared;
-                read(&this, request, Some(cost)).await
+        let (mut current, order) = (self.newest(is_serializable).await?, &self.context.order);
+        let (read, mut permit) = (Rc::new(read), None);
+        for _ in 0..=RETRIES_MAX {
+            let found;
+            (current, found) = match permit {
+                None => (current, read(self, current, None).await),
+                Some(cost) => {
+                    let (this, read) = (self.clone(), read.clone());
+                    let work = async move || {
+                        let current = this.context.order.settled();
+                        Ok((current, read(&this, current, permit).await))
+                    };
+                    with_permit::<E, _>(&self.context, cost, bytes, work).await?
+                }
             };
-            match with_permit::<E, _>(&self.context, cost, request_bytes, work).await? {
-                Ok(reply) => return Ok(reply),
-                Err(more) => cost = more.max(cost.doubled()),
+            match found {
+                Ok(Ok(reply)) => return Ok(reply),
+                Ok(Err(cost)) => permit = Some(cost).max(permit.map(ReadCost::doubled)),
+                Err(Error::Compacted) if current < order.oldest_readable() => {
+                    current = order.settled()
+                }
+                Err(error) => return Err(error),
             }
         }
-    }
-
-    async fn try_range(
-        &self,
-        request: &RangeRequest,
-        is_heavy: bool,
-    ) -> Result<Found<RangeReply>, Error> {
-        loop {
-            let current = self.newest(request.serializable).await?;
-            let at = self.read_revision(request, current)?;
-            match self.read(request, at, current, is_heavy, None).await {
-                // A compaction passed `current` during the read. Retry at a newer revision.
-                Err(Error::Compacted) if request.revision <= 0 => {}
-                done => return done,
-            }
-        }
+        Err(Error::Timeout)
     }
 
     fn read_revision(&self, request: &RangeRequest, current: i64) -> Result<i64, Error> {
         if request.revision > current {
             return Err(Error::FutureRevision);
         }
-        let at = if request.revision <= 0 {
-            current
-        } else {
-            request.revision
-        };
+        let at = request.revision_or(current);
         if at < self.context.order.oldest_readable() && request.revision > 0 {
             return Err(Error::Compacted);
         }
@@ -176,181 +196,7 @@ impl<E: Env> Reads<E> {
         // A sole member needs no leadership confirmation.
         match is_serializable || self.context.is_alone() && self.context.order.is_open() {
             true => Ok(self.context.order.settled()),
-            false => self.read_index.revision().await,
+            false => self.shards.confirmation.revision().await,
         }
-    }
-
-    async fn read(
-        &self,
-        request: &RangeRequest,
-        at: i64,
-        current: i64,
-        is_heavy: bool,
-        held: Option<&HeldPages>,
-    ) -> Result<Found<RangeReply>, Error> {
-        let found = self.pairs(request, at, is_heavy, held).await?;
-        Ok(found.map(|it| reply(current, it.runs, it.more, it.count)))
-    }
-
-    async fn pairs(
-        &self,
-        request: &RangeRequest,
-        at: i64,
-        is_heavy: bool,
-        held: Option<&HeldPages>,
-    ) -> Result<Found<Pairs>, Error> {
-        let shards = &*self.shards;
-        RangeRead {
-            shards,
-            request,
-            at,
-            is_heavy,
-            held,
-        }
-        .run()
-        .await
-    }
-
-    /// Runs a read-only transaction, with all compares and reads at one settled revision.
-    pub(super) async fn read_txn(self: &Rc<Self>, request: TxnRequest) -> Result<TxnReply, Error> {
-        let ranges = request.compare.len() + request.success.len().max(request.failure.len());
-        let held = (ranges > 1).then(|| HeldPages::new(HELD_PAGES_BYTES));
-        self.permitted(
-            request,
-            check::txn_bytes,
-            async move |reads, request, permit| {
-                if let (Some(held), Some(permit)) = (&held, permit) {
-                    held.widen(permit.bytes());
-                }
-                reads.try_read_txn(request, permit, held.as_ref()).await
-            },
-        )
-        .await
-    }
-
-    async fn try_read_txn(
-        &self,
-        request: &TxnRequest,
-        permit: Option<ReadCost>,
-        held: Option<&HeldPages>,
-    ) -> Result<Found<TxnReply>, Error> {
-        loop {
-            let is_serializable = program::is_serializable(request);
-            let current = self.newest(is_serializable).await?;
-            match self.read_txn_at(request, current, permit, held).await {
-                Err(Error::Compacted) if current < self.context.order.oldest_readable() => {}
-                done => return done,
-            }
-        }
-    }
-
-    async fn read_txn_at(
-        &self,
-        request: &TxnRequest,
-        current: i64,
-        permit: Option<ReadCost>,
-        held: Option<&HeldPages>,
-    ) -> Result<Found<TxnReply>, Error> {
-        let is_heavy = permit.is_some();
-        let mut succeeded = true;
-        for compare in &request.compare {
-            match self.compare_at(compare, current, is_heavy, held).await? {
-                Ok(holds) => succeeded &= holds,
-                // The permit must also cover the other compares and whichever branch follows.
-                Err(_) => {
-                    let compares = request.compare.iter().map(read_of);
-                    let reads = compares.chain(large_reads_of_txn(request)).collect();
-                    return Ok(Err(self.shards.weigh(reads).await?));
-                }
-            }
-        }
-        let branch = if succeeded {
-            &request.success
-        } else {
-            &request.failure
-        };
-        let mut responses = Vec::with_capacity(branch.len());
-        let (mut bytes, mut cost) = (0, None);
-        for (done, op) in branch.iter().enumerate() {
-            if let Op::Range(range) = op {
-                if range.revision < 0 && range.revision < self.context.order.oldest_readable() {
-                    return Err(Error::Compacted);
-                }
-                let at = self.read_revision(range, current)?;
-                match self.read(range, at, current, is_heavy, held).await? {
-                    Ok(reply) => {
-                        bytes += reply.kvs.iter().map(|kvs| kvs.len() as u64).sum::<u64>();
-                        responses.push(OpReply::Range(reply));
-                    }
-                    // One permit covers all reads in the branch.
-                    Err(more) => cost = Some(more + cost.unwrap_or_default()),
-                }
-                check_response_size(bytes)?;
-                let read = ReadCost::from_bytes(bytes);
-                if read.outgrows(permit, branch.len() - done - 1) {
-                    let so_far = read + cost.unwrap_or_default();
-                    return Ok(Err(so_far.extrapolated(done + 1, branch.len())));
-                }
-            }
-        }
-        if let Some(cost) = cost {
-            return Ok(Err(cost));
-        }
-        Ok(Ok(TxnReply {
-            revision: current,
-            succeeded,
-            responses,
-        }))
-    }
-
-    async fn compare_at(
-        &self,
-        compare: &Compare,
-        at: i64,
-        is_heavy: bool,
-        held: Option<&HeldPages>,
-    ) -> Result<Found<bool>, Error> {
-        let found = self.pairs(&read_of(compare), at, is_heavy, held).await?;
-        Ok(found.map(|Pairs { runs, .. }| {
-            let pairs = runs.iter().flat_map(Run::fields).map(pair);
-            evaluate::conclude_pairs(compare, pairs)
-        }))
-    }
-}
-
-/// The read that evaluates `compare`.
-pub fn read_of(compare: &Compare) -> RangeRequest {
-    // `keys_only` also omits the lease, so lease compares need full pairs.
-    let target = &compare.target;
-    RangeRequest {
-        keys_only: !matches!(target, CompareTarget::Value(_) | CompareTarget::Lease(_)),
-        ..RangeRequest::all(compare.range.clone())
-    }
-}
-
-fn reply(revision: i64, runs: impl IntoIterator<Item = Run>, more: bool, count: i64) -> RangeReply {
-    let mut len = 0;
-    let runs = runs.into_iter().filter(|run| !run.is_empty());
-    let kvs = runs
-        .inspect(|run| len += run.len())
-        .map(|run| run.bytes.into())
-        .collect();
-    RangeReply {
-        revision,
-        kvs,
-        len,
-        more,
-        count,
-    }
-}
-
-fn pair(fields: KvFields<'_>) -> KeyValue {
-    KeyValue {
-        key: bytes::Bytes::copy_from_slice(fields.key),
-        value: bytes::Bytes::copy_from_slice(fields.value),
-        create_revision: fields.create_revision,
-        mod_revision: fields.mod_revision,
-        version: fields.version,
-        lease: fields.lease,
     }
 }

@@ -69,23 +69,7 @@ impl<E: Env> Watches<E> {
         // Barrier: once a core replies, it sends events for everything it evaluates.
         self.shards.ask_cores(|| InterestBarrier).await?;
         if !self.context.watching.is_open() {
-            // Changes evaluated before the barrier may have no events. Wait for them to settle.
-            while self.context.order.settled() < self.context.order.last() {
-                let seen = self.context.order.last();
-                match self.context.settled(seen).await {
-                    Ok(()) => break,
-                    // The revision may be void, so check again.
-                    Err(Error::LeaderChanged) => {}
-                    Err(error) => return Err(error),
-                }
-            }
-        }
-        if !self.context.watching.is_open() {
-            let compacted = self.context.order.oldest_readable();
-            self.context
-                .watching
-                .open(self.context.order.settled(), compacted);
-            self.context.settle();
+            self.context.watching.open();
         }
         Ok(())
     }
@@ -160,7 +144,7 @@ impl<E: Env> Watches<E> {
         }
     }
 
-    /// Task that sends periodic progress notifications.
+    /// Task that sends periodic progress notifications, and ends subscriptions that nobody needs.
     pub(super) async fn notify_progress(self: Rc<Self>) {
         let grain = self.context.watching.with(|hub| hub.progress_grain_ns());
         let every = Duration::from_nanos(grain).clamp(PROGRESS_EVERY_MIN, PROGRESS_EVERY);
@@ -171,11 +155,7 @@ impl<E: Env> Watches<E> {
             }
             let now = self.context.clock.now_ns();
             self.context.watching.with(|hub| hub.progress_tick(now));
-            if self.context.watching.close_if_idle() {
-                self.context
-                    .watchers
-                    .set_interest(self.context.core, Interest::None);
-            }
+            self.context.watching.release_unused();
         }
     }
 }

@@ -5,27 +5,25 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::env::Env;
 use crate::error::Error;
 use crate::keys::KeyRange;
+use crate::limits::WRITE_ATTEMPTS_MAX;
 use crate::node::check;
 use crate::node::context::CoreContext;
 use crate::node::core::heavy::with_permit;
 use crate::node::core::quota;
 use crate::node::core::reads::Reads;
-use crate::node::cost::{ReadCost, large_reads_of_txn};
+use crate::node::cost::{ReadCost, may_be_large};
 use crate::node::counts;
 use crate::node::message::{Reply, RunTxn, WaitForRoom, Written, size};
 use crate::node::request::{
-    DeleteReply, DeleteRequest, Op, OpReply, PutReply, PutRequest, RangeRequest, TxnReply,
-    TxnRequest,
+    DeleteReply, DeleteRequest, OpReply, PutReply, PutRequest, TxnReply, TxnRequest,
 };
 use crate::node::route::{ShardList, shard_of};
 use crate::node::shards::Shards;
 use crate::node::txn::job::{Halt, Terms};
-use crate::node::txn::program;
+use crate::node::txn::plan::{FlatOp, Invalid, TxnPlan};
 use crate::node::wait::Wait;
 use crate::node::write::participant::Participant;
 use crate::node::write::{across, here};
@@ -60,13 +58,19 @@ impl<E: Env> Writes<E> {
         self.txn_ops_max
     }
 
-    /// Validates a transaction and returns whether it can write.
+    /// Checks and plans a transaction, with the limit of the member that took the request.
     ///
     /// # Errors
-    /// See [`check::txn`].
-    pub fn check_txn(&self, request: &TxnRequest, ops_max: usize) -> Result<bool, Error> {
-        check::txn(request, ops_max)?;
-        Ok(!program::is_read_only(request))
+    /// The same as etcd, with the same precedence.
+    pub fn plan(&self, request: TxnRequest, ops_max: usize) -> Result<TxnPlan, Invalid> {
+        TxnPlan::new(request, ops_max, self.context.shards)
+    }
+
+    /// The error for an invalid transaction. As in etcd, that of the quota comes first.
+    pub async fn refuse(&self, txn: Invalid) -> Error {
+        counts::add(&self.context.counts.txns, 1);
+        let within_quota = quota::check(&self.shards, txn.quota_bytes).await;
+        within_quota.err().unwrap_or(txn.error)
     }
 
     /// Runs the checks of a put that do not involve a shard.
@@ -99,81 +103,88 @@ impl<E: Env> Writes<E> {
         self.context.alarms.check_writable()?;
         let (bytes, stamp) = (size::alone(&request.range), request.stamp);
         let yields = matches!(request.range, KeyRange::One(_)) || self.context.shards == 1;
-        let success = vec![Op::Delete {
-            request,
-            raw_end: Bytes::new(),
-        }];
-        let txn = TxnRequest {
-            success,
-            stamp,
-            ..TxnRequest::default()
+        let plan = TxnPlan {
+            bytes,
+            ..TxnPlan::of_ops([FlatOp::Delete(request)], self.context.shards)
         };
-        match self.change(txn, bytes, yields).await?.responses.pop() {
+        match self
+            .change(&Arc::new(plan), stamp, yields)
+            .await?
+            .responses
+            .pop()
+        {
             Some(OpReply::Delete(reply)) => Ok(reply),
             other => Err(Error::Internal(format!("a delete ended in {other:?}"))),
         }
     }
 
-    /// As [`Writes::txn_within`], with this member's limit.
+    /// Plans and runs a transaction, with this member's limit.
     #[cfg(any(test, feature = "testing"))]
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnReply, Error> {
-        self.txn_within(request, self.txn_ops_max()).await
+        match self.plan(request, self.txn_ops_max) {
+            Ok(plan) => self.run(&Arc::new(plan), 0).await,
+            Err(invalid) => Err(self.refuse(invalid).await),
+        }
     }
 
-    /// Runs a transaction, with the limit of the member that took the request.
+    /// Runs a transaction. If it may write, `stamp` is checked as that of a [`PutRequest`].
     ///
     /// # Errors
     /// The same as etcd; see [`Error`].
-    pub async fn txn_within(&self, request: TxnRequest, ops_max: usize) -> Result<TxnReply, Error> {
+    pub async fn run(&self, plan: &Arc<TxnPlan>, stamp: u64) -> Result<TxnReply, Error> {
         counts::add(&self.context.counts.txns, 1);
-        let cost = check::txn_cost(&request);
-        quota::check(&self.shards, cost).await?;
-        if !self.check_txn(&request, ops_max)? {
-            return self.reads.read_txn(request).await;
+        if !plan.may_write {
+            return Box::pin(self.reads.read_txn(plan.clone())).await;
         }
+        quota::check(&self.shards, plan.quota_bytes).await?;
         self.context.alarms.check_writable()?;
         // As in etcd, reject even if the branch that would run has no put.
-        if cost > 0 && self.context.alarms.no_space() {
+        if plan.quota_bytes > 0 && self.context.alarms.no_space() {
             return Err(Error::NoSpace);
         }
-        let bytes = check::txn_bytes(&request);
-        self.change(request, bytes, true).await
+        self.change(plan, stamp, true).await
     }
 
-    /// Estimates the cost of the reads within a write request.
-    async fn cost_of(&self, reads: Vec<RangeRequest>) -> Result<ReadCost, Error> {
-        if reads.is_empty() {
-            return Ok(ReadCost::default());
-        }
-        let cost = self.shards.weigh(reads).await?;
+    /// Estimates the cost of the reads within a write.
+    async fn cost_of(&self, plan: &TxnPlan) -> Result<ReadCost, Error> {
+        let reads = plan
+            .ops
+            .iter()
+            .filter_map(FlatOp::read)
+            .filter(may_be_large);
+        let cost = self.shards.weigh(reads.collect()).await?;
         cost.check_estimated_response()?;
         Ok(cost)
     }
 
-    /// Runs a write that holds `bytes` of memory. `yields` is as in [`Terms`].
+    /// `yields` is as in [`Terms`].
     async fn change(
         &self,
-        request: TxnRequest,
-        bytes: usize,
+        plan: &Arc<TxnPlan>,
+        stamp: u64,
         yields: bool,
     ) -> Result<TxnReply, Error> {
-        let mut cost = self.cost_of(large_reads_of_txn(&request)).await?;
-        let (request, mut is_outrun) = (Arc::new(request), false);
-        loop {
+        let (mut cost, mut is_outrun, bytes) = (ReadCost::default(), false, plan.bytes);
+        // An estimate takes a visit to each shard. So a write first tries without one, and its
+        // shards divide the budget.
+        let mut lacks_estimate = plan.span_count > 0;
+        for _ in 0..WRITE_ATTEMPTS_MAX {
             let shards: ShardList = match is_outrun {
                 true => self.shards.all().collect(),
-                false => self.shards.of_txn(&request),
+                false => self.shards.of_txn(plan),
             };
+            let budget = cost.max(ReadCost::TURN);
             let terms = Terms {
-                budget: cost.max(ReadCost::TURN),
+                budget,
+                shard_budget: budget.divided(if lacks_estimate { shards.len() } else { 1 }),
                 yields,
                 defers_values: shards.len() > 1,
             };
             let txn = RunTxn {
-                request: request.clone(),
+                plan: plan.clone(),
+                stamp,
                 shards,
                 terms,
-                bytes,
             };
             let written = if cost.needs_permit() {
                 let own = self.participant.clone();
@@ -185,17 +196,24 @@ impl<E: Env> Writes<E> {
             };
             match written {
                 Ok(reply) => return Ok(*reply),
+                Err(Halt::Heavy(_)) if lacks_estimate => {
+                    (cost, lacks_estimate) = (Box::pin(self.cost_of(plan)).await?, false);
+                }
                 // Evaluation stopped early, so `least` is only a lower bound.
                 Err(Halt::Heavy(least)) => cost = least.max(terms.budget).doubled(),
                 Err(Halt::Behind(shard)) => {
                     let _waiting = Wait::Commit.begin();
                     self.shards.ask(shard, WaitForRoom(bytes)).await?;
                 }
-                Err(Halt::Outrun) => is_outrun = true,
+                Err(Halt::Outrun) => {
+                    assert!(!is_outrun, "nothing escapes a write on all shards");
+                    is_outrun = true;
+                }
                 Err(Halt::Failed(error)) => return Err(error),
                 Err(Halt::Missing) => unreachable!("a core loads its own pages"),
             }
         }
+        Err(Error::TooManyRequests)
     }
 }
 
@@ -209,7 +227,7 @@ async fn attempt<E: Env>(own: &Participant<E>, txn: RunTxn) -> Result<Written, E
     if is_on_one_core && core != context.core {
         return context.ask_core(core, txn).await;
     }
-    let (responder, written) = context.local(Some(txn.bytes))?;
+    let (responder, written) = context.local(Some(txn.plan.bytes))?;
     match is_on_one_core {
         true => here::serve(shards.clone(), txn, responder),
         false => Box::pin(across::serve(own, &txn, responder)).await,

@@ -3,7 +3,6 @@
 //! as long as it leads.
 
 pub(crate) mod epochs;
-pub(crate) mod read_revision;
 mod timer;
 
 use std::cell::{Cell, RefCell};
@@ -114,6 +113,9 @@ impl<E: Env> Leadership<E> {
             let has_others = || (!context.is_alone()).then_some(());
             context.status.beat(term.number);
             let (began, ended) = (Instant::current(), group.log().changed().until(has_ended));
+            if let Some(distance) = group.distance(began - timing.election()) {
+                context.writes.rounds.set_distance(distance);
+            }
             if context.is_alone() {
                 select(pin!(ended), pin!(context.members_changed.until(has_others))).await;
             } else {

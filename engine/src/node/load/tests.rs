@@ -1,13 +1,10 @@
 //! In-flight requests are bounded in count and bytes, and each reservation is released once.
 #![allow(clippy::unwrap_used)]
 
-use bytes::Bytes;
-
 use super::{Load, LoadMax};
 use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::{CORE_REQUEST_BYTES_MIN, NODE_REQUEST_BYTES};
-use crate::node::check::txn_bytes;
 use crate::node::cost::ReadCost;
 use crate::node::message::{
     Ask, AttachedLeases, BeginHeavy, GetInShard, InterestBarrier, LeaseKeys, MakeCheckpoint,
@@ -16,6 +13,7 @@ use crate::node::message::{
 use crate::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op, PutRequest, RangeRequest, TxnRequest,
 };
+use crate::node::txn::plan::TxnPlan;
 
 /// Bytes that a shard request reserves.
 fn of(request: impl Request<Erased = ShardRequest>) -> Option<usize> {
@@ -42,9 +40,9 @@ fn inflight_requests_are_bounded_by_count_and_bytes() {
     assert_eq!(refused, Error::TooManyRequests);
     drop(first);
     let third = load.hold(of(put(1000))).unwrap();
-    let fourth = load.hold(of(LeaseKeys(1))).unwrap();
+    let fourth = load.hold(of(LeaseKeys(vec![1]))).unwrap();
     assert_eq!(load.requests(), 3);
-    assert!(load.hold(of(LeaseKeys(1))).is_err(), "three are held");
+    assert!(load.hold(of(LeaseKeys(vec![1]))).is_err(), "three are held");
     drop((second, third, fourth));
     assert_eq!(load.requests(), 0);
     let alone = load.hold(of(put(9000))).unwrap();
@@ -85,7 +83,6 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
         prev_kv: false,
         stamp: 0,
     };
-    let raw_end = || Bytes::from_static(b"b");
     let compare = |len| Compare {
         range: range(len),
         result: CompareResult::Equal,
@@ -99,10 +96,7 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
         };
         Some(txn_bytes(&txn))
     };
-    let deletes = |len| Op::Delete {
-        request: delete(len),
-        raw_end: raw_end(),
-    };
+    let deletes = |len| Op::Delete(delete(len));
     let reads = |len| Box::new(RangeRequest::all(range(len)));
     let asks = |len| {
         [
@@ -123,6 +117,8 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
     }
     let waits = |request_bytes| {
         let begin = BeginHeavy {
+            id: 1,
+            connection: None,
             cost: ReadCost::TURN,
             request_bytes,
         };
@@ -141,7 +137,7 @@ fn internal_requests_are_never_rejected() {
         requests: 0,
         bytes: 0,
     });
-    assert!(load.hold(of(LeaseKeys(1))).is_err());
+    assert!(load.hold(of(LeaseKeys(vec![1]))).is_err());
     for room in [
         of(AttachedLeases),
         Ask::Core(InterestBarrier.erase()).reserved_bytes(),
@@ -168,4 +164,10 @@ fn full_core_admits_checkpoint_and_leader_transfer() {
     for request in [MakeCheckpoint.erase(), TransferLeadership { to: 0 }.erase()] {
         assert!(load.hold(Ask::Node(request).reserved_bytes()).is_ok());
     }
+}
+
+fn txn_bytes(txn: &TxnRequest) -> usize {
+    TxnPlan::new(txn.clone(), 128, 1)
+        .expect("it is valid")
+        .bytes
 }

@@ -7,7 +7,7 @@ use rkyv::{Archive, Deserialize, Serialize, rancor};
 
 use crate::keys::KeyRange;
 use crate::node::request::{DeleteRequest, PutRequest};
-use crate::node::txn::program::{FlatOp, Plan, Planned};
+use crate::node::txn::program::{FlatOp, Planned, ShardPlan};
 use crate::node::txn::range_reply::PENDING;
 
 /// Ends an encoded step. It changes with the layout.
@@ -116,7 +116,7 @@ impl CopiedChange {
 
 impl CopiedRevision {
     /// Whether the plans for this revision's operations leave each key as in the source.
-    pub(crate) fn matches(&self, plans: &[Plan]) -> bool {
+    pub(crate) fn matches(&self, plans: &[ShardPlan]) -> bool {
         let is_same = |planned: &&Planned| {
             let copy = &self.changes[planned.op];
             !copy.key.is_empty()

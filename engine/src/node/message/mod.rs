@@ -3,6 +3,7 @@
 //! request handlers wrap and unwrap.
 
 mod checks;
+mod confirmation;
 pub mod migration;
 pub mod peer_wire;
 pub(crate) mod size;
@@ -23,6 +24,7 @@ use crate::group::Stall;
 use crate::group::types::{LogId, Members};
 use crate::ids::{CoreId, Revision, ShardId};
 use crate::mvcc::dump::DumpBatch;
+use crate::mvcc::hash::HashRecord;
 use crate::mvcc::read::{Extent, Run};
 use crate::node::cost::ReadCost;
 use crate::node::replies::Sender;
@@ -31,6 +33,7 @@ use crate::wal::WalError;
 use crate::watch::Part;
 
 pub use checks::*;
+pub use confirmation::*;
 pub use to_lane::*;
 pub use to_node::*;
 pub use to_owner::*;
@@ -112,15 +115,16 @@ requests! {
     Rejoin(Rejoin) -> (),
     History(History) -> PastEvents,
     HashKeeps(HashKeeps) -> bool,
-    HashShare(HashShard) -> Box<HashShare>,
+    HashShare(HashShard) -> Vec<HashRecord>,
     Digest(DigestShard) -> Digest,
     Scrub(ScrubShard) -> (),
     OpenDump(OpenDump) -> i64,
-    GatherDump(GatherDump) -> (),
+    GatherDump(GatherDump) -> Vec<i64>,
     RewindDump(RewindDump) -> (),
     ReadDump(ReadDump) -> Box<DumpBatch>,
     CloseDump(CloseDump) -> (),
     LeaseKeys(LeaseKeys) -> Vec<Bytes>,
+    WeighLease(WeighLease) -> ReadCost,
     AttachedLeases(AttachedLeases) -> Vec<i64>,
     Compact(CompactShard) -> (),
     Defragment(DefragmentShard) -> (),
@@ -133,6 +137,7 @@ requests! {
     CoreRequest:
     Pick(Box<PickPairs>) -> Option<Box<Picked>>,
     Encode(EncodePairs) -> Vec<Run>,
+    Batch(ReadBatch) -> Shares,
     Txn(RunTxn) -> Written,
     Step(EvaluateStep) -> StepResult,
     Release(ReleaseClaim) -> (),
@@ -142,6 +147,9 @@ requests! {
     EnterEpoch(EnterEpoch) -> (),
     EndLeadership(EndLeadership) -> (),
     NoteLeader(NoteLeader) -> (),
+    ConfirmLeader(ConfirmLeader) -> Position,
+    VouchFor(VouchFor) -> Option<Vouch>,
+    ReachPosition(ReachPosition) -> (),
     UpdateMembers(UpdateMembers) -> (),
     NoteCompaction(NoteCompaction) -> (),
     PublishCounts(PublishCounts) -> (),
@@ -161,17 +169,16 @@ requests! {
     NodeRequest:
     BeginHeavy(BeginHeavy) -> (),
     EndHeavy(EndHeavy) -> (),
-    LeaderRevision(ReadLeaderRevision) -> i64,
     RevokeLease(RevokeLease) -> i64,
     ChangeAccounts(ChangeAccounts) -> (),
     LogIn(LogInUser) -> String,
     GrantLease(GrantLease) -> Lease,
-    RenewLease(RenewLease) -> Lease,
+    RenewLeases(RenewLeases) -> Vec<i64>,
     LeaseTimeLeft(LeaseTimeLeft) -> Lease,
     ListLeases(ListLeases) -> Vec<i64>,
     Compact(CompactHistory) -> i64,
     SetAlarm(SetAlarm) -> Alarms,
-    WaitForProposals(WaitForProposals) -> (),
+    WaitForProposals(WaitForProposals) -> i64,
     ListAlarms(ListAlarms) -> Alarms,
     GroupStatus(ReadGroupStatus) -> GroupStatus,
     HashOfCompaction(HashOfCompaction) -> Option<HashKv>,
@@ -189,6 +196,8 @@ replies! {
     Flag(bool),
     Revision(i64),
     Entry(LogId),
+    Position(Position),
+    Vouch(Option<Vouch>),
     Member(Option<u64>),
     Cost(ReadCost),
     Extents(Vec<Extent>),
@@ -198,8 +207,9 @@ replies! {
     Pair(ShardRun),
     Picked(Option<Box<Picked>>),
     Runs(Vec<Run>),
+    Shares(Shares),
     History(PastEvents),
-    HashShare(Box<HashShare>),
+    HashShare(Vec<HashRecord>),
     Digest(Digest),
     HashOf(Option<HashKv>),
     Dump(Box<DumpBatch>),

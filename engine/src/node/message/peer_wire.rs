@@ -3,7 +3,7 @@
 //!
 //! | tag | message | fields after the tag |
 //! |---|---|---|
-//! | 32 | read revision | token u64, shard u16 |
+//! | 32 | read revision | token u64, shard u16; since protocol 7, optionally a term u64 |
 //! | 33 | revision | token u64, revision i64, index u64, shard u16 |
 //! | 34 | member | the sender only, in the log's membership encoding (`group/codec.rs`) |
 //! | 35 | ask begun | |
@@ -69,9 +69,10 @@ pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
             out.open.put_u8(MEMBERS);
             out.put(codec::put_members(members));
         }
-        PeerMessage::ReadRevision { shard, token } => {
+        PeerMessage::ReadRevision { shard, token, term } => {
             out.put_head(READ_REVISION, &[*token]);
             out.open.put_u16_le(shard.0);
+            out.put_words(term.as_slice());
         }
         PeerMessage::Revision {
             shard,
@@ -150,6 +151,7 @@ pub fn decode(mut from: Bytes) -> Option<PeerMessage> {
         READ_REVISION => PeerMessage::ReadRevision {
             token: word(from)?,
             shard: read_shard(from)?,
+            term: word(from),
         },
         REVISION => PeerMessage::Revision {
             token: word(from)?,

@@ -21,9 +21,12 @@ impl Ask {
         match self {
             Self::Shard(_, request) => request.reserved_bytes(),
             Self::Core(
-                CoreRequest::Pick(_) | CoreRequest::Encode(_) | CoreRequest::PublishCounts(_),
+                CoreRequest::Pick(_)
+                | CoreRequest::Batch(_)
+                | CoreRequest::Encode(_)
+                | CoreRequest::PublishCounts(_),
             ) => Some(0),
-            Self::Core(CoreRequest::Txn(txn)) => Some(txn.bytes),
+            Self::Core(CoreRequest::Txn(txn)) => Some(txn.plan.bytes),
             Self::Core(_) | Self::Lane(_) => None,
             Self::Node(request) => request.reserved_bytes(),
         }
@@ -63,6 +66,8 @@ impl NodeRequest {
                 ..
             })
             | Self::Checkpoint(_)
+            // Other clients' load must not cost anybody a lease.
+            | Self::RenewLeases(_)
             | Self::TransferLeadership(TransferLeadership { to: 0 }) => None,
             Self::Migrate(piece) => Some(piece.bytes.len()),
             Self::BeginHeavy(BeginHeavy { request_bytes, .. })

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use crate::auth::{Accounts, Change};
 use crate::group::types::{Members, Peer};
+use crate::node::connection::ConnectionId;
 use crate::node::cost::ReadCost;
 use crate::node::shared::alarms::{ALARM_NO_SPACE, THIS_MEMBER};
 
@@ -42,10 +43,6 @@ pub struct EndLeadership;
 #[derive(Clone, Debug)]
 pub struct UpdateMembers(pub Arc<Members>);
 
-/// Gets the leader's settled revision, with leadership confirmed after this request was made.
-#[derive(Clone, Debug)]
-pub struct ReadLeaderRevision;
-
 /// Cancels watchers below this newly compacted revision.
 #[derive(Clone, Debug)]
 pub struct NoteCompaction(pub i64);
@@ -57,14 +54,16 @@ pub struct PublishCounts;
 /// Acquires a permit for heavy work. The reply grants it.
 #[derive(Clone, Debug)]
 pub struct BeginHeavy {
+    pub id: u64,
+    pub connection: Option<ConnectionId>,
     pub cost: ReadCost,
     /// Memory that the request holds while waiting.
     pub request_bytes: usize,
 }
 
-/// Releases a permit of this cost.
+/// Releases the permit with this id, or withdraws the request for it.
 #[derive(Clone, Debug)]
-pub struct EndHeavy(pub ReadCost);
+pub struct EndHeavy(pub u64);
 
 /// Revokes a lease and deletes its keys. Replies with the revision of the deletion.
 #[derive(Clone, Debug)]
@@ -91,16 +90,16 @@ impl RevokeLease {
 #[derive(Clone, Debug)]
 pub struct ChangeAccounts {
     pub change: Change,
-    /// Version of the accounts that authorized the request, or 0 if it was not checked.
-    pub stamp: u64,
+    /// The caller, if it has credentials.
+    pub user: Option<Arc<str>>,
 }
 
 /// Logs in a user whose password has been verified. Replies with the token.
 #[derive(Clone, Debug)]
 pub struct LogInUser {
     pub user: String,
-    /// Auth revision at which the password was verified.
-    pub revision: u64,
+    /// The hash that the password matched.
+    pub password: Vec<u8>,
 }
 
 /// Grants a lease.
@@ -112,9 +111,9 @@ pub struct GrantLease {
     pub ttl_s: i64,
 }
 
-/// Renews the lease with this id.
+/// Renews leases, once the leader is confirmed. Replies with their TTLs, 0 for a missing one.
 #[derive(Clone, Debug)]
-pub struct RenewLease(pub i64);
+pub struct RenewLeases(pub Vec<i64>);
 
 /// Gets the remaining TTL of the lease with this id.
 #[derive(Clone, Debug)]
@@ -181,7 +180,8 @@ impl SetAlarm {
     };
 }
 
-/// Waits until the changes without a revision that the leader has proposed are applied.
+/// Waits until the changes without a revision that the leader has proposed are committed. Replies
+/// with a revision by which they and all writes so far take effect.
 #[derive(Clone, Debug)]
 pub struct WaitForProposals;
 

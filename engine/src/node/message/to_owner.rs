@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use crate::ids::ShardMask;
 use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search};
-use crate::node::request::{TxnReply, TxnRequest};
+use crate::node::cost::ReadCost;
+use crate::node::request::TxnReply;
 use crate::node::route::ShardList;
 use crate::node::txn::job::{Evaluated, Halt, Job, Terms};
+use crate::node::txn::plan::TxnPlan;
 
 /// Picks the candidates for a range. The reply is `None` if that needs a permit.
 #[derive(Clone, Debug)]
@@ -29,24 +32,66 @@ pub struct Picked {
 /// Loads and encodes picked pairs. The reply has a run for each turn.
 #[derive(Clone, Debug)]
 pub struct EncodePairs {
-    /// As many in each as may be encoded without yielding.
-    pub turns: Vec<Vec<Place>>,
+    pub turns: Vec<Turn>,
     pub access: Access,
     pub is_heavy: bool,
     pub held: Option<HeldPages>,
+}
+
+/// No more pairs than may be encoded without yielding.
+#[derive(Clone, Debug)]
+pub struct Turn {
+    pub places: Vec<Place>,
     pub rev: i64,
     pub keys_only: bool,
+}
+
+/// Does a core's share of several reads, in order, until they have cost it `allowance`.
+#[derive(Clone, Debug)]
+pub struct ReadBatch {
+    pub reads: Arc<[BatchedRead]>,
+    pub shards: ShardList,
+    pub allowance: ReadCost,
+    pub is_heavy: bool,
+    pub held: HeldPages,
+}
+
+#[derive(Debug)]
+pub struct BatchedRead {
+    pub search: Search,
+    pub holders: ShardMask,
+}
+
+#[derive(Debug)]
+pub struct Shares {
+    /// For the first reads of the batch, and at least one.
+    pub shares: Vec<Share>,
+    /// The pairs of all that are [`Share::Encoded`].
+    pub runs: Vec<Run>,
+}
+
+/// What one core has of a read.
+#[derive(Debug)]
+pub enum Share {
+    /// So many pairs, in no order, of `count` keys in the range.
+    Encoded {
+        pairs: usize,
+        count: u64,
+    },
+    Picked(Box<Picks>),
+    /// Too much for a batch.
+    Large,
 }
 
 /// One attempt at a transaction. As a request, it goes to the core that owns all of `shards`.
 #[derive(Clone, Debug)]
 pub struct RunTxn {
-    pub request: Arc<TxnRequest>,
+    pub plan: Arc<TxnPlan>,
+    /// The version of the accounts that authorized it, or 0.
+    pub stamp: u64,
     /// Those that may have its keys.
     pub shards: ShardList,
     pub terms: Terms,
-    /// The memory that the request holds.
-    pub bytes: usize,
 }
 
 pub type Written = Result<Box<TxnReply>, Halt>;

@@ -43,6 +43,8 @@ pub enum PeerMessage {
         shard: ShardId,
         /// Chosen by the sender and echoed in the reply.
         token: u64,
+        /// The term of that group in which the sender follows the receiver, if it vouches for that.
+        term: Option<u64>,
     },
     /// Reply to `ReadRevision`.
     Revision {

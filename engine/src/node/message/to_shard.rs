@@ -6,10 +6,12 @@ use std::time::Duration;
 use crate::event::Event;
 use crate::format::manifest::{GroupImage, LogEnd, ShardImage};
 use crate::group::types::{LogId, Members};
+use crate::ids::ShardMask;
 use crate::keys::KeyRange;
-use crate::mvcc::hash::HashRecord;
+use crate::mvcc::hash::HashParams;
 use crate::mvcc::pages::HeldPages;
 use crate::mvcc::read::Run;
+use crate::node::connection::ConnectionId;
 use crate::node::request::RangeRequest;
 use crate::wal::Lsn;
 
@@ -45,7 +47,8 @@ pub struct WeighReads {
 /// Estimates what each of these reads returns, at `current` unless it names a revision.
 #[derive(Clone, Debug)]
 pub struct MeasureReads {
-    pub reads: Arc<[RangeRequest]>,
+    /// Each with the shards that may have its keys.
+    pub reads: Arc<[(RangeRequest, ShardMask)]>,
     pub current: i64,
     /// How many shards are asked.
     pub shards: usize,
@@ -124,26 +127,16 @@ pub struct HashKeeps {
 
 /// Gets the shard's records for a hash.
 #[derive(Clone, Debug)]
-pub struct HashShard {
-    /// The revision to hash at.
-    pub at: i64,
-    /// Whether any shard replied true to `HashKeeps`.
-    pub keep_any: bool,
-}
-
-/// A shard's share of a hash.
-#[derive(Clone, Debug)]
-pub struct HashShare {
-    pub records: Vec<HashRecord>,
-    /// The shard's compaction revision.
-    pub compacted: i64,
-}
+pub struct HashShard(pub HashParams);
 
 /// Opens a dump with this id and suspends compaction sweeps. Replies with the compaction revision.
 #[derive(Clone, Debug)]
-pub struct OpenDump(pub u64);
+pub struct OpenDump {
+    pub id: u64,
+    pub connection: Option<ConnectionId>,
+}
 
-/// Collects the versions that belong in a dump.
+/// Collects the versions that belong in a dump. Replies with the leases of its keys.
 #[derive(Clone, Debug)]
 pub struct GatherDump {
     pub id: u64,
@@ -169,9 +162,13 @@ pub struct ReadDump {
 #[derive(Clone, Debug)]
 pub struct CloseDump(pub u64);
 
-/// Lists the keys attached to a lease.
+/// Lists the keys attached to any of these leases.
 #[derive(Clone, Debug)]
-pub struct LeaseKeys(pub i64);
+pub struct LeaseKeys(pub Vec<i64>);
+
+/// Estimates the memory for listing the keys of a lease.
+#[derive(Clone, Debug)]
+pub struct WeighLease(pub i64);
 
 /// Lists the leases that have keys.
 #[derive(Clone, Debug)]

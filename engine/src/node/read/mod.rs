@@ -5,8 +5,11 @@
 //! With a limit, each shard offers its likely share, doubled while that proves too few. A few small
 //! pairs come back with the candidates. Only a sort by value reads all values.
 
+pub(crate) mod batch;
 pub(crate) mod own;
+pub(crate) mod shares;
 mod sort;
+pub(crate) mod txn;
 
 use std::iter::Peekable;
 
@@ -19,8 +22,8 @@ use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
 use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search, Sort, share};
 use crate::node::cost::ReadCost;
-use crate::node::message::{EncodePairs, PickPairs, Picked, size};
-use crate::node::request::{RangeRequest, ReadStrategy, SortTarget};
+use crate::node::message::{EncodePairs, PickPairs, Picked, Turn, size};
+use crate::node::request::{RangeReply, RangeRequest, ReadStrategy, SortTarget};
 use crate::node::route::ShardList;
 use crate::node::shards::Shards;
 
@@ -33,12 +36,51 @@ const GET_PAIRS_MAX: usize = 8;
 /// What a pair takes beside its key and value while it is loaded and encoded.
 const PAIR_BYTES: u64 = 100;
 
+/// A read's result, or `Err` with its cost if it needs a permit, or a larger one.
+pub(crate) type Found<T> = Result<T, ReadCost>;
+
 /// What a range returns.
 pub(crate) struct Pairs {
     /// In the order of the response.
     pub runs: Vec<Run>,
     pub more: bool,
     pub count: i64,
+}
+
+/// The order in which a range picks how many pairs, and how it sorts those afterwards.
+struct Selection {
+    order: Sort,
+    len: usize,
+    resort: Option<Sort>,
+}
+
+impl Selection {
+    fn of(request: &RangeRequest) -> Self {
+        let limit = request.pairs_max();
+        let (order, len, resort) = match request.way() {
+            _ if request.count_only => (Sort::BY_KEY, 0, None),
+            ReadStrategy::ByKey => (Sort::BY_KEY, limit, None),
+            ReadStrategy::Cut(sort) => (Sort::BY_KEY, limit.saturating_add(1), Some(sort)),
+            ReadStrategy::Sorted(sort) if sort.target == SortTarget::Value => {
+                (sort, usize::MAX, Some(sort))
+            }
+            ReadStrategy::Sorted(sort) => (sort, limit, None),
+        };
+        Self { order, len, resort }
+    }
+
+    /// It looks for one more pair, which tells whether the limit has cut any off.
+    fn wanted(&self) -> usize {
+        self.len.saturating_add(usize::from(self.len > 0))
+    }
+
+    fn search(&self, request: &RangeRequest, at: i64, shards: impl FnOnce() -> usize) -> Search {
+        let quota = match self.wanted() {
+            wanted if wanted < usize::MAX && self.order == Sort::BY_KEY => share(wanted, shards()),
+            wanted => wanted,
+        };
+        request.search(at, self.order, quota)
+    }
 }
 
 /// Pairs that cores have encoded, each core's by turn and in the order of the response.
@@ -56,24 +98,14 @@ pub(crate) struct RangeRead<'a, E: Env> {
 }
 
 impl<E: Env> RangeRead<'_, E> {
-    /// The inner `Err` has the cost of a read that needs a permit.
-    ///
     /// # Errors
     /// The revision is compacted, a page is damaged, or the response is too large.
-    pub async fn run(&self) -> Result<Result<Pairs, ReadCost>, Error> {
+    pub async fn run(&self) -> Result<Found<Pairs>, Error> {
         let (request, context) = (self.request, &self.shards.context);
         let _held = context.hold(size::alone(&request.range))?;
         let limit = request.pairs_max();
-        // The order in which to pick how many pairs, and how to sort those afterwards.
-        let (order, len, resort) = match request.way() {
-            ReadStrategy::ByKey => (Sort::BY_KEY, limit, None),
-            ReadStrategy::Cut(sort) => (Sort::BY_KEY, limit.saturating_add(1), Some(sort)),
-            ReadStrategy::Sorted(sort) if sort.target == SortTarget::Value => {
-                (sort, usize::MAX, Some(sort))
-            }
-            ReadStrategy::Sorted(sort) => (sort, limit, None),
-        };
-        let Some((picks, mut encoded)) = self.pick(order, len).await? else {
+        let Selection { order, len, resort } = Selection::of(request);
+        let Some((picks, mut encoded)) = self.pick().await? else {
             return self.cost().await.map(Err);
         };
         if request.limit() == 0 {
@@ -133,21 +165,13 @@ impl<E: Env> RangeRead<'_, E> {
         Box::pin(self.shards.weigh(vec![self.request.clone()])).await
     }
 
-    /// Finds the first `len` pairs, and one more if there is one. `None` if that is heavy.
-    async fn pick(&self, sort: Sort, len: usize) -> Result<Option<(Picks, Encoded)>, Error> {
+    /// Finds the candidates. `None` if that is heavy.
+    async fn pick(&self) -> Result<Option<(Picks, Encoded)>, Error> {
         let request = self.request;
         let holders = self.shards.holders_since(&request.range, self.at)?;
-        let wanted = if request.count_only {
-            0
-        } else {
-            len.saturating_add(1)
-        };
-        let quota = if sort == Sort::BY_KEY {
-            share(wanted, holders.len())
-        } else {
-            wanted
-        };
-        let mut search = request.search(self.at, sort, quota);
+        let selection = Selection::of(request);
+        let wanted = selection.wanted();
+        let mut search = selection.search(request, self.at, || holders.len());
         let mut is_eager = !self.is_heavy;
         loop {
             match self
@@ -211,13 +235,16 @@ impl<E: Env> RangeRead<'_, E> {
         let context = &self.shards.context;
         let is_get = !self.is_heavy && turns[0].len() <= GET_PAIRS_MAX;
         let ask = async |(core, turns): (CoreId, Vec<Vec<Place>>)| {
+            let turn = |places| Turn {
+                places,
+                rev: self.at,
+                keys_only: self.request.is_keys_only(),
+            };
             let encode = EncodePairs {
-                turns,
+                turns: turns.into_iter().map(turn).collect(),
                 access: if is_get { Access::Get } else { Access::List },
                 is_heavy: self.is_heavy,
                 held: self.held.cloned(),
-                rev: self.at,
-                keys_only: self.request.is_keys_only(),
             };
             let runs = match core == context.core {
                 true => own::encode(self.shards, &encode).await,
@@ -275,6 +302,27 @@ impl<E: Env> RangeRead<'_, E> {
             );
         }
         run
+    }
+}
+
+pub(crate) fn reply(
+    revision: i64,
+    runs: impl IntoIterator<Item = Run>,
+    more: bool,
+    count: i64,
+) -> RangeReply {
+    let mut len = 0;
+    let runs = runs.into_iter().filter(|run| !run.is_empty());
+    let kvs = runs
+        .inspect(|run| len += run.len())
+        .map(|run| run.bytes.into())
+        .collect();
+    RangeReply {
+        revision,
+        kvs,
+        len,
+        more,
+        count,
     }
 }
 

@@ -14,12 +14,12 @@ use crate::mvcc::pages::{Access, Fetch, PagesView, Reading};
 use crate::mvcc::read::{Picker, Picks, Place, Run};
 use crate::mvcc::{Index, Value, Version};
 use crate::node::counts;
-use crate::node::message::{EncodePairs, PickPairs, Picked};
+use crate::node::message::{EncodePairs, PickPairs, Picked, Turn};
 use crate::node::route::ShardList;
 use crate::node::shards::Shards;
 
 /// Each shard adds this many keys to a turn, since it picks more than its mean share.
-const SHARD_KEYS: usize = 32;
+pub(super) const SHARD_KEYS: usize = 32;
 
 /// A core encodes no more than this unasked.
 const EAGER_BYTES_MAX: u64 = 64 << 10;
@@ -54,8 +54,12 @@ pub(crate) async fn pick<E: Env>(
     let mut run = None;
     if (1..=ask.encodes_max).contains(&picks.candidates()) && picks.bytes <= EAGER_BYTES_MAX {
         let places: Vec<_> = picks.in_order().map(|it| it.1).collect();
-        let mut encoder = Encoder::new(shards, ask.search.rev, ask.search.keys_only, Access::List);
-        encoder.encode(&places)?;
+        let mut encoder = Encoder::new(shards, Access::List);
+        encoder.encode(&Turn {
+            places,
+            rev: ask.search.rev,
+            keys_only: ask.search.keys_only,
+        })?;
         // It loads nothing, since the search may be repeated.
         run = encoder
             .lacking
@@ -70,12 +74,14 @@ pub(crate) async fn encode<E: Env>(
     shards: &Shards<E>,
     ask: &EncodePairs,
 ) -> Result<Vec<Run>, Error> {
-    let mut encoder = Encoder::new(shards, ask.rev, ask.keys_only, ask.access);
-    for places in &ask.turns {
-        if ask.is_heavy {
+    let (mut encoder, mut pairs) = (Encoder::new(shards, ask.access), 0);
+    for turn in &ask.turns {
+        pairs += turn.places.len();
+        if ask.is_heavy || pairs > READ_TURN_KEYS {
             shards.context.steps.next::<E>().await;
+            pairs = turn.places.len();
         }
-        encoder.encode(places)?;
+        encoder.encode(turn)?;
     }
     while !encoder.lacking.is_empty() {
         Box::pin(encoder.fill(ask)).await?;
@@ -86,6 +92,7 @@ pub(crate) async fn encode<E: Env>(
 /// Where the value of a pair goes.
 struct Blank {
     place: Place,
+    rev: i64,
     run: usize,
     offset: usize,
 }
@@ -93,19 +100,17 @@ struct Blank {
 /// Encodes pairs with blanks for the values that are not in memory, and then fills those.
 struct Encoder<'a, E: Env> {
     shards: &'a Shards<E>,
-    rev: i64,
-    keys_only: bool,
+    values: usize,
     access: Access,
     runs: Vec<Run>,
     lacking: BTreeMap<ShardId, Fetch<Blank>>,
 }
 
 impl<'a, E: Env> Encoder<'a, E> {
-    fn new(shards: &'a Shards<E>, rev: i64, keys_only: bool, access: Access) -> Self {
+    fn new(shards: &'a Shards<E>, access: Access) -> Self {
         Self {
             shards,
-            rev,
-            keys_only,
+            values: 0,
             access,
             runs: Vec::new(),
             lacking: BTreeMap::new(),
@@ -113,7 +118,9 @@ impl<'a, E: Env> Encoder<'a, E> {
     }
 
     /// Adds a run.
-    fn encode(&mut self, places: &[Place]) -> Result<(), Error> {
+    fn encode(&mut self, turn: &Turn) -> Result<(), Error> {
+        let places = &turn.places;
+        self.values += usize::from(!turn.keys_only) * places.len();
         // Each shard is borrowed once, and not for each pair.
         let mut ids = ShardList::new();
         let mut numbers = vec![usize::MAX; usize::from(self.shards.context.shards)];
@@ -138,9 +145,9 @@ impl<'a, E: Env> Encoder<'a, E> {
         for batch in places.chunks(PREFETCH_BATCH) {
             versions.clear();
             for place in batch {
-                versions.push(view_of(place).0.picked(place.id, self.rev)?);
+                versions.push(view_of(place).0.picked(place.id, turn.rev)?);
             }
-            self.encode_batch(batch, &versions, view_of, &mut run);
+            self.encode_batch(turn, batch, &versions, view_of, &mut run);
         }
         self.runs.push(run);
         Ok(())
@@ -148,6 +155,7 @@ impl<'a, E: Env> Encoder<'a, E> {
 
     fn encode_batch<'v, 's: 'v>(
         &mut self,
+        &Turn { rev, keys_only, .. }: &Turn,
         places: &[Place],
         versions: &[Cow<'_, Version>],
         view_of: impl Fn(&Place) -> &'v (&'s Index, PagesView<'s, E::Disk>),
@@ -156,7 +164,7 @@ impl<'a, E: Env> Encoder<'a, E> {
         let mut values = [None; PREFETCH_BATCH];
         for ((value, version), place) in values.iter_mut().zip(versions).zip(places) {
             *value = match &version.value {
-                _ if self.keys_only => None,
+                _ if keys_only => None,
                 Value::Staged(value) => Some(&value[..]),
                 Value::Sealed(slot) if slot.len > 0 => view_of(place).1.peek(slot),
                 Value::Sealed(_) | Value::Deleted => Some(&[][..]),
@@ -170,12 +178,17 @@ impl<'a, E: Env> Encoder<'a, E> {
         for (at, &place) in places.iter().enumerate() {
             let (key, version) = (view_of(&place).0.picked_key(place.id), &versions[at]);
             match (values[at], version.slot()) {
-                (None, Some(slot)) if !self.keys_only => {
+                (None, Some(slot)) if !keys_only => {
                     let (run, offset) = (self.runs.len(), out.push_blank(key, version));
-                    self.lacking
-                        .entry(place.shard)
-                        .or_default()
-                        .add(slot, Blank { place, run, offset });
+                    self.lacking.entry(place.shard).or_default().add(
+                        slot,
+                        Blank {
+                            place,
+                            rev,
+                            run,
+                            offset,
+                        },
+                    );
                 }
                 (value, _) => out.push(key, version, value),
             }
@@ -214,7 +227,7 @@ impl<'a, E: Env> Encoder<'a, E> {
                 .store
                 .borrow()
                 .index
-                .picked(id, self.rev)?
+                .picked(id, blank.rev)?
                 .slot();
             self.lacking
                 .entry(shard)
@@ -225,12 +238,7 @@ impl<'a, E: Env> Encoder<'a, E> {
     }
 
     fn finish(self) -> Vec<Run> {
-        let values = if self.keys_only {
-            0
-        } else {
-            self.runs.iter().map(Run::len).sum()
-        };
-        counts::add(&self.shards.context.counts.values_read, values as u64);
+        counts::add(&self.shards.context.counts.values_read, self.values as u64);
         self.runs
     }
 }

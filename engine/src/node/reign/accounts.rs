@@ -1,10 +1,11 @@
 //! User changes, role changes and logins, decided by the leader. They are replicated
 //! through group 0's log and take effect on every node once committed (`context/metas.rs`).
+//!
+//! Each is decided on the accounts as all earlier proposals leave them, so none waits for another.
+//! The log commits it only with those.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
-
-use futures::FutureExt;
 
 use crate::auth::{Accounts, Change, LogIn, NAME_BYTES_MAX, Record};
 use crate::env::Env;
@@ -24,7 +25,7 @@ const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXY
 
 pub(super) struct AccountChanges<E: Env> {
     term: Rc<Term<E>>,
-    last_change: RefCell<Option<Proposal>>,
+    proposed: RefCell<Option<Accounts>>,
     /// Sequence number of the last login proposed.
     last_login: Cell<u64>,
 }
@@ -33,65 +34,83 @@ impl<E: Env> AccountChanges<E> {
     pub fn new(term: &Rc<Term<E>>) -> Self {
         Self {
             term: term.clone(),
-            last_change: RefCell::default(),
+            proposed: RefCell::default(),
             last_login: Cell::new(0),
         }
     }
 
     pub async fn change(&self, request: ChangeAccounts) -> Result<(), Error> {
-        let ChangeAccounts { change, stamp } = request;
-        self.term.context.alarms.check_not_standby()?;
-        if let Change::AddUser(name, _) | Change::AddRole(name) = &change
-            && name.len() > NAME_BYTES_MAX
-        {
+        self.term.check_open()?;
+        match self.propose(request) {
+            Ok(Some(proposal)) => self.term.outcome(proposal).await,
+            Ok(None) => self.term.confirm_proposed().await,
+            Err(refusal @ Error::Auth(_)) => self.term.confirm_proposed().await.and(Err(refusal)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns `None` if there is nothing to change.
+    fn propose(&self, request: ChangeAccounts) -> Result<Option<Proposal>, Error> {
+        let (term, ChangeAccounts { change, user }) = (&self.term, request);
+        let mut accounts = self.proposed();
+        accounts.check_admin(user.as_deref())?;
+        term.context.alarms.check_not_standby()?;
+        let record = Record::Change(accounts.number + 1, change.clone()).encode();
+        let is_long = matches!(&change, Change::AddUser(name, _) | Change::AddRole(name)
+            if name.len() > NAME_BYTES_MAX);
+        if is_long || record.len() > RECORD_BYTES_MAX {
             return Err(Error::RequestTooLarge);
         }
-        // Each change is validated against the previous one's result.
-        let is_pending = |change: &Proposal| change.clone().now_or_never().is_none();
-        while let last @ Some(_) = { self.last_change.borrow().clone().filter(is_pending) } {
-            self.term.wait_for(last).await?;
+        // Nothing may fail once the accounts are changed.
+        term.shard.admit_log()?;
+        if !accounts.apply(&change)? {
+            return Ok(None);
         }
-        self.term.context.check_stamp(stamp)?;
-        let number = {
-            let state = self.term.state.borrow();
-            let mut after = Accounts::clone(&state.accounts);
-            if !after.apply(&change)? {
-                return Ok(());
-            }
-            state.accounts.number + 1
-        };
-        let record = Record::Change(number, change).encode();
-        if record.len() > RECORD_BYTES_MAX {
-            return Err(Error::RequestTooLarge);
-        }
-        let proposal = self.term.propose(Meta::Auth(record))?;
-        self.last_change.replace(Some(proposal.clone()));
-        self.term.outcome(proposal).await
+        accounts.number += 1;
+        Ok(Some(term.propose_after(
+            term.context.order.settled(),
+            Meta::Auth(record),
+        )))
     }
 
     pub async fn log_in(&self, login: LogInUser) -> Result<String, Error> {
-        let now_ns = self.term.context.clock.now_ns();
-        if !self.term.context.auth.has_room(now_ns) {
-            return Err(Error::TooManyRequests);
+        // It would not keep the token.
+        if !self.term.context.status.is_ready() {
+            return Err(Error::NoLeader);
         }
+        let Some(revision) = self.revision_for(&login) else {
+            self.term.wait_for_proposals().await?;
+            return Err(AuthError::StalePermit.into());
+        };
         let logins = self.term.state.borrow().logins;
         let number = self.last_login.get().max(logins) + 1;
         self.last_login.set(number);
         let token = format!("{}.{number}", self.letters());
         let record = Record::LogIn(LogIn {
             number,
-            revision: login.revision,
+            revision,
             user: login.user,
             token: token.clone(),
         });
         self.term.log(Meta::Auth(record.encode())).await?;
-        // The session is missing if a user or role change was applied before the login.
-        let holds = self
-            .term
-            .context
-            .guard
-            .session(&token, self.term.context.clock.now_ns());
-        holds.map(|_| token).ok_or(AuthError::StalePermit.into())
+        Ok(token)
+    }
+
+    /// The auth revision at the end of the log, if the user still has that password there.
+    fn revision_for(&self, login: &LogInUser) -> Option<u64> {
+        let accounts = self.proposed();
+        let user = accounts.users.get(&login.user)?;
+        (accounts.is_enabled && user.password == login.password).then_some(accounts.revision)
+    }
+
+    /// The accounts with all proposed changes.
+    fn proposed(&self) -> RefMut<'_, Accounts> {
+        let committed = &self.term.state.borrow().accounts;
+        RefMut::map(self.proposed.borrow_mut(), |proposed| {
+            // A standby's accounts are replaced as a whole.
+            proposed.take_if(|it| it.number < committed.number);
+            proposed.get_or_insert_with(|| Accounts::clone(committed))
+        })
     }
 
     fn letters(&self) -> String {

@@ -93,7 +93,10 @@ impl<E: Env> AlarmChanges<E> {
         };
         let differs = |alarm: &&(u64, u8)| term.state.borrow().alarms.contains(alarm) != on;
         let log = |&(member, kind): &(u64, u8)| term.log(Meta::Alarm { member, kind, on });
-        try_join_all(changing.iter().filter(differs).map(log)).await?;
+        let logged = try_join_all(changing.iter().filter(differs).map(log)).await?;
+        if logged.is_empty() && member != THIS_MEMBER {
+            term.confirm_proposed().await?;
+        }
         Ok(changing)
     }
 }

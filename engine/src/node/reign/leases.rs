@@ -4,6 +4,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures::future::try_join_all;
+
 use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::Meta;
@@ -89,10 +91,24 @@ impl<E: Env> Leases<E> {
         Ok(())
     }
 
-    pub(super) async fn renew(&self, id: i64) -> Result<Lease, Error> {
+    /// See [`RenewLeases`](crate::node::message::RenewLeases).
+    pub(super) async fn renew(&self, ids: &[i64]) -> Result<Vec<i64>, Error> {
+        self.term.context.alarms.check_not_standby()?;
+        let mut ttls = try_join_all(ids.iter().map(|id| self.renew_unless_expired(*id))).await?;
+        // As in etcd, delay the response until the expired leases are revoked.
+        for (id, ttl_s) in ids.iter().zip(&mut ttls) {
+            while ttl_s.is_none() {
+                *ttl_s = self.renew_unless_expired(*id).await?;
+                if ttl_s.is_none() {
+                    E::sleep(EXPIRY_POLL_INTERVAL).await;
+                }
+            }
+        }
+        Ok(ttls.into_iter().flatten().collect())
+    }
+
+    async fn renew_unless_expired(&self, id: i64) -> Result<Option<i64>, Error> {
         let (term, context) = (&self.term, &self.term.context);
-        let revision = context.leader_revision::<E>().await?;
-        context.alarms.check_not_standby()?;
         loop {
             self.wait_for_outcome(id).await?;
             let now = context.clock.now_ns();
@@ -100,17 +116,16 @@ impl<E: Env> Leases<E> {
             match renewal {
                 Renewal::Renewed(ttl_s) => {
                     counts::add(&context.counts.leases_renewed, 1);
-                    return Ok(Lease::new(revision, id, ttl_s, ttl_s));
+                    return Ok(Some(ttl_s));
                 }
-                Renewal::NotFound => return Ok(Lease::new(revision, id, 0, 0)),
+                Renewal::NotFound => return Ok(Some(0)),
                 Renewal::NotLeader => return Err(Error::NoLeader),
                 // The lease must have its full TTL again in the log too.
                 Renewal::Checkpointed => {
                     let cleared = term.propose(Meta::LeaseCheckpoint { id, left_s: 0 })?;
                     term.wait_for(Some(cleared)).await?;
                 }
-                // As in etcd, delay the response until the expired lease is revoked.
-                Renewal::Expired => E::sleep(EXPIRY_POLL_INTERVAL).await,
+                Renewal::Expired => return Ok(None),
             }
         }
     }

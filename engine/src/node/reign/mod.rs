@@ -39,7 +39,8 @@ use crate::node::compaction::Compactions;
 use crate::node::local_member::LocalMember;
 use crate::node::membership::Roster;
 use crate::node::message::{
-    Answer, CompactHistory, EndLeadership, LeaseTimeLeft, NodeRequest, RenewLease, Reply, Responder,
+    Answer, CompactHistory, EndLeadership, LeaseTimeLeft, NodeRequest, RenewLeases, Reply,
+    Responder,
 };
 
 /// What outlasts a reign.
@@ -61,6 +62,8 @@ pub(crate) struct Reign<E: Env> {
     alarms: AlarmChanges<E>,
     standby: Standby<E>,
     compactions: Rc<Compactions<E>>,
+    /// The revision of the last compaction that was proposed.
+    compacting: Cell<Option<i64>>,
 }
 
 impl<E: Env> Reign<E> {
@@ -84,6 +87,7 @@ impl<E: Env> Reign<E> {
             alarms: AlarmChanges::new(&term, &transfer, &parts.keeps_lead_until_ns),
             standby: Standby::new(&term),
             compactions: parts.compactions.clone(),
+            compacting: Cell::new(None),
             term,
             transfer,
             leases,
@@ -157,8 +161,8 @@ impl<E: Env> Reign<E> {
             NodeRequest::LogIn(login) => self.accounts.log_in(login).await?.erase(),
             NodeRequest::GrantLease(grant) => leases.grant(grant).await?.erase(),
             NodeRequest::RevokeLease(it) => self.revokes.revoke(it).await?.erase(),
-            NodeRequest::RenewLease(RenewLease(id)) => {
-                term.during(leases.renew(id)).await??.erase()
+            NodeRequest::RenewLeases(RenewLeases(ids)) => {
+                term.during(leases.renew(&ids)).await??.erase()
             }
             NodeRequest::LeaseTimeLeft(LeaseTimeLeft(id)) => {
                 term.during(leases.time_left(id)).await??.erase()
@@ -181,7 +185,16 @@ impl<E: Env> Reign<E> {
         if revision > order.settled() {
             return Err(Error::FutureRevision);
         }
-        self.term.log(Meta::Compact { revision }).await?;
+        if Some(revision) <= self.compacting.get() {
+            return self
+                .term
+                .wait_for_proposals()
+                .await
+                .and(Err(Error::Compacted));
+        }
+        let proposal = self.term.propose(Meta::Compact { revision })?;
+        self.compacting.set(Some(revision));
+        self.term.outcome(proposal).await?;
         self.compactions.wait_for(compact).await?;
         Ok(order.settled())
     }

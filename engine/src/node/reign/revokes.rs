@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::env::Env;
 use crate::error::{AuthError, Error};
 use crate::ids::{LeaseId, ShardMask};
+use crate::keys::KeyRange;
 use crate::limits::STEP_KEYS;
 use crate::node::claims::{Access, Footprint, Resource};
 use crate::node::cost::ReadCost;
@@ -168,12 +169,12 @@ impl<E: Env> Revokes<E> {
 fn footprint(lease: i64, keys: Option<&[Bytes]>) -> Footprint {
     let mut resources = vec![Resource::Lease(lease)];
     match keys {
-        None => resources.push(Resource::Span(Bytes::new(), None)),
+        None => resources.push(Resource::Keys(KeyRange::From(Bytes::new()))),
         Some(many @ [first, .., last]) if many.len() > STEP_KEYS => resources.extend([
-            Resource::Span(first.clone(), Some(last.clone())),
-            Resource::Key(last.clone()),
+            Resource::Keys(KeyRange::Span(first.clone(), last.clone())),
+            Resource::Keys(KeyRange::One(last.clone())),
         ]),
-        Some(few) => resources.extend(few.iter().cloned().map(Resource::Key)),
+        Some(few) => resources.extend(few.iter().cloned().map(KeyRange::One).map(Resource::Keys)),
     }
     Footprint(
         resources

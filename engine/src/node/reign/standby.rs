@@ -14,15 +14,14 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::LeaseId;
-use crate::keys::KeyRange;
 use crate::limits::{HEAVY_BYTES, UNKNOWN_LEASE_TTL_S, VALUE_PIECE_BYTES};
-use crate::node::claims::{Access, Footprint};
 use crate::node::cost::ReadCost;
 use crate::node::message::CompactHistory;
 use crate::node::message::migration::{Action, CopiedRevision, Piece, StandbyState, Step};
 use crate::node::reign::term::Term;
 use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_STANDBY};
 use crate::node::txn::job::Work;
+use crate::node::txn::plan::TxnPlan;
 use crate::node::write::across::Claimed;
 use crate::node::write::commit::Parts;
 
@@ -81,8 +80,8 @@ impl<E: Env> Standby<E> {
         {
             self.run_step(step).await?;
         }
-        context
-            .confirm_read::<E>(context.order.last(), epoch)
+        (self.term.shards.confirmation)
+            .confirm_state(context.order.last(), epoch)
             .await?;
         let state = self.term.state.borrow();
         Ok(StandbyState {
@@ -163,18 +162,9 @@ impl<E: Env> Standby<E> {
     /// Stages the next revision, unless it would turn out otherwise than in the source.
     async fn stage_copy(&self, copy: &CopiedRevision) -> Result<(), Error> {
         let (term, context) = (&self.term, &self.term.context);
-        let keys: Vec<_> = copy
-            .changes
-            .iter()
-            .map(|it| KeyRange::One(it.key.clone().into()))
-            .collect();
-        let footprint = Footprint(keys.iter().map(|key| (key.into(), Access::Write)).collect());
-        let claimed = Claimed::new(
-            &term.participant,
-            &term.shards.holders_of_any(keys.iter()),
-            footprint,
-        );
-        let work = Work::Plan(Vec::new(), copy.changes.iter().map(|it| it.op()).collect());
+        let txn = TxnPlan::of_ops(copy.changes.iter().map(|it| it.op()), context.shards);
+        let claimed = Claimed::new(&term.participant, &txn.key_shards, txn.footprint());
+        let work = Work::of_txn(txn.into(), None);
         let mut plans = claimed
             .plan(work, ReadCost::from_bytes(HEAVY_BYTES))
             .await?;

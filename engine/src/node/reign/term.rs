@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::channel::oneshot;
+use futures::future::try_join;
 
 use crate::env::Env;
 use crate::env::raft_runtime::{Instant, within};
@@ -127,15 +128,6 @@ impl<E: Env> Term<E> {
         self.context.leader_changed.until(is_open).await;
     }
 
-    /// Returns the settled revision and group 0's commit index, once a quorum has confirmed the
-    /// term.
-    pub async fn confirm(&self) -> Option<(i64, u64)> {
-        self.check_open().ok()?;
-        let found = (self.context.order.settled(), self.group.committed_index());
-        let is_confirmed = self.during(self.group.confirm(self.number)).await;
-        (is_confirmed == Ok(true)).then_some(found)
-    }
-
     /// Appends a change without a revision to group 0's next batch.
     pub(super) fn propose(&self, meta: Meta) -> Result<Proposal, Error> {
         self.check_open()?;
@@ -190,10 +182,26 @@ impl<E: Env> Term<E> {
         }
     }
 
-    /// The same for all proposals so far, which commit in order.
-    pub(super) async fn wait_for_proposals(&self) -> Result<(), Error> {
-        let last = self.last_proposal.borrow().clone();
-        self.wait_for(last).await
+    /// Waits until all proposals so far are committed, which they are in order. Returns a revision
+    /// by which they are applied: a revoke waits for its own, and later proposals pass it.
+    pub(super) async fn wait_for_proposals(&self) -> Result<i64, Error> {
+        let (last, revision) = (
+            self.last_proposal.borrow().clone(),
+            self.context.order.last(),
+        );
+        self.wait_for(last).await.map(|()| revision)
+    }
+
+    /// Waits until an answer that changes nothing may rest on all that is proposed so far.
+    ///
+    /// # Errors
+    /// The term ended first, and the next leader has to answer.
+    pub(super) async fn confirm_proposed(&self) -> Result<(), Error> {
+        let (settled, epoch) = (self.context.order.settled(), Epoch::of_term(self.number).0);
+        let confirmed = self.shards.confirmation.confirm_state(settled, epoch);
+        self.during(try_join(confirmed, self.wait_for_proposals()))
+            .await?
+            .map(drop)
     }
 
     /// Makes the leases in the table the only ones that puts may use. No put may run meanwhile.

@@ -7,7 +7,7 @@ use crate::format::effects::change_bytes;
 use crate::node::context::CoreContext;
 use crate::node::shard::Shard;
 use crate::node::txn::effort::Stop;
-use crate::node::txn::program::{Plan, Planned};
+use crate::node::txn::program::{Planned, ShardPlan};
 
 /// When the log cannot allocate another segment, the last 1/N of the current one is reserved for
 /// admitted writes and checkpoints.
@@ -79,7 +79,7 @@ impl<E: Env> Shard<E> {
 
     /// Admits this shard's share of a planned write. Errors use operation index `usize::MAX`,
     /// so that all others take precedence.
-    pub(crate) fn admit_plan(&self, plan: Plan, yields: bool) -> Result<Plan, Stop> {
+    pub(crate) fn admit_plan(&self, plan: ShardPlan, yields: bool) -> Result<ShardPlan, Stop> {
         if !plan.changes.is_empty() {
             if yields && self.upkeep.has_backpressure() {
                 return Err(Stop::Behind);
@@ -93,7 +93,7 @@ impl<E: Env> Shard<E> {
     }
 
     /// Rejects a plan that is too large for a log that cannot grow, where it would wait forever.
-    fn admit_length(&self, plan: &Plan) -> Result<(), Error> {
+    fn admit_length(&self, plan: &ShardPlan) -> Result<(), Error> {
         let logged = |planned: &Planned| change_bytes(&planned.change) as u64;
         let is_short = |left| plan.changes.iter().map(logged).sum::<u64>() > left / 2;
         if self.lane.room.left_bytes().is_some_and(is_short) {
@@ -115,7 +115,7 @@ impl<E: Env> Shard<E> {
 }
 
 /// Bytes of keys and values that a plan puts; 0 if it only deletes.
-pub(crate) fn planned_bytes(plan: &Plan) -> usize {
+pub(crate) fn planned_bytes(plan: &ShardPlan) -> usize {
     let puts = plan.changes.iter().filter_map(|planned| {
         planned
             .change

@@ -6,12 +6,12 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::limits::STEP_KEYS;
 use crate::mvcc::PageId;
-use crate::mvcc::hash::{HashParams, HashWalk};
+use crate::mvcc::hash::{HashParams, HashRecord, HashWalk};
 use crate::mvcc::pages::{Pinned, Scan};
 use crate::mvcc::read::Step;
 use crate::node::message::{
-    Answer, CompactShard, DefragmentShard, HashShard, HashShare, ReadDump, Rejoin,
-    ReleaseCheckpoint, Reply, RewindDump, ShardRequest, WriteBarrier,
+    Answer, CompactShard, DefragmentShard, HashShard, ReadDump, Rejoin, ReleaseCheckpoint, Reply,
+    RewindDump, ShardRequest, WriteBarrier,
 };
 use crate::node::shard::{Shard, read};
 
@@ -23,9 +23,7 @@ impl<E: Env> Shard<E> {
     pub(crate) async fn slow(self: &Rc<Self>, request: ShardRequest) -> Result<Answer, Error> {
         Ok(match request {
             ShardRequest::History(wanted) => super::history::read(self, &wanted).await?.erase(),
-            ShardRequest::HashShare(HashShard { at, keep_any }) => {
-                Box::new(self.hash(at, keep_any).await?).erase()
-            }
+            ShardRequest::HashShare(HashShard(ask)) => self.hash(ask).await?.erase(),
             ShardRequest::Digest(ask) => self.digest(ask).await?.erase(),
             ShardRequest::Scrub(scrub) => self.scrub(scrub).await?.erase(),
             ShardRequest::GatherDump(gather) => self.gather_dump(gather).await?.erase(),
@@ -65,14 +63,8 @@ impl<E: Env> Shard<E> {
         })
     }
 
-    /// Collects this shard's records for the hash at revision `at`.
-    async fn hash(&self, at: i64, keep_any: bool) -> Result<HashShare, Error> {
-        let compacted = self.store.borrow().index.compacted();
-        let ask = HashParams {
-            rev: at,
-            compacted,
-            keep_any,
-        };
+    /// Collects this shard's records for a hash.
+    async fn hash(&self, ask: HashParams) -> Result<Vec<HashRecord>, Error> {
         let mut walk = HashWalk::new(ask);
         let (pages, mut scan) = (self.store.borrow().pages.clone(), Scan::default());
         loop {
@@ -84,10 +76,7 @@ impl<E: Env> Shard<E> {
                 walk.step(&store.index, STEP_KEYS, &mut fetch, &mut missing)?
             };
             match step {
-                Step::Done => {
-                    let records = walk.finish();
-                    return Ok(HashShare { records, compacted });
-                }
+                Step::Done => return Ok(walk.finish()),
                 Step::More => {
                     self.context.steps.next::<E>().await;
                 }

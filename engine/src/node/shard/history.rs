@@ -13,7 +13,6 @@ use crate::limits::{PAGE_READS_MAX, READ_TURN_KEYS};
 use crate::mvcc::index::ChangeSearch;
 use crate::mvcc::pages::{Access, Fetch, Reading};
 use crate::mvcc::{Value, Version};
-use crate::node::counts;
 use crate::node::message::{History, PastEvents};
 use crate::node::store::{Store, pair};
 
@@ -62,8 +61,6 @@ async fn find<E: Env>(shard: &Shard<E>, wanted: &History) -> Result<Past, Error>
                 return Err(Error::Compacted);
             }
             if search.step(&store.index) {
-                counts::add(&shard.context.counts.history_visited, search.visited);
-
                 let has_room = search
                     .changes(&store.index)
                     .all(|(key, it)| past.add(&store, wanted, &key, &it));

@@ -18,7 +18,7 @@ use crate::node::message::{Message, NodeEvent, SetGroupMembers, TakeLead};
 use crate::node::shard::Shard;
 
 #[derive(Default)]
-pub(super) struct Lead {
+pub(crate) struct Lead {
     /// The term in which this node leads group 0, and so the cluster.
     reign: Cell<Option<u64>>,
     reign_changed: Signal,
@@ -52,6 +52,11 @@ impl Lead {
             .ok_or(Error::NoLeader)?;
         let written = self.during(reign, write(term)).await;
         written.and_then(Result::ok).ok_or(Error::LeaderChanged)
+    }
+
+    /// That term.
+    pub fn term(&self) -> Option<u64> {
+        self.term.get()
     }
 
     /// Whether this node staged the changes of the entry `at`.
@@ -140,14 +145,6 @@ impl<E: Env> Shard<E> {
     /// Whether this node leads the cluster, or is about to.
     pub fn leads(&self) -> bool {
         self.lead.reign.get().is_some()
-    }
-
-    /// Whether a quorum confirms, after the call, the term in which this node wrote its fence.
-    pub(crate) async fn confirm_lead(&self) -> bool {
-        let Some(group) = self.group() else {
-            return false;
-        };
-        self.lead.write(|term| group.confirm(term).map(Ok)).await == Ok(true)
     }
 
     /// Called every heartbeat interval, with a stall that affects all shards of the core.

@@ -34,8 +34,8 @@ use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::counts;
 use crate::node::message::{
-    Answer, CloseDump, HashKeeps, LeaseKeys, OpenDump, ReadProgress, Reply, Responder,
-    ShardRequest, ShardWait, WeighReads,
+    Answer, CloseDump, HashKeeps, LeaseKeys, ReadProgress, Reply, Responder, ShardRequest,
+    ShardWait, WeighReads,
 };
 use crate::node::request::{PutReply, PutRequest};
 use crate::node::shard::head::Head;
@@ -90,7 +90,7 @@ pub struct Shard<E: Env> {
     pub(crate) epoch: Cell<u64>,
     /// What an entry last had to wait for.
     pub(crate) waits_for: Cell<ShardWait>,
-    lead: Lead,
+    pub(crate) lead: Lead,
     /// Writes waiting on backpressure. Bounded by the cores' in-flight limits.
     pub(crate) parked: RefCell<VecDeque<(ShardRequest, Responder)>>,
     /// Another round of `admit_parked` is scheduled.
@@ -215,15 +215,17 @@ impl<E: Env> Shard<E> {
                     .map(|read| ReadCost::of_range(&store, read, *shards));
                 Outcome::now(costs.sum::<ReadCost>())
             }
-            ShardRequest::LeaseKeys(LeaseKeys(lease)) => {
-                Outcome::now(self.store.borrow().index.attached_keys(*lease))
+            ShardRequest::LeaseKeys(LeaseKeys(leases)) => {
+                let keys = |lease: &i64| self.store.borrow().index.attached_keys(*lease);
+                Outcome::now(Vec::from_iter(leases.iter().flat_map(keys)))
+            }
+            ShardRequest::WeighLease(lease) => {
+                Outcome::now(ReadCost::of_lease(&self.store.borrow(), lease.0))
             }
             ShardRequest::AttachedLeases(_) => {
                 Outcome::now(self.store.borrow().index.attached_leases())
             }
-            ShardRequest::OpenDump(OpenDump(id)) => {
-                Outcome::now(self.open_dump(*id).map_err(refused)?)
-            }
+            ShardRequest::OpenDump(open) => Outcome::now(self.open_dump(open).map_err(refused)?),
             ShardRequest::CloseDump(CloseDump(id)) => {
                 self.close_dump(*id);
                 Outcome::now(())

@@ -2,6 +2,7 @@
 
 use crate::env::{Disk, Env};
 use crate::error::{Class, Error};
+use crate::ids::ShardMask;
 use crate::limits::READ_TURN_KEYS;
 use crate::mvcc::pages::{Access, Pages, Pinned};
 use crate::mvcc::read::{ENTRY_BYTES, Extent, Run, Sort, share};
@@ -51,14 +52,14 @@ pub(crate) fn get<E: Env>(
 pub(crate) fn measure<E: Env>(shard: &Shard<E>, wanted: &MeasureReads) -> Vec<Extent> {
     let index = &shard.store.borrow().index;
     let keys_max = READ_TURN_KEYS.div_ceil(wanted.reads.len().max(1));
-    let extent = |read: &RangeRequest| {
+    let extent = |(read, holders): &(RangeRequest, ShardMask)| {
+        if read.count_only || !holders.has(shard.id) {
+            return Extent::default();
+        }
         let at = Some(read.revision).filter(|at| *at > 0);
         let quota = share(read.pairs_max(), wanted.shards);
         let search = read.search(at.unwrap_or(wanted.current), Sort::BY_KEY, quota);
-        match read.count_only {
-            true => Extent::default(),
-            false => Extent::of(index, &search, keys_max),
-        }
+        Extent::of(index, &search, keys_max)
     };
     wanted.reads.iter().map(extent).collect()
 }

@@ -69,6 +69,11 @@ impl<E: Env> Owner for GroupOwner<E> {
         shard.is_some_and(|shard| shard.context.peers.is_congested(member))
     }
 
+    fn has_far_member(&self) -> bool {
+        let shard = self.0.upgrade();
+        shard.is_some_and(|shard| shard.context.writes.rounds.has_far_member())
+    }
+
     fn fail(&self, error: Error) {
         let Some(shard) = self.0.upgrade() else {
             return;
@@ -312,6 +317,7 @@ impl<E: Env> Shard<E> {
 
     /// Records committed parts and releases the responses and events that settle as a result.
     fn settle<P>(&self, events: Vec<Part>, parts: Vec<P>, count: impl Fn(&P) -> bool) {
+        self.context.batch_committed();
         // Send the events before their revision can settle, so that a core that sees it settled is
         // sure to receive them.
         self.context.send_events(events);

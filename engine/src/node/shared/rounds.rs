@@ -1,9 +1,12 @@
 //! When the shards of a busy leader propose their batches (protocol.md, rule 2). A batch costs as
 //! much as three puts, and a put waits for all earlier revisions anyway. So the shards propose
-//! together, in rounds.
+//! together, in rounds. Between far members the rounds overlap.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
+
+use crate::group::distance::{Distance, FAR, hold_max};
 
 /// With fewer unsettled revisions, nothing is held.
 const BUSY_REVISIONS: i64 = 8;
@@ -11,16 +14,16 @@ const BUSY_REVISIONS: i64 = 8;
 /// Batches of this many revisions gain little by growing.
 const AMPLE_REVISIONS: i64 = 16;
 
-/// Rounds overlap rather than begin further apart than this, as between distant members.
-const ROUND_NS_MAX: u64 = 5_000_000;
-
 /// The clients of a round write again once it has settled. The next one waits for them, for 1/N of
 /// the time that it took.
 const LINGER_PARTS: u64 = 4;
 
 /// One per node, shared by all cores.
 #[derive(Debug, Default)]
-pub struct Rounds(Mutex<Round>);
+pub struct Rounds {
+    round: Mutex<Round>,
+    has_far_member: AtomicBool,
+}
 
 #[derive(Debug, Default)]
 struct Round {
@@ -29,6 +32,8 @@ struct Round {
     began_ns: u64,
     /// When the next one begins at the latest.
     due_ns: u64,
+    /// To the nearest quorum.
+    round_trip: Duration,
 }
 
 /// Ask again after `time`, or once the revision `until` is settled.
@@ -39,6 +44,16 @@ pub(crate) struct Hold {
 }
 
 impl Rounds {
+    pub(crate) fn set_distance(&self, distance: Distance) {
+        self.has_far_member.store(distance.farthest >= FAR, Relaxed);
+        let mut round = self.round.lock().unwrap_or_else(PoisonError::into_inner);
+        round.round_trip = distance.quorum;
+    }
+
+    pub(crate) fn has_far_member(&self) -> bool {
+        self.has_far_member.load(Relaxed)
+    }
+
     /// `None` if a batch that begins with revision `first` is to be proposed now.
     pub(crate) fn hold(
         &self,
@@ -47,7 +62,7 @@ impl Rounds {
         shards: u16,
         now_ns: u64,
     ) -> Option<Hold> {
-        let mut round = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut round = self.round.lock().unwrap_or_else(PoisonError::into_inner);
         if first <= round.last || shards == 1 {
             return None;
         }
@@ -66,7 +81,8 @@ impl Rounds {
         *round = Round {
             last,
             began_ns: now_ns,
-            due_ns: now_ns + ROUND_NS_MAX,
+            due_ns: now_ns + hold_max(round.round_trip).as_nanos() as u64,
+            ..*round
         };
         None
     }
@@ -76,9 +92,20 @@ impl Rounds {
 mod tests {
     use super::*;
 
+    const ROUND_NS_MAX: u64 = 5_000_000;
+
     fn held(ns: u64, until: Option<i64>) -> Option<Hold> {
         let time = Duration::from_nanos(ns);
         Some(Hold { time, until })
+    }
+
+    #[test]
+    fn far_members_hold_a_write_for_a_fifth_of_their_round_trip() {
+        let (rounds, quorum) = (Rounds::default(), Duration::from_millis(5));
+        let farthest = 4 * quorum;
+        rounds.set_distance(Distance { quorum, farthest });
+        assert_eq!(rounds.hold(2, (1, 20), 16, 0), None);
+        assert_eq!(rounds.hold(21, (1, 30), 16, 0), held(1_000_000, Some(20)));
     }
 
     #[test]

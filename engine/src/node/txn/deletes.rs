@@ -39,7 +39,10 @@ impl Deletes {
         self.spans.insert(start, end);
     }
 
-    pub fn add_all(&mut self, others: Self) {
+    pub fn add_all(&mut self, mut others: Self) {
+        if others.len() > self.len() {
+            std::mem::swap(self, &mut others);
+        }
         self.keys.extend(others.keys);
         for (start, end) in others.spans {
             self.add(start, end);
@@ -49,6 +52,19 @@ impl Deletes {
     /// Whether the key is in an interval.
     pub fn hit(&self, key: &Bytes) -> bool {
         self.keys.contains(key) || self.last_upto(key).is_some_and(|(_, end)| key < end)
+    }
+
+    /// Whether any of `keys` is in an interval. It goes through the fewer of the two.
+    pub fn hit_any(&self, keys: &BTreeSet<&Bytes>) -> bool {
+        if keys.len() <= self.len() {
+            return keys.iter().any(|key| self.hit(key));
+        }
+        let holds_one = |(start, end)| keys.range::<&Bytes, _>(start..end).next().is_some();
+        self.keys.iter().any(|key| keys.contains(key)) || self.spans.iter().any(holds_one)
+    }
+
+    fn len(&self) -> usize {
+        self.keys.len() + self.spans.len()
     }
 
     /// The last interval that begins at or below the key.

@@ -14,17 +14,16 @@ use crate::env::Disk;
 use crate::error::Error;
 use crate::event::KeyValue;
 use crate::format::effects::{Change, Put};
+use crate::format::kv_wire::KvFields;
 use crate::ids::ShardId;
-use crate::keys::KeyRange;
 use crate::mvcc::pages::Access;
-use crate::mvcc::read::Filter;
+use crate::mvcc::read::{Filter, fields};
 use crate::mvcc::{Key, Version};
 use crate::node::cost::ReadCost;
 use crate::node::request::{Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest};
-use crate::node::route;
 use crate::node::store::{Store, pair};
 use crate::node::txn::effort::{Attempts, Effort, Seen, Stop};
-use crate::node::txn::program::{FlatOp, Plan, Planned};
+use crate::node::txn::program::{FlatOp, Planned, ShardPlan};
 use crate::node::txn::range_reply::{PENDING, Part};
 
 /// The newest state, staged versions included.
@@ -54,11 +53,11 @@ pub fn conclude(compare: &Compare, verdicts: impl Iterator<Item = Verdict>) -> b
     }
     found
         || !matches!(compare.target, CompareTarget::Value(_))
-            && satisfies(compare, &KeyValue::default())
+            && satisfies(compare, &KvFields::from(&KeyValue::default()))
 }
 
 /// Evaluates a compare over pairs that were already read.
-pub fn conclude_pairs(compare: &Compare, pairs: impl Iterator<Item = KeyValue>) -> bool {
+pub fn conclude_pairs<'a>(compare: &Compare, pairs: impl Iterator<Item = KvFields<'a>>) -> bool {
     let verdicts = pairs.map(|kv| match satisfies(compare, &kv) {
         true => Verdict::Holds,
         false => Verdict::Fails,
@@ -66,13 +65,13 @@ pub fn conclude_pairs(compare: &Compare, pairs: impl Iterator<Item = KeyValue>) 
     conclude(compare, verdicts)
 }
 
-fn satisfies(compare: &Compare, kv: &KeyValue) -> bool {
+fn satisfies(compare: &Compare, kv: &KvFields<'_>) -> bool {
     let order = match &compare.target {
         CompareTarget::Version(other) => kv.version.cmp(other),
         CompareTarget::Create(other) => kv.create_revision.cmp(other),
         CompareTarget::Mod(other) => kv.mod_revision.cmp(other),
         CompareTarget::Lease(other) => kv.lease.cmp(other),
-        CompareTarget::Value(other) => kv.value.cmp(other),
+        CompareTarget::Value(other) => kv.value.cmp(&other[..]),
         CompareTarget::Other => std::cmp::Ordering::Equal,
     };
     match compare.result {
@@ -88,7 +87,6 @@ fn satisfies(compare: &Compare, kv: &KeyValue) -> bool {
 pub struct Evaluation<'a, D: Disk> {
     store: &'a Store<D>,
     shard: ShardId,
-    shards: u16,
     effort: Effort,
     /// The transaction's own writes so far. `None` is a delete.
     own: BTreeMap<Bytes, Option<Put>>,
@@ -101,17 +99,10 @@ pub struct Evaluation<'a, D: Disk> {
 impl<'a, D: Disk> Evaluation<'a, D> {
     /// Starts an evaluation with a budget of `budget` bytes. With `previous`, it also requires the
     /// pages of previous values.
-    pub fn new(
-        store: &'a Store<D>,
-        shard: ShardId,
-        shards: u16,
-        previous: bool,
-        budget: ReadCost,
-    ) -> Self {
+    pub fn new(store: &'a Store<D>, shard: ShardId, previous: bool, budget: ReadCost) -> Self {
         Self {
             store,
             shard,
-            shards,
             effort: Effort::new(budget),
             own: BTreeMap::new(),
             previous,
@@ -126,20 +117,21 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         }
     }
 
-    /// Returns this shard's verdict on each compare. `attempts` carries state from earlier
-    /// attempts.
+    /// Returns this shard's verdict on each compare. `concerns` tells by a compare's number whether
+    /// the shard may have its keys. `attempts` carries state from earlier attempts.
     ///
     /// # Errors
     /// Pages are missing, a permit is needed, or too many keys were scanned.
     pub fn compare(
         mut self,
         compares: &[Compare],
+        concerns: impl Fn(usize) -> bool,
         attempts: &mut Attempts,
     ) -> Result<Vec<Verdict>, Stop> {
         let most = attempts.compared_most();
         let numbered = compares.iter().enumerate();
         let verdicts = numbered.map(|(number, compare)| match compare.target {
-            _ if !self.concerns(&compare.range) => Ok(Verdict::Absent),
+            _ if !concerns(number) => Ok(Verdict::Absent),
             CompareTarget::Value(_) => {
                 let seen = attempts.seen.entry(number).or_default();
                 self.verdict_on_values(compare, seen, most)
@@ -156,7 +148,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         let index = &self.store.index;
         let most = self.effort.keys_left();
         let looked = index.scan_upto(&compare.range, HEAD, most, |_, version| {
-            if satisfies(compare, &pair(Bytes::new(), version, Bytes::new())) {
+            if satisfies(compare, &fields(&[], version, &[])) {
                 verdict = Verdict::Holds;
                 return ControlFlow::Continue(());
             }
@@ -196,10 +188,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
                     if effort.note(page, version) {
                         noted.push(page);
                     }
-                } else if !satisfies(
-                    compare,
-                    &pair(Bytes::new(), version, value.unwrap_or_default()),
-                ) {
+                } else if !satisfies(compare, &fields(&[], version, &value.unwrap_or_default())) {
                     verdict = Verdict::Fails;
                     seen.note_fails(key, version);
                     return ControlFlow::Break(());
@@ -220,18 +209,16 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         Ok(verdict)
     }
 
-    /// Plans the results and changes of `ops` on this shard, tagged by operation index.
+    /// Plans the results and changes of this shard's `own` operations, which have their numbers.
     ///
     /// # Errors
     /// Pages are missing, a permit is needed, too many keys were scanned, or an operation is
     /// rejected.
-    pub fn plan(mut self, ops: &[FlatOp], owners: &[Option<ShardId>]) -> Result<Plan, Stop> {
-        let (mut plan, shard) = (self.empty_plan(), self.shard);
-        // Only the owning shard checks a put, so that errors keep etcd's precedence.
-        let own = ops
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| owners[*at].is_none_or(|it| it == shard));
+    pub fn plan<'o>(
+        mut self,
+        own: impl Iterator<Item = (usize, &'o FlatOp)> + Clone,
+    ) -> Result<ShardPlan, Stop> {
+        let mut plan = self.empty_plan();
         for (number, op) in own.clone() {
             if let FlatOp::Put(put) = op {
                 self.check_put(number, put)?;
@@ -241,7 +228,9 @@ impl<'a, D: Disk> Evaluation<'a, D> {
             match op {
                 FlatOp::Range(request) => {
                     let part = self.range(request, &mut plan)?;
-                    plan.parts.push((number, part));
+                    if !matches!(part, Part::Range { count: 0, .. }) {
+                        plan.parts.push((number, part));
+                    }
                 }
                 FlatOp::Put(request) => {
                     self.put(number, request, &mut plan)?;
@@ -256,7 +245,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
     }
 
     /// Plans the deletion of a lease's keys, in key order, as one operation.
-    pub fn plan_revoke(mut self, lease: i64) -> Result<Plan, Stop> {
+    pub fn plan_revoke(mut self, lease: i64) -> Result<ShardPlan, Stop> {
         let mut plan = self.empty_plan();
         for key in self.store.index.attached_keys(lease) {
             self.note_previous(&key);
@@ -271,7 +260,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
     }
 
     /// Reads this shard's part of `Work::Values`.
-    pub fn values(mut self, pairs: &[(ShardId, Bytes, i64)]) -> Result<Plan, Stop> {
+    pub fn values(mut self, pairs: &[(ShardId, Bytes, i64)]) -> Result<ShardPlan, Stop> {
         let mut plan = self.empty_plan();
         let own = pairs[pairs.partition_point(|it| it.0 < self.shard)..].iter();
         for (_, key, revision) in own.take_while(|it| it.0 == self.shard) {
@@ -285,17 +274,10 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         self.effort.finish(plan)
     }
 
-    fn empty_plan(&self) -> Plan {
-        Plan {
+    fn empty_plan(&self) -> ShardPlan {
+        ShardPlan {
             shard: self.shard,
-            ..Plan::default()
-        }
-    }
-
-    fn concerns(&self, range: &KeyRange) -> bool {
-        match range {
-            KeyRange::One(key) => route::shard_of(key, self.shards) == self.shard,
-            KeyRange::Span(..) | KeyRange::From(_) => true,
+            ..ShardPlan::default()
         }
     }
 
@@ -342,7 +324,7 @@ impl<'a, D: Disk> Evaluation<'a, D> {
         Some(pair(key.clone(), version, value))
     }
 
-    fn put(&mut self, op: usize, request: &PutRequest, plan: &mut Plan) -> Result<(), Stop> {
+    fn put(&mut self, op: usize, request: &PutRequest, plan: &mut ShardPlan) -> Result<(), Stop> {
         let wants = request.prev_kv || request.ignore_value;
         let before = self.current(&request.key, wants);
         let keeps = request.ignore_value || request.ignore_lease;
@@ -372,15 +354,19 @@ impl<'a, D: Disk> Evaluation<'a, D> {
             put: Some(put),
         };
         plan.changes.push(Planned { op, change });
-        let prev = if request.prev_kv { before } else { None };
-        if let Some(prev) = &prev {
+        if let Some(prev) = before.filter(|_| request.prev_kv) {
             self.effort.charge(prev.key.len(), prev.value.len());
+            plan.parts.push((op, Part::Put { prev }));
         }
-        plan.parts.push((op, Part::Put { prev }));
         self.effort.done(0)
     }
 
-    fn delete(&mut self, op: usize, request: &DeleteRequest, plan: &mut Plan) -> Result<(), Stop> {
+    fn delete(
+        &mut self,
+        op: usize,
+        request: &DeleteRequest,
+        plan: &mut ShardPlan,
+    ) -> Result<(), Stop> {
         let all = (usize::MAX, Filter::default());
         let found = self.collect(&request.range, HEAD, all, request.prev_kv, request.prev_kv)?;
         let deleted = found.len() as i64;
@@ -395,7 +381,9 @@ impl<'a, D: Disk> Evaluation<'a, D> {
             plan.changes.push(Planned { op, change });
         }
         let prev = if request.prev_kv { found } else { Vec::new() };
-        plan.parts.push((op, Part::Delete { prev, deleted }));
+        if deleted > 0 {
+            plan.parts.push((op, Part::Delete { prev, deleted }));
+        }
         self.effort.done(0)
     }
 }

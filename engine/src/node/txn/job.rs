@@ -1,55 +1,66 @@
 //! The steps in which shards evaluate a write, and how an attempt can end short of a result.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use smallvec::SmallVec;
 
 use crate::error::Error;
 use crate::ids::ShardId;
-use crate::keys::KeyRange;
 use crate::node::cost::ReadCost;
-use crate::node::request::Compare;
-use crate::node::route::shard_of;
 use crate::node::txn::evaluate::Verdict;
-use crate::node::txn::program::{FlatOp, Plan};
+use crate::node::txn::plan::TxnPlan;
+use crate::node::txn::program::{Chosen, FlatOp, ShardPlan};
 
 /// What each shard of a write does in one step. None changes anything.
 #[derive(Debug)]
 pub struct Job {
     pub work: Work,
     pub terms: Terms,
-    /// The shard of each operation on one key, so that not every shard hashes every key.
-    pub owners: Owners,
-}
-
-pub type Owners = SmallVec<[Option<ShardId>; 4]>;
-
-fn owners(ops: &[FlatOp], shards: u16) -> Owners {
-    let one = |range: &KeyRange| {
-        matches!(range, KeyRange::One(_)).then(|| shard_of(range.start(), shards))
-    };
-    let owner = |op: &FlatOp| match op {
-        FlatOp::Put(put) => Some(shard_of(&put.key, shards)),
-        FlatOp::Range(read) => one(&read.range),
-        FlatOp::Delete(delete) => one(&delete.range),
-    };
-    ops.iter().map(owner).collect()
 }
 
 #[derive(Debug)]
 pub enum Work {
-    /// Evaluates the compares, and plans the operations that run if they all hold.
-    Plan(Vec<Compare>, Vec<FlatOp>),
+    /// Plans the `chosen` operations. If that choice `is_guess`, evaluates the compares first.
+    Plan {
+        txn: Arc<TxnPlan>,
+        chosen: Chosen,
+        is_guess: bool,
+    },
     /// Reads values by key and mod revision. Sorted by shard.
     Values(Vec<(ShardId, Bytes, i64)>),
     /// Plans the deletion of a lease's keys.
     Revoke(i64),
 }
 
+impl Work {
+    /// `failed` has the compares that do not hold. Until they are known, it guesses that all do.
+    pub fn of_txn(txn: Arc<TxnPlan>, failed: Option<&[usize]>) -> Self {
+        let (mut chosen, is_guess) = (Chosen::new(), failed.is_none());
+        txn.root.choose(failed.unwrap_or_default(), &mut chosen);
+        Self::Plan {
+            txn,
+            chosen,
+            is_guess,
+        }
+    }
+
+    /// The operations that it plans, with their numbers.
+    pub fn ops(&self) -> impl Iterator<Item = (usize, &FlatOp)> + Clone {
+        let (chosen, ops) = match self {
+            Self::Plan { txn, chosen, .. } => (&chosen[..], &txn.ops[..]),
+            Self::Values(_) | Self::Revoke(_) => Default::default(),
+        };
+        chosen.iter().map(move |number| (*number, &ops[*number]))
+    }
+}
+
 /// What holds for all steps of a write.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Terms {
-    /// Memory for each shard, and for the response.
+    /// Memory for the response.
     pub budget: ReadCost,
+    /// Memory for each shard.
+    pub shard_budget: ReadCost,
     /// Whether it waits while a shard applies backpressure. Revokes and range deletes free space,
     /// and do not.
     pub yields: bool,
@@ -63,7 +74,7 @@ pub struct Evaluated {
     pub verdicts: Vec<Verdict>,
     /// The plan, or the index and error of the rejected operation. `None` if it could be in vain
     /// and is not at hand.
-    pub plan: Option<Result<Plan, (usize, Error)>>,
+    pub plan: Option<Result<ShardPlan, (usize, Error)>>,
 }
 
 /// Why an attempt at a write has ended without changing anything.
@@ -83,25 +94,5 @@ pub enum Halt {
 impl From<Error> for Halt {
     fn from(error: Error) -> Self {
         Self::Failed(error)
-    }
-}
-
-impl Job {
-    pub fn new(work: Work, terms: Terms, shards: u16) -> Self {
-        let mut job = Self {
-            work,
-            terms,
-            owners: Owners::new(),
-        };
-        job.owners = owners(job.program().1, shards);
-        job
-    }
-
-    /// The compares and operations of a [`Work::Plan`].
-    pub fn program(&self) -> (&[Compare], &[FlatOp]) {
-        match &self.work {
-            Work::Plan(compares, ops) => (compares, ops),
-            Work::Values(_) | Work::Revoke(_) => (&[], &[]),
-        }
     }
 }

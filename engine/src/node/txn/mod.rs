@@ -2,9 +2,11 @@
 //! modifies the store.
 
 pub(crate) mod deletes;
+mod duplicates;
 pub(crate) mod effort;
 pub(crate) mod evaluate;
-pub mod job;
+pub(crate) mod job;
+pub mod plan;
 pub(crate) mod program;
 pub(crate) mod range_reply;
-pub mod unread;
+pub(crate) mod unread;

@@ -1,6 +1,7 @@
-//! Flattens a transaction into a list of compares and a list of the chosen operations, then
-//! reassembles the nested response. Independent of sharding, and used for both single-shard and
-//! multi-shard transactions.
+//! The flat form of a transaction: numbered compares and operations, and the tree that says which
+//! of them run. Shards plan operations by number, and the nested response is assembled from that.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -8,19 +9,41 @@ use smallvec::SmallVec;
 use crate::error::Error;
 use crate::format::effects::Change;
 use crate::ids::ShardId;
+use crate::keys::KeyRange;
 use crate::node::cost::ReadCost;
 use crate::node::request::{
-    Compare, DeleteReply, DeleteRequest, Op, OpReply, PutReply, PutRequest, RangeRequest, TxnReply,
-    TxnRequest,
+    DeleteReply, DeleteRequest, OpReply, PutReply, PutRequest, RangeRequest, TxnReply,
 };
 use crate::node::txn::range_reply::{self, Part, settle};
 
-/// One operation of the chosen branch, with nested transactions flattened.
+/// An operation other than a nested transaction.
 #[derive(Clone, Debug)]
 pub enum FlatOp {
     Range(RangeRequest),
     Put(PutRequest),
     Delete(DeleteRequest),
+}
+
+impl FlatOp {
+    /// The keys that it reads or deletes.
+    pub fn range(&self) -> Option<&KeyRange> {
+        match self {
+            Self::Range(read) => Some(&read.range),
+            Self::Delete(delete) => Some(&delete.range),
+            Self::Put(_) => None,
+        }
+    }
+
+    /// The read whose pairs are in its response.
+    pub fn read(&self) -> Option<RangeRequest> {
+        match self {
+            Self::Range(read) => Some(read.clone()),
+            Self::Put(it) => it
+                .prev_kv
+                .then(|| RangeRequest::all(KeyRange::One(it.key.clone()))),
+            Self::Delete(it) => it.prev_kv.then(|| RangeRequest::all(it.range.clone())),
+        }
+    }
 }
 
 /// A change that a shard would make, and the operation it belongs to.
@@ -35,9 +58,9 @@ pub struct Planned {
 
 /// The planned results and changes of the operations on one shard.
 #[derive(Clone, Debug, Default)]
-pub struct Plan {
+pub struct ShardPlan {
     pub shard: ShardId,
-    /// Results, tagged by operation index.
+    /// Results, tagged by operation index. Empty ones are left out.
     pub parts: Vec<(usize, Part)>,
     /// Ordered by operation, then by key.
     pub changes: Vec<Planned>,
@@ -49,7 +72,7 @@ pub struct Plan {
     pub values: Vec<Bytes>,
 }
 
-impl Plan {
+impl ShardPlan {
     /// How many values were loaded for ranges.
     pub fn values_read(&self) -> u64 {
         let of_part = |(_, part): &(usize, Part)| match part {
@@ -60,147 +83,105 @@ impl Plan {
     }
 }
 
-/// The chosen branch, as a tree with the shape of the response.
-#[derive(Clone, Debug)]
+/// A transaction, or a nested one, by the numbers of its compares and operations.
+#[derive(Debug, Default)]
+pub struct Block {
+    pub compares: Range<usize>,
+    /// For success and for failure.
+    pub branches: [Branch; 2],
+}
+
+/// The numbers of the operations that run, ascending.
+pub type Chosen = SmallVec<[usize; 4]>;
+
+impl Block {
+    /// `failed` has the numbers of the compares that do not hold, ascending. All are evaluated
+    /// before any operation runs.
+    pub fn choose(&self, failed: &[usize], chosen: &mut Chosen) {
+        for (ops, nested) in self.branches[usize::from(self.fails(failed))].runs() {
+            chosen.extend(ops);
+            nested.inspect(|it| it.choose(failed, chosen));
+        }
+    }
+
+    fn fails(&self, failed: &[usize]) -> bool {
+        let first = failed.get(failed.partition_point(|it| *it < self.compares.start));
+        first.is_some_and(|it| self.compares.contains(it))
+    }
+
+    fn reply(&self, failed: &[usize], of_op: &mut impl FnMut(usize) -> OpReply) -> TxnReply {
+        let (succeeded, mut responses) = (!self.fails(failed), Vec::new());
+        for (ops, nested) in self.branches[usize::from(!succeeded)].runs() {
+            responses.extend(ops.map(&mut *of_op));
+            responses.extend(nested.map(|it| OpReply::Txn(it.reply(failed, of_op))));
+        }
+        TxnReply {
+            revision: 0,
+            succeeded,
+            responses,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
 pub struct Branch {
-    succeeded: bool,
-    steps: Vec<Step>,
+    /// Including those of `nested`.
+    pub ops: Range<usize>,
+    pub nested: Vec<Block>,
 }
 
-#[derive(Clone, Debug)]
-enum Step {
-    Flat(usize),
-    Txn(Branch),
-}
-
-/// Collects all compares, including nested ones, in the order [`decide`] expects their verdicts.
-pub fn compares(txn: &TxnRequest) -> Vec<Compare> {
-    fn walk(txn: &TxnRequest, out: &mut Vec<Compare>) {
-        out.extend(txn.compare.iter().cloned());
-        for op in txn.success.iter().chain(&txn.failure) {
-            if let Op::Txn(inner) = op {
-                walk(inner, out);
-            }
-        }
-    }
-    let mut out = Vec::new();
-    walk(txn, &mut out);
-    out
-}
-
-/// Chooses the branches from the verdicts on [`compares`], which are all evaluated before any
-/// operation runs.
-pub fn decide(txn: &TxnRequest, mut verdicts: impl Iterator<Item = bool>) -> (Branch, Vec<FlatOp>) {
-    let mut flat = Vec::new();
-
-    let branch = walk(txn, &mut verdicts, Some(&mut flat));
-    (branch, flat)
-}
-
-fn walk(
-    txn: &TxnRequest,
-    verdicts: &mut impl Iterator<Item = bool>,
-    mut flat: Option<&mut Vec<FlatOp>>,
-) -> Branch {
-    let mut succeeded = true;
-    for _ in &txn.compare {
-        succeeded &= verdicts.next().unwrap_or(false);
-    }
-    let mut steps = Vec::new();
-    for (ops, runs) in [(&txn.success, succeeded), (&txn.failure, !succeeded)] {
-        for op in ops {
-            let mut flat = if runs { flat.as_deref_mut() } else { None };
-            if let Op::Txn(inner) = op {
-                // Walk branches that do not run too, to consume their verdicts.
-                let branch = walk(inner, verdicts, flat);
-                if runs {
-                    steps.push(Step::Txn(branch));
-                }
-            } else if let Some(flat) = flat.as_mut()
-                && let Some(op) = flatten(op.clone())
-            {
-                steps.push(Step::Flat(flat.len()));
-                flat.push(op);
-            }
-        }
-    }
-    Branch { succeeded, steps }
-}
-
-fn flatten(op: Op) -> Option<FlatOp> {
-    match op {
-        Op::Range(request) => Some(FlatOp::Range(request)),
-        Op::Put(request) => Some(FlatOp::Put(request)),
-        Op::Delete { request, .. } => Some(FlatOp::Delete(request)),
-        Op::Txn(_) | Op::Refused(_) => None,
+impl Branch {
+    /// Each run of its own operations, with the transaction that follows.
+    pub fn runs(&self) -> impl Iterator<Item = (Range<usize>, Option<&Block>)> {
+        let mut next = self.ops.start;
+        self.nested
+            .iter()
+            .map(Some)
+            .chain([None])
+            .map(move |nested| {
+                let own = next..nested.map_or(self.ops.end, |it| it.branches[0].ops.start);
+                next = nested.map_or(own.end, |it| it.branches[1].ops.end);
+                (own, nested)
+            })
     }
 }
 
-/// Whether both branches contain only reads. As in etcd, a nested transaction counts as a write.
-pub fn is_read_only(txn: &TxnRequest) -> bool {
-    txn.success
-        .iter()
-        .chain(&txn.failure)
-        .all(|op| matches!(op, Op::Range(_)))
-}
-
-/// Whether every operation is a serializable read.
-pub fn is_serializable(txn: &TxnRequest) -> bool {
-    let serializable = |op: &Op| matches!(op, Op::Range(request) if request.serializable);
-    txn.success.iter().chain(&txn.failure).all(serializable)
-}
-
-/// Builds the response. `parts` holds all shards' results by operation. `revision` is the
-/// transaction's, or the store's if nothing changed. `first` is the first operation that wrote.
+/// Builds the response. `revision` is the transaction's, or the store's if nothing changed. `first`
+/// is the first operation that wrote.
 pub fn assemble(
-    branch: &Branch,
-    flat: &[FlatOp],
-    parts: Vec<Vec<Part>>,
+    (root, ops): (&Block, &[FlatOp]),
+    failed: &[usize],
+    plans: Vec<ShardPlan>,
     first: Option<usize>,
     revision: i64,
 ) -> TxnReply {
-    let begin = revision - i64::from(first.is_some());
-    let mut replies: Vec<Option<OpReply>> = Vec::with_capacity(flat.len());
-    for (number, (op, parts)) in flat.iter().zip(parts).enumerate() {
+    let mut parts = Vec::from_iter(plans.into_iter().flat_map(|it| it.parts));
+    parts.sort_by_key(|it| it.0);
+    let mut parts = parts.into_iter().peekable();
+    let reply = root.reply(failed, &mut |number| {
+        let parts = std::iter::from_fn(|| Some(parts.next_if(|it| it.0 == number)?.1));
         // An operation's header has the new revision only if it or an earlier operation wrote.
-        let before = first.is_some_and(|op| op < number);
-        let so_far = first.is_some_and(|op| op <= number);
-        let at = |changed: bool| begin + i64::from(changed);
-        replies.push(Some(match op {
+        let at = revision - i64::from(first.is_some_and(|op| number < op));
+        match &ops[number] {
             FlatOp::Range(request) => {
                 let (kvs, count) = range_reply::gather(parts, revision);
-                OpReply::Range(range_reply::finish(request, kvs, count, at(before)))
+                OpReply::Range(range_reply::finish(request, kvs, count, at))
             }
-            FlatOp::Put(_) => OpReply::Put(put_reply(parts, at(so_far), revision)),
-            FlatOp::Delete(_) => OpReply::Delete(delete_reply(parts, at(so_far), revision)),
-        }));
-    }
-    let mut reply = shape(branch, &mut replies);
-    reply.revision = revision;
-    reply
-}
-
-fn shape(branch: &Branch, replies: &mut [Option<OpReply>]) -> TxnReply {
-    let take = |step: &Step, replies: &mut [Option<OpReply>]| match step {
-        Step::Flat(number) => replies[*number].take(),
-        Step::Txn(inner) => Some(OpReply::Txn(shape(inner, replies))),
-    };
-    let responses = branch
-        .steps
-        .iter()
-        .filter_map(|step| take(step, replies))
-        .collect();
-    TxnReply {
-        revision: 0,
-        succeeded: branch.succeeded,
-        responses,
-    }
+            FlatOp::Put(_) => OpReply::Put(put_reply(parts, at, revision)),
+            FlatOp::Delete(_) => OpReply::Delete(delete_reply(parts, at, revision)),
+        }
+    });
+    assert!(
+        parts.next().is_none(),
+        "shards plan only the operations that run"
+    );
+    TxnReply { revision, ..reply }
 }
 
 /// Builds a put response from its shard's result.
-fn put_reply(parts: Vec<Part>, revision: i64, pending: i64) -> PutReply {
-    let prev = parts.into_iter().find_map(|part| match part {
-        Part::Put { prev } => prev,
+fn put_reply(mut parts: impl Iterator<Item = Part>, revision: i64, pending: i64) -> PutReply {
+    let prev = parts.find_map(|part| match part {
+        Part::Put { prev } => Some(prev),
         Part::Range { .. } | Part::Delete { .. } => None,
     });
     PutReply {
@@ -210,7 +191,7 @@ fn put_reply(parts: Vec<Part>, revision: i64, pending: i64) -> PutReply {
 }
 
 /// Builds a delete response from the shards' results.
-fn delete_reply(parts: Vec<Part>, revision: i64, pending: i64) -> DeleteReply {
+fn delete_reply(parts: impl Iterator<Item = Part>, revision: i64, pending: i64) -> DeleteReply {
     let mut reply = DeleteReply {
         revision,
         ..DeleteReply::default()
@@ -229,7 +210,7 @@ fn delete_reply(parts: Vec<Part>, revision: i64, pending: i64) -> DeleteReply {
 
 /// Assigns sub-revisions across all shards in etcd's order: by operation, then by key within a
 /// delete.
-pub fn number(plans: &mut [Plan]) {
+pub fn number(plans: &mut [ShardPlan]) {
     let mut all: SmallVec<[_; 8]> = plans
         .iter_mut()
         .flat_map(|plan| &mut plan.changes)
@@ -240,19 +221,10 @@ pub fn number(plans: &mut [Plan]) {
     }
 }
 
-/// Groups results by operation index.
-pub fn group_parts(ops: usize, parts: impl Iterator<Item = (usize, Part)>) -> Vec<Vec<Part>> {
-    let mut grouped: Vec<Vec<Part>> = (0..ops).map(|_| Vec::new()).collect();
-    for (op, part) in parts {
-        grouped[op].push(part);
-    }
-    grouped
-}
-
 /// Checks the read revisions in a write transaction against the state before it, as etcd does.
 /// Returns the index and error of the first rejected operation.
-pub(crate) fn check_revisions(
-    flat: &[FlatOp],
+pub(crate) fn check_revisions<'a>(
+    mut ops: impl Iterator<Item = (usize, &'a FlatOp)>,
     current: i64,
     compacted: i64,
 ) -> Option<(usize, Error)> {
@@ -263,6 +235,5 @@ pub(crate) fn check_revisions(
         }
         FlatOp::Range(_) | FlatOp::Put(_) | FlatOp::Delete(_) => None,
     };
-    let mut numbered = flat.iter().enumerate();
-    numbered.find_map(|(number, op)| Some((number, refusal(op)?)))
+    ops.find_map(|(number, op)| Some((number, refusal(op)?)))
 }

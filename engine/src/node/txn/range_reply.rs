@@ -28,8 +28,8 @@ pub enum Part {
         count: i64,
     },
     Put {
-        /// The previous pair, if it existed and was requested.
-        prev: Option<KeyValue>,
+        /// The previous pair, which was requested.
+        prev: KeyValue,
     },
     Delete {
         /// The deleted pairs in key order, if requested.
@@ -51,7 +51,7 @@ pub fn settle(mut kv: KeyValue, revision: i64) -> KeyValue {
 }
 
 /// Merges the shards' pairs in key order and sums their counts.
-pub fn gather(parts: Vec<Part>, pending: i64) -> (Vec<KeyValue>, i64) {
+pub fn gather(parts: impl Iterator<Item = Part>, pending: i64) -> (Vec<KeyValue>, i64) {
     let mut kvs = Vec::new();
     let mut total = 0;
     for part in parts {

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use crate::event::KeyValue;
 use crate::ids::ShardId;
 use crate::node::request::ReadStrategy;
-use crate::node::txn::program::{FlatOp, Plan};
+use crate::node::txn::program::{FlatOp, ShardPlan};
 use crate::node::txn::range_reply::{self, Part};
 
 /// Keeps the unread pairs that the response may hold, and returns them as `Work::Values` takes
 /// them.
-pub fn choose(ops: &[FlatOp], plans: &mut [Plan]) -> Vec<(ShardId, Bytes, i64)> {
+pub fn choose(ops: &[FlatOp], plans: &mut [ShardPlan]) -> Vec<(ShardId, Bytes, i64)> {
     let mut all = Vec::new();
     for (at, plan) in plans.iter_mut().enumerate() {
         for place in std::mem::take(&mut plan.unread) {
@@ -38,7 +38,7 @@ pub fn choose(ops: &[FlatOp], plans: &mut [Plan]) -> Vec<(ShardId, Bytes, i64)> 
 }
 
 /// Completes `plans` with what the same shards have `read`.
-pub fn fill(plans: &mut [Plan], read: Vec<Plan>) {
+pub fn fill(plans: &mut [ShardPlan], read: Vec<ShardPlan>) {
     for (plan, read) in plans.iter_mut().zip(read) {
         assert_eq!(
             (plan.shard, plan.unread.len()),
@@ -53,7 +53,7 @@ pub fn fill(plans: &mut [Plan], read: Vec<Plan>) {
     }
 }
 
-fn pair(plan: &mut Plan, (part, at): (usize, usize)) -> &mut KeyValue {
+fn pair(plan: &mut ShardPlan, (part, at): (usize, usize)) -> &mut KeyValue {
     match &mut plan.parts[part].1 {
         Part::Range { kvs, .. } => &mut kvs[at],
         Part::Put { .. } | Part::Delete { .. } => unreachable!("only ranges leave values unread"),

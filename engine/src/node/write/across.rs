@@ -7,27 +7,28 @@ use futures::future::try_join_all;
 use crate::env::Env;
 use crate::error::Error;
 use crate::ids::{CoreId, ShardId};
+use crate::keys::KeyRange;
 use crate::node::claims::{Footprint, Resource};
 use crate::node::cost::ReadCost;
 use crate::node::message::{EvaluateStep, Message, ReleaseClaim, Request, Responder, RunTxn};
 use crate::node::route::{ShardList, shard_of};
 use crate::node::shards::ByCore;
 use crate::node::txn::job::{Evaluated, Halt, Job, Terms, Work};
-use crate::node::txn::program::Plan;
+use crate::node::txn::program::ShardPlan;
 use crate::node::write::commit::{Mandate, stage_sent};
 use crate::node::write::participant::Participant;
-use crate::node::write::steps::{Prepared, plans_of, respond};
+use crate::node::write::steps::{Prepared, conclude, plans_of, respond};
 
 /// Runs a transaction. It may be canceled at any point: it has then happened whole or not at all.
 pub(crate) async fn serve<E: Env>(own: &Participant<E>, txn: &RunTxn, responder: Responder) {
     let context = &own.shards.context;
     let ended = async {
-        let mandate = Mandate::begin(context, txn.request.stamp)?;
-        let claimed = Claimed::new(own, &txn.shards, Footprint::of_txn(&txn.request));
-        let prepared = Prepared::new(context, txn, async |job| claimed.step(job).await).await?;
-        prepared.commit(context, mandate)
+        let mandate = Mandate::begin(context, txn.stamp)?;
+        let claimed = Claimed::new(own, &txn.shards, txn.plan.footprint());
+        let prepared = Prepared::new(context, txn, async |job| claimed.step(job).await).await;
+        conclude(context, txn, mandate, prepared)
     };
-    respond::<E>(context, responder, ended.await);
+    respond(&own.shards, responder, ended.await);
 }
 
 /// A write's claims. Dropping them has each core stage the parts that it was sent meanwhile.
@@ -50,7 +51,7 @@ impl<'a, E: Env> Claimed<'a, E> {
             .map(|it| (it.0, Footprint::default()))
             .collect();
         for claimed in footprint.0 {
-            if let Resource::Key(key) = &claimed.0 {
+            if let Resource::Keys(KeyRange::One(key)) = &claimed.0 {
                 let owner = own.shards.owner(shard_of(key, context.shards));
                 if let Ok(at) = cores.binary_search_by_key(&owner, |it| it.0) {
                     claims[at].1.0.push(claimed);
@@ -66,14 +67,15 @@ impl<'a, E: Env> Claimed<'a, E> {
     }
 
     /// Plans a write of the node's own, which has no compares and asks for no permit.
-    pub async fn plan(&self, work: Work, budget: ReadCost) -> Result<Vec<Plan>, Error> {
+    pub async fn plan(&self, work: Work, budget: ReadCost) -> Result<Vec<ShardPlan>, Error> {
         let terms = Terms {
             budget,
+            shard_budget: budget,
             ..Terms::default()
         };
-        let job = Arc::new(Job::new(work, terms, self.own.shards.context.shards));
+        let job = Arc::new(Job { work, terms });
         match self.step(&job).await {
-            Ok(found) => plans_of(&self.own.shards.context, job.program().1, found),
+            Ok(found) => plans_of(&self.own.shards.context, &job.work, found),
             Err(Halt::Failed(error)) => Err(error),
             Err(_) => Err(Error::RequestTooLarge),
         }

@@ -8,7 +8,7 @@ use crate::node::shard::admission::{admit_to_node, planned_bytes};
 use crate::node::shard::head;
 use crate::node::shards::Shards;
 use crate::node::shared::writes::SentPart;
-use crate::node::txn::program::{self, Plan};
+use crate::node::txn::program::{self, ShardPlan};
 
 /// Under which leadership and accounts a write began. Its plans are good under no others.
 #[derive(Clone, Copy)]
@@ -46,7 +46,7 @@ impl Parts {
     ///
     /// # Errors
     /// The node does not admit them.
-    pub fn of(context: &CoreContext, plans: &mut [Plan]) -> Result<Self, Error> {
+    pub fn of(context: &CoreContext, plans: &mut [ShardPlan]) -> Result<Self, Error> {
         admit_to_node(context, plans.iter().map(planned_bytes).sum())?;
         program::number(plans);
         let (mut parts, mut count) = (Vec::new(), 0);
@@ -64,6 +64,7 @@ impl Parts {
                 parts.push((context.layout.owner(plan.shard), part));
                 count += cut.parts;
             }
+            assert!(changes.next().is_none(), "every change is in a part");
         }
         Ok(Self { parts, count })
     }
@@ -96,6 +97,7 @@ impl Parts {
         take: impl FnOnce(u32) -> Option<i64>,
     ) -> Option<i64> {
         for (_, part) in &mut self.parts {
+            assert!(part.part < self.count, "a revision waits for all its parts");
             part.parts = self.count;
         }
         context.writes.parts.send(self.parts, || take(self.count))
@@ -105,7 +107,16 @@ impl Parts {
 /// Stages all parts that were sent to this core.
 pub(super) fn stage_sent<E: Env>(shards: &Shards<E>) {
     let context = &shards.context;
-    for (revision, part) in context.writes.parts.take(context.core, |_, _| true) {
+    let sent = context.writes.parts.take(context.core, |_, _| true);
+    assert!(
+        sent.is_sorted_by_key(|(revision, it)| (*revision, it.part)),
+        "parts arrive in order"
+    );
+    for (revision, part) in sent {
+        assert!(
+            revision > context.order.settled(),
+            "no revision settles without a part"
+        );
         shards.own(part.shard).stage_part(revision, part);
     }
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
+use smallvec::SmallVec;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::ids::ShardId;
+use crate::ids::{ShardId, ShardMask};
 use crate::keys::KeyRange;
 use crate::mvcc::PageId;
 use crate::node::counts;
@@ -21,16 +22,19 @@ use crate::node::txn::program::FlatOp;
 pub(super) struct Evaluator<'a, E: Env> {
     shards: &'a Shards<E>,
     ids: &'a [ShardId],
+    /// Whether the keys that the write may put are in the directories already.
+    is_listed: bool,
     /// Of the shards that have lacked pages.
     attempts: BTreeMap<ShardId, Attempts>,
     missing: Vec<(ShardId, Vec<PageId>)>,
 }
 
 impl<'a, E: Env> Evaluator<'a, E> {
-    pub fn new(shards: &'a Shards<E>, ids: &'a [ShardId]) -> Self {
+    pub fn new(shards: &'a Shards<E>, ids: &'a [ShardId], is_listed: bool) -> Self {
         Self {
             shards,
             ids,
+            is_listed,
             attempts: BTreeMap::new(),
             missing: Vec::new(),
         }
@@ -39,10 +43,11 @@ impl<'a, E: Env> Evaluator<'a, E> {
     /// After [`Halt::Missing`], call [`Evaluator::load`] and try again.
     pub fn run(&mut self, job: &Job) -> Result<Vec<Evaluated>, Halt> {
         let (mut all, mut heavy) = (Vec::with_capacity(self.ids.len()), None);
+        let holders = Holders::of(self.shards, &job.work, self.is_listed);
         for id in self.ids {
             let mut fresh = Attempts::default();
             let attempts = self.attempts.get_mut(id).unwrap_or(&mut fresh);
-            match evaluate(self.shards.own(*id), job, attempts) {
+            match evaluate(self.shards.own(*id), job, &holders, attempts) {
                 Ok(evaluated) => all.push(evaluated),
                 Err(Stop::Missing(pages)) => {
                     self.attempts.entry(*id).or_insert(fresh);
@@ -74,17 +79,64 @@ impl<'a, E: Env> Evaluator<'a, E> {
     }
 }
 
+/// The shards that may have keys in each span of a transaction, by the number of its compare or
+/// operation. For this core's shards, that holds until the turn ends.
+#[derive(Default)]
+struct Holders {
+    compares: SmallVec<[ShardMask; 4]>,
+    ops: SmallVec<[ShardMask; 4]>,
+}
+
+impl Holders {
+    fn of<E: Env>(shards: &Shards<E>, work: &Work, is_listed: bool) -> Self {
+        let txn = match work {
+            Work::Plan { txn, .. } if txn.span_count > 0 => txn,
+            _ => return Self::default(),
+        };
+        let of_span = |range: &KeyRange| match range {
+            KeyRange::One(_) => ShardMask::ALL,
+            _ => shards.mask(range),
+        };
+        // An operation also sees the keys that earlier ones put.
+        let mut put = ShardMask::default();
+        let of_op = |(op, owner): (&FlatOp, &Option<ShardId>)| {
+            if let (FlatOp::Put(_), Some(shard)) = (op, owner)
+                && !is_listed
+            {
+                put.0 |= ShardMask::of(*shard).0;
+            }
+            op.range()
+                .map(of_span)
+                .into_iter()
+                .chain([put])
+                .collect::<ShardMask>()
+        };
+        Self {
+            compares: txn.compares.iter().map(|it| of_span(&it.range)).collect(),
+            ops: txn.ops.iter().zip(&txn.op_owners).map(of_op).collect(),
+        }
+    }
+}
+
 fn evaluate<E: Env>(
     shard: &Shard<E>,
     job: &Job,
+    holders: &Holders,
     attempts: &mut Attempts,
 ) -> Result<Evaluated, Stop> {
     let (context, store, terms) = (&shard.context, shard.store.borrow(), job.terms);
     let previous = context.watchers.interest_of_any() == Interest::Previous;
-    let evaluation = || Evaluation::new(&store, shard.id, context.shards, previous, terms.budget);
-    let verdicts = match job.program().0 {
-        [] => Vec::new(),
-        compares => evaluation().compare(compares, attempts)?,
+    let evaluation = || Evaluation::new(&store, shard.id, previous, terms.shard_budget);
+    let concerns = |owners: &[Option<ShardId>], masks: &[ShardMask], at: usize| match owners[at] {
+        Some(owner) => owner == shard.id,
+        None => masks[at].has(shard.id),
+    };
+    let verdicts = match &job.work {
+        Work::Plan { txn, is_guess, .. } if *is_guess && !txn.compares.is_empty() => {
+            let is_own = |at| concerns(&txn.compare_owners, &holders.compares, at);
+            evaluation().compare(&txn.compares, is_own, attempts)?
+        }
+        _ => Vec::new(),
     };
     if verdicts.contains(&Verdict::Fails) {
         return Ok(Evaluated {
@@ -93,11 +145,16 @@ fn evaluate<E: Env>(
         });
     }
     let plan = match &job.work {
-        Work::Plan(_, ops) => admit_deletes(shard, ops).and_then(|()| {
-            evaluation()
-                .deferring_values(terms.defers_values)
-                .plan(ops, &job.owners)
-        }),
+        Work::Plan { txn, .. } => {
+            let (owners, masks) = (&txn.op_owners[..], &holders.ops[..]);
+            let own: SmallVec<[_; 8]> = job
+                .work
+                .ops()
+                .filter(|op| concerns(owners, masks, op.0))
+                .collect();
+            let evaluation = evaluation().deferring_values(terms.defers_values);
+            admit_deletes(shard, &own).and_then(|()| evaluation.plan(own.iter().copied()))
+        }
         Work::Values(pairs) => evaluation().values(pairs),
         Work::Revoke(lease) => evaluation().plan_revoke(*lease),
     };
@@ -114,22 +171,25 @@ fn evaluate<E: Env>(
 }
 
 /// Refuses deletes that could exhaust the memory, before their plan does.
-fn admit_deletes<E: Env>(shard: &Shard<E>, ops: &[FlatOp]) -> Result<(), Stop> {
+fn admit_deletes<E: Env>(shard: &Shard<E>, ops: &[(usize, &FlatOp)]) -> Result<(), Stop> {
     let (context, index, mut keys) = (&shard.context, &shard.store.borrow().index, 0);
-    for (number, op) in ops.iter().enumerate() {
-        let FlatOp::Delete(delete) = op else { continue };
-        if !matches!(delete.range, KeyRange::One(_)) {
-            keys = index
-                .stats()
-                .live_keys
-                .min(keys + index.count(&delete.range, HEAD));
-        }
+    let admit = |keys: u64| {
         // The other shards have about as many.
         let all = keys.saturating_sub(1) * u64::from(context.shards);
-        let admitted = context
+        context
             .index_memory
-            .admit_deletes(all, index.mean_key_bytes());
-        admitted.map_err(|error| Stop::Refused(number, error))?;
+            .admit_deletes(all, index.mean_key_bytes())
+    };
+    for (number, op) in ops {
+        let FlatOp::Delete(delete) = op else { continue };
+        let live = index.stats().live_keys;
+        if admit(live).is_ok() {
+            break;
+        }
+        if !matches!(delete.range, KeyRange::One(_)) {
+            keys = live.min(keys + index.count(&delete.range, HEAD));
+        }
+        admit(keys).map_err(|error| Stop::Refused(*number, error))?;
     }
     Ok(())
 }

@@ -6,37 +6,43 @@ use std::rc::Rc;
 use futures::FutureExt;
 
 use crate::env::Env;
-use crate::node::claims::Footprint;
 use crate::node::message::{Responder, RunTxn};
 use crate::node::shards::Shards;
 use crate::node::task::start;
 use crate::node::txn::job::Halt;
 use crate::node::write::commit::{Mandate, stage_sent};
 use crate::node::write::evaluate::Evaluator;
-use crate::node::write::steps::{Committed, Prepared, respond};
+use crate::node::write::steps::{Committed, Prepared, conclude, respond};
+
+/// After so many loads a write keeps a claim, so that others cannot outdate its pages forever.
+const UNCLAIMED_LOADS_MAX: usize = 16;
 
 pub(crate) fn serve<E: Env>(shards: Rc<Shards<E>>, txn: RunTxn, responder: Responder) {
     start::<E>(async move {
         let ended = run(&shards, &txn).await;
-        respond::<E>(&shards.context, responder, ended);
+        respond(&shards, responder, ended);
     });
 }
 
 async fn run<E: Env>(shards: &Shards<E>, txn: &RunTxn) -> Result<Committed, Halt> {
     let context = &shards.context;
-    let mut evaluator = Evaluator::new(shards, &txn.shards);
+    let mut evaluator = Evaluator::new(shards, &txn.shards, false);
+    let (mut claim, mut loads) = (None, 0);
     loop {
-        let mandate = Mandate::begin(context, txn.request.stamp)?;
-        let claim = context
-            .claims
-            .claim_if_taken(|| Footprint::of_txn(&txn.request));
+        let mandate = Mandate::begin(context, txn.stamp)?;
+        if loads < UNCLAIMED_LOADS_MAX {
+            claim = context.claims.claim_if_taken(|| txn.plan.footprint());
+        } else if claim.is_none() {
+            claim = Some(context.claims.claim(txn.plan.footprint()));
+        }
         if let Some(claim) = &claim {
             claim.granted().await?;
         }
         match attempt(shards, txn, &mut evaluator, mandate) {
-            Err(Halt::Missing) => drop(claim),
+            Err(Halt::Missing) => loads += 1,
             ended => return ended,
         }
+        drop(claim.take_if(|_| loads <= UNCLAIMED_LOADS_MAX));
         evaluator.load().await?;
     }
 }
@@ -48,12 +54,12 @@ fn attempt<E: Env>(
     mandate: Mandate,
 ) -> Result<Committed, Halt> {
     let prepared = Prepared::new(&shards.context, txn, async |job| evaluator.run(job));
-    let prepared = prepared.now_or_never().expect("no step waits")?;
-    let created: Vec<_> = prepared.created().collect();
+    let prepared = prepared.now_or_never().expect("no step waits");
+    let created: Vec<_> = prepared.iter().flat_map(Prepared::created).collect();
     for (shard, key) in &created {
         shards.own(*shard).store.borrow_mut().index.list(key);
     }
-    let committed = prepared.commit(&shards.context, mandate);
+    let committed = conclude(&shards.context, txn, mandate, prepared);
     stage_sent(shards);
     for (shard, key) in &created {
         shards.own(*shard).store.borrow_mut().index.unlist(key);

@@ -10,11 +10,12 @@ use bytes::Bytes;
 use crate::env::Env;
 use crate::error::Error;
 use crate::ids::ShardId;
+use crate::keys::KeyRange;
 use crate::node::claims::{Access, Claim, Resource};
 use crate::node::message::EvaluateStep;
 use crate::node::route::shard_of;
 use crate::node::shards::Shards;
-use crate::node::txn::job::{Evaluated, Halt};
+use crate::node::txn::job::{Evaluated, Halt, Work};
 use crate::node::write::commit::stage_sent;
 use crate::node::write::evaluate::Evaluator;
 
@@ -57,13 +58,31 @@ impl<E: Env> Participant<E> {
             .get(&step.write)
             .map(|it| it.claim.granted());
         granted.ok_or(Error::Stopped)?.await?;
-        let mut evaluator = Evaluator::new(&self.shards, &step.shards);
-        loop {
+        let mut evaluator = Evaluator::new(&self.shards, &step.shards, true);
+        // Under the claim, what it has loaded stays current. A canceled write loads no more.
+        while self.held.borrow().contains_key(&step.write) {
             match evaluator.run(&step.job) {
                 Err(Halt::Missing) => evaluator.load().await?,
-                done => return done,
+                Err(halt) => return Err(halt),
+                Ok(found) => {
+                    debug_assert!(
+                        self.covers(step, &found),
+                        "a write changes what it has claimed"
+                    );
+                    return Ok(found);
+                }
             }
         }
+        Err(Error::Stopped.into())
+    }
+
+    /// A revoke may find more keys than it has claimed, and then begins again.
+    fn covers(&self, step: &EvaluateStep, found: &[Evaluated]) -> bool {
+        let claim = &self.held.borrow()[&step.write].claim;
+        let plans = found.iter().flat_map(|it| &it.plan).flatten();
+        let mut changes = plans.flat_map(|plan| &plan.changes);
+        matches!(step.job.work, Work::Revoke(_))
+            || changes.all(|it| claim.may_write(&it.change.key))
     }
 
     /// Stages the parts of `write`, if it has any here, and lets those behind it go on.
@@ -81,14 +100,15 @@ impl<E: Env> Participant<E> {
         for (write, footprint) in context.writes.claims.take(context.core, |_, _| true) {
             let mut listed = Vec::new();
             for claimed in &footprint.0 {
-                if let (Resource::Key(key), Access::Write) = claimed {
+                if let (Resource::Keys(KeyRange::One(key)), Access::Write) = claimed {
                     let shard = shard_of(key, context.shards);
                     self.shards.own(shard).store.borrow_mut().index.list(key);
                     listed.push((shard, key.clone()));
                 }
             }
             let claim = context.claims.claim(footprint);
-            self.held.borrow_mut().insert(write, Held { claim, listed });
+            let former = self.held.borrow_mut().insert(write, Held { claim, listed });
+            assert!(former.is_none(), "a write has one claim on a core");
         }
     }
 }

@@ -1,21 +1,20 @@
 //! A transaction from its compares to its response, wherever its shards evaluate it.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::env::Env;
 use crate::error::{Error, check_response_size};
-use crate::ids::ShardId;
-use crate::keys::KeyRange;
+use crate::ids::{ShardId, ShardMask};
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::message::{Reply, Responder, RunTxn, Written};
 use crate::node::request::TxnReply;
-use crate::node::txn::evaluate::conclude;
+use crate::node::shards::Shards;
+use crate::node::txn::evaluate;
 use crate::node::txn::job::{Evaluated, Halt, Job, Work};
-use crate::node::txn::program::{self, Branch, FlatOp, Plan};
+use crate::node::txn::program::{self, ShardPlan};
 use crate::node::txn::unread;
 use crate::node::write::commit::{Mandate, Parts};
 
@@ -23,54 +22,58 @@ use crate::node::write::commit::{Mandate, Parts};
 const TAKE_TRIES: usize = 16;
 
 /// A transaction that its shards have evaluated.
-pub(super) struct Prepared<'a> {
-    txn: &'a RunTxn,
-    branch: Branch,
-    job: Arc<Job>,
-    plans: Vec<Plan>,
+pub(super) struct Prepared {
+    /// The numbers of the compares that do not hold.
+    failed: Vec<usize>,
+    plans: Vec<ShardPlan>,
 }
 
 /// The response, and whether anything has changed.
 pub(super) type Committed = (Box<TxnReply>, bool);
 
-impl<'a> Prepared<'a> {
+impl Prepared {
     /// Takes one step if all compares hold, another if not, and one for deferred values.
     pub async fn new(
         context: &CoreContext,
-        txn: &'a RunTxn,
+        txn: &RunTxn,
         mut step: impl AsyncFnMut(&Arc<Job>) -> Result<Vec<Evaluated>, Halt>,
     ) -> Result<Self, Halt> {
-        let job_of = |work| Arc::new(Job::new(work, txn.terms, context.shards));
-        let (mut branch, ops) = program::decide(&txn.request, std::iter::repeat(true));
-        let mut job = job_of(Work::Plan(program::compares(&txn.request), ops));
+        let (plan, terms) = (&txn.plan, txn.terms);
+        let job_of = |work| Arc::new(Job { work, terms });
+        let mut job = job_of(Work::of_txn(plan.clone(), None));
         let mut found = step(&job).await?;
-        let compares = job.program().0.iter().enumerate();
-        let verdicts =
-            compares.map(|(at, it)| conclude(it, found.iter().map(|it| it.verdicts[at])));
-        if verdicts.clone().any(|holds| !holds) || found.iter().any(|it| it.plan.is_none()) {
-            let ops;
-            (branch, ops) = program::decide(&txn.request, verdicts);
-            job = job_of(Work::Plan(Vec::new(), ops));
-            found = match job.program().1 {
-                [] => Vec::new(),
-                _ => step(&job).await?,
+        let holds = |at: usize| {
+            evaluate::conclude(&plan.compares[at], found.iter().map(|it| it.verdicts[at]))
+        };
+        let failed = Vec::from_iter((0..plan.compares.len()).filter(|at| !holds(*at)));
+        if !failed.is_empty() || found.iter().any(|it| it.plan.is_none()) {
+            job = job_of(Work::of_txn(plan.clone(), Some(&failed)));
+            found = match job.work.ops().next() {
+                None => Vec::new(),
+                Some(_) => step(&job).await?,
             };
         }
-        let ops = job.program().1;
-        let mut plans = plans_of(context, ops, found)?;
-        check_cost(plans.iter(), txn.terms.budget)?;
-        let wanted = unread::choose(ops, &mut plans);
+        let mut plans = match plans_of(context, &job.work, found) {
+            // A grant takes no claim, so one core may have missed a lease that was granted before
+            // the keys that another has seen. By now all claims are held.
+            Err(Error::LeaseNotFound) if txn.shards.len() > 1 => {
+                job = job_of(Work::of_txn(plan.clone(), Some(&failed)));
+                plans_of(context, &job.work, step(&job).await?)?
+            }
+            plans => plans?,
+        };
+        check_cost(plans.iter(), terms.budget)?;
+        let wanted = unread::choose(&plan.ops, &mut plans);
         if !wanted.is_empty() {
-            let values = plans_of(context, ops, step(&job_of(Work::Values(wanted))).await?)?;
-            check_cost(plans.iter().chain(&values), txn.terms.budget)?;
+            let values = plans_of(
+                context,
+                &job.work,
+                step(&job_of(Work::Values(wanted))).await?,
+            )?;
+            check_cost(plans.iter().chain(&values), terms.budget)?;
             unread::fill(&mut plans, values);
         }
-        Ok(Self {
-            txn,
-            branch,
-            job,
-            plans,
-        })
+        Ok(Self { failed, plans })
     }
 
     /// The keys that it creates.
@@ -82,57 +85,68 @@ impl<'a> Prepared<'a> {
         })
     }
 
-    /// Takes a revision if anything changes. The caller has to get the parts staged.
-    pub fn commit(mut self, context: &CoreContext, mandate: Mandate) -> Result<Committed, Halt> {
-        mandate.check(context)?;
-        let (order, txn) = (&context.order, self.txn);
+    fn commit(mut self, context: &CoreContext, txn: &RunTxn) -> Result<Committed, Halt> {
         let firsts = self.plans.iter().filter_map(|plan| plan.changes.first());
         let first_change = firsts.map(|planned| planned.op).min();
-        let spans = spans_to_recheck(context, txn);
-        // A key is listed before its revision is taken, so this sees all up to `last`.
-        let checked_last = || {
-            let (last, masks) = (
-                order.last(),
-                spans.iter().map(|it| context.directories.holders(it)),
-            );
-            let mut holders = masks.flat_map(|mask| mask.among(context.shards));
-            holders
-                .all(|shard| txn.shards.binary_search(&shard).is_ok())
-                .then_some(last)
-        };
         let revision = match first_change {
-            None => checked_last(),
-            Some(_) if spans.is_empty() => Some(Parts::of(context, &mut self.plans)?.send(context)),
+            None => checked_last(context, txn),
+            Some(_) if !may_be_outrun(context, txn) => {
+                Some(Parts::of(context, &mut self.plans)?.send(context))
+            }
             Some(_) => Parts::of(context, &mut self.plans)?.send_with(context, |parts| {
-                let mut tries = (0..TAKE_TRIES).map_while(|_| checked_last());
-                tries.find_map(|last| order.take_after(last, parts))
+                let mut tries = (0..TAKE_TRIES).map_while(|_| checked_last(context, txn));
+                tries.find_map(|last| context.order.take_after(last, parts))
             }),
         };
-        let (revision, ops) = (revision.ok_or(Halt::Outrun)?, self.job.program().1);
-        let parts = program::group_parts(ops.len(), self.plans.into_iter().flat_map(|it| it.parts));
-        let reply = program::assemble(&self.branch, ops, parts, first_change, revision);
+        let (revision, flat) = (
+            revision.ok_or(Halt::Outrun)?,
+            (&txn.plan.root, &txn.plan.ops[..]),
+        );
+        let reply = program::assemble(flat, &self.failed, self.plans, first_change, revision);
         Ok((Box::new(reply), first_change.is_some()))
     }
 }
 
-/// The ranges in which a shard that takes no part could gain a key.
-fn spans_to_recheck(context: &CoreContext, txn: &RunTxn) -> Vec<KeyRange> {
-    let mut spans = Vec::new();
-    if txn.shards.len() < usize::from(context.shards) {
-        txn.request
-            .each_range(&mut |range| spans.extend(range.end().map(|_| range.clone())));
+/// Ends an attempt, and takes a revision if anything changes. A refusal stands only if a response
+/// would. The caller still has its claims, and has to get the parts staged.
+pub(super) fn conclude(
+    context: &CoreContext,
+    txn: &RunTxn,
+    mandate: Mandate,
+    prepared: Result<Prepared, Halt>,
+) -> Result<Committed, Halt> {
+    mandate.check(context)?;
+    match prepared.and_then(|it| it.commit(context, txn)) {
+        Err(Halt::Failed(_)) if checked_last(context, txn).is_none() => Err(Halt::Outrun),
+        ended => ended,
     }
-    spans
 }
 
-/// The shards' plans for `ops`. As in etcd, the error of the first failing operation wins.
+/// Whether a shard that takes no part could gain a key in one of its ranges.
+fn may_be_outrun(context: &CoreContext, txn: &RunTxn) -> bool {
+    txn.plan.span_count > 0 && txn.shards.len() < usize::from(context.shards)
+}
+
+/// The last revision, unless such a shard has gained one. A key is listed before its revision is
+/// taken, so this sees all up to that revision.
+fn checked_last(context: &CoreContext, txn: &RunTxn) -> Option<i64> {
+    let last = context.order.last();
+    let is_outrun = may_be_outrun(context, txn) && {
+        let masks = txn.plan.spans().map(|it| context.directories.holders(it));
+        let mut holders = ShardMask::from_iter(masks).among(context.shards);
+        holders.any(|shard| txn.shards.binary_search(&shard).is_err())
+    };
+    (!is_outrun).then_some(last)
+}
+
+/// The shards' plans for `work`. As in etcd, the error of the first failing operation wins.
 pub(super) fn plans_of(
     context: &CoreContext,
-    ops: &[FlatOp],
+    work: &Work,
     found: Vec<Evaluated>,
-) -> Result<Vec<Plan>, Error> {
+) -> Result<Vec<ShardPlan>, Error> {
     let order = &context.order;
-    let mut refusal = program::check_revisions(ops, order.last(), order.oldest_readable());
+    let mut refusal = program::check_revisions(work.ops(), order.last(), order.oldest_readable());
     let mut plans = Vec::with_capacity(found.len());
     for evaluated in found {
         match evaluated.plan.expect("the branch is known") {
@@ -143,7 +157,10 @@ pub(super) fn plans_of(
     refusal.map_or(Ok(plans), |(_, error)| Err(error))
 }
 
-fn check_cost<'a>(plans: impl Iterator<Item = &'a Plan>, budget: ReadCost) -> Result<(), Halt> {
+fn check_cost<'a>(
+    plans: impl Iterator<Item = &'a ShardPlan>,
+    budget: ReadCost,
+) -> Result<(), Halt> {
     let cost: ReadCost = plans.map(|plan| plan.response_cost).sum();
     check_response_size(cost.bytes())?;
     match cost > budget {
@@ -154,16 +171,17 @@ fn check_cost<'a>(plans: impl Iterator<Item = &'a Plan>, budget: ReadCost) -> Re
 
 /// Responds as rule 4 allows. Call it in the turn of the commit.
 pub(super) fn respond<E: Env>(
-    context: &Rc<CoreContext>,
+    shards: &Shards<E>,
     responder: Responder,
     ended: Result<Committed, Halt>,
 ) {
+    let (context, confirmation) = (&shards.context, &shards.confirmation);
     match ended {
         Ok((reply, true)) => {
             context.respond_at(reply.revision, responder, Written::Ok(reply).erase())
         }
         Ok((reply, false)) => {
-            context.respond_unchanged::<E>(reply.revision, responder, Written::Ok(reply).erase())
+            confirmation.respond_unchanged(reply.revision, responder, Written::Ok(reply).erase())
         }
         Err(halt) => context.respond(responder, Ok(Written::Err(halt).erase())),
     }

@@ -69,11 +69,10 @@ fn empty_op_and_raw_range_end_are_preserved() {
     };
     let txn = txn(request);
     assert!(matches!(txn.success[0], Op::Refused(Error::KeyNotFound)));
-    let Op::Delete { request, raw_end } = &txn.success[1] else {
+    let Op::Delete(request) = &txn.success[1] else {
         panic!("{:?}", txn.success[1]);
     };
     assert_eq!(request.range, KeyRange::From("a".into()));
-    assert_eq!(raw_end.as_ref(), [0]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 
-use super::{is_read_only, of};
+use super::{is_plain_txn, is_read_only, of};
 use crate::grpc::{Cost, Method};
 
 fn range(key: &str, end: &str) -> pb::RangeRequest {
@@ -146,4 +146,46 @@ fn only_txn_of_ranges_is_read_only() {
     }
     // One operation with a range and then a put decodes as the put.
     assert!(!is_read_only(Method::KvTxn, &[0x1a, 4, 0x0a, 0, 0x12, 0]));
+}
+
+#[test]
+fn scan_of_a_plain_txn_agrees_with_its_decoding() {
+    fn ops(txn: &pb::TxnRequest) -> impl Iterator<Item = &Option<Request>> {
+        txn.success.iter().chain(&txn.failure).map(|op| &op.request)
+    }
+    fn needed(txn: &pb::TxnRequest) -> usize {
+        let nested = ops(txn).map(|op| match op {
+            Some(Request::RequestTxn(inner)) => needed(inner),
+            _ => 0,
+        });
+        let longest = txn
+            .compare
+            .len()
+            .max(txn.success.len())
+            .max(txn.failure.len());
+        longest + nested.max().unwrap_or(0)
+    }
+    let twice = |request| pb::TxnRequest {
+        compare: vec![pb::Compare::default()],
+        success: Vec::new(),
+        failure: vec![
+            pb::RequestOp {
+                request: Some(request)
+            };
+            2
+        ],
+    };
+    let flat = twice(Request::RequestRange(range("a", "b")));
+    let nested = twice(Request::RequestTxn(flat.clone())).encode_to_vec();
+    assert_eq!(
+        [3, 4].map(|most| is_plain_txn(&nested, most)),
+        [false, true]
+    );
+    testkit::mutate::feed(3, 10_000, &[&flat.encode_to_vec(), &nested], |bytes| {
+        if let (true, Ok(txn)) = (is_plain_txn(bytes, 3), pb::TxnRequest::decode(bytes)) {
+            let reads = ops(&txn).all(|op| matches!(op, Some(Request::RequestRange(_))));
+            assert!(needed(&txn) <= 3, "{bytes:?}");
+            assert_eq!(is_read_only(Method::KvTxn, bytes), reads, "{bytes:?}");
+        }
+    });
 }

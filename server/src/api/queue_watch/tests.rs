@@ -97,12 +97,13 @@ fn recreated_key_moves_to_back() {
 }
 
 #[test]
-fn cancelled_waiter_is_removed_with_its_key() {
+fn cancelled_waiter_leaves_nothing() {
     let mut queue = begun(5, &[("a", 3), ("b", 4)]);
     drop(join(&mut queue, 4));
     assert_eq!(queue.waiting.len(), 1);
-    queue.take(&[gone("b", 6)]);
+    queue.drop_cancelled(4);
     assert!(queue.waiting.is_empty());
+    queue.take(&[gone("b", 6)]);
     assert_eq!((queue.keys.len(), queue.order.len()), (1, 1));
 }
 

@@ -68,7 +68,10 @@ async fn check_password(
     // A member that cannot issue tokens takes no passwords in the API either.
     let signs = || auth.jwt.as_ref().and_then(|it| it.make(name, 0)).is_some();
     let hash = stored();
-    let is_right = auth.passwords.check(hash.as_deref(), password).await?;
+    let is_right = auth
+        .passwords
+        .check(name, hash.as_deref(), password)
+        .await?;
     match is_right && hash == stored() && (auth.has_simple_tokens || signs()) {
         true => Ok(()),
         false => Err(AuthError::WrongPassword.into()),

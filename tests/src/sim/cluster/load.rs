@@ -6,8 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use engine::env::signal::Signal;
+use testkit::random::Random;
 
 use super::{Cluster, ClusterPlan, through};
+use crate::sim::cancel;
 use crate::sim::client::{self, Recorder};
 use crate::sim::network::{Network, OUTSIDE};
 use crate::sim::stream::Stream;
@@ -16,6 +18,9 @@ use crate::sim::workload::Workload;
 
 /// Stretches a client's pauses so that its requests last about as long as the faults.
 const STEADY_STRETCH: u64 = 16;
+
+/// A client gives up one of so many requests.
+const CANCEL_ONE_IN: u64 = 12;
 
 /// Counts the bursts of requests that have begun, one before each fault.
 #[derive(Default)]
@@ -33,12 +38,16 @@ pub(super) enum Pace {
 }
 
 impl Cluster {
-    /// Starts the observer and the clients. Returns the clients.
-    pub(super) fn start_load(&self, plan: &ClusterPlan) -> Vec<JoinHandle<()>> {
+    pub(super) fn start_observer(&self) {
         drop(spawn_in(
             OUTSIDE,
             observe(self.net.clone(), self.book.clone()),
         ));
+    }
+
+    /// Starts the observer and the clients. Returns the clients.
+    pub(super) fn start_load(&self, plan: &ClusterPlan) -> Vec<JoinHandle<()>> {
+        self.start_observer();
         let start = |client| match client {
             0 => self.start_client(client, Pace::Steady, plan),
             _ => self.start_client(client, Pace::Bursts(self.bursts.clone()), plan),
@@ -54,10 +63,12 @@ impl Cluster {
     ) -> JoinHandle<()> {
         let (net, book) = (self.net.clone(), self.book.clone());
         let work = workload(client, plan.seed);
-        spawn_in(OUTSIDE, run_client(net, work, pace, book, *plan))
+        let cancels = Stream::Cancel(client).of(plan.seed);
+        spawn_in(OUTSIDE, run_client(net, work, cancels, pace, book, *plan))
     }
 
-    /// Releases the next burst of requests and starts a watcher on a random node.
+    /// Releases the next burst of requests. Starts a watcher on a random node, and a call that is
+    /// given up.
     pub(super) fn begin_burst(&self, seed: u64) {
         let burst = self.bursts.begun.get() + 1;
         self.bursts.begun.set(burst);
@@ -67,6 +78,12 @@ impl Cluster {
             let random = Stream::Workload(2, burst).of(seed);
             let watching = client::watch_some(cores[at].clone(), random, self.book.clone());
             drop(spawn_on(life, at, watching));
+            let (at, random) = ((at + 1) % cores.len(), Stream::Workload(3, burst).of(seed));
+            drop(spawn_on(
+                life,
+                at,
+                cancel::any_call(cores[at].clone(), random),
+            ));
         }
     }
 }
@@ -95,6 +112,7 @@ async fn observe(net: Rc<Network>, book: Recorder) {
 async fn run_client(
     net: Rc<Network>,
     mut work: Workload,
+    mut cancels: Random,
     pace: Pace,
     book: Recorder,
     plan: ClusterPlan,
@@ -113,7 +131,8 @@ async fn run_client(
         work.share_lease(&book.with(|model| model.leases()));
         let request = work.draw();
         let is_read = request.is_local();
-        if plan.asks_any && !is_read {
+        let steps = cancels.one_in(CANCEL_ONE_IN).then(|| cancels.between(1, 6));
+        if plan.asks_any && !is_read && steps.is_none() {
             through::send_via_any(&net, request, &book).await;
             continue;
         }
@@ -127,7 +146,11 @@ async fn run_client(
         let book = book.clone();
         // If the node crashes meanwhile, the outcome is unknown.
         let asked = spawn_on(life, at, async move {
-            client::ask(&cores, at, request, &book).await;
+            let call = client::ask(&cores, at, request, &book);
+            match steps {
+                Some(steps) => cancel::after(steps, call).await.flatten(),
+                None => call.await,
+            }
         });
         let _ = pin!(asked).await;
     }

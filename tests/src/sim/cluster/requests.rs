@@ -64,7 +64,7 @@ impl Cluster {
         requests.try_for_each(|request| self.drive("a request", request))
     }
 
-    fn track(&self, succeeds: impl Future<Output = bool> + 'static) -> Success {
+    pub(super) fn track(&self, succeeds: impl Future<Output = bool> + 'static) -> Success {
         let success = Success::default();
         let noted = success.clone();
         let ended = spawn_in(OUTSIDE, async move { noted.set(succeeds.await) });

@@ -13,9 +13,11 @@ use crate::sim::client;
 use crate::sim::network::is_replication;
 use crate::sim::workload::Request;
 
+mod accounts;
 mod allocations;
 mod bad_sectors;
 mod bounds;
+mod cancelled;
 mod checkpoints;
 mod damage;
 mod forced;
@@ -27,10 +29,12 @@ mod members;
 mod mistakes;
 mod reads;
 mod resizes;
+mod shares;
 mod slowness;
 mod stalls;
 mod steps;
 mod transfers;
+mod unsettled;
 
 /// Runs `script` on `nodes` members with two shards, none started yet, under several schedules.
 /// Afterwards the cluster must heal and pass the audit.
@@ -48,6 +52,13 @@ fn run_script(nodes: u64, seed: u64, shape: impl Fn(&mut Shape), script: impl Fn
 
 /// A cluster without faults or clients.
 fn scripted(nodes: u64, seed: u64, shape: impl Fn(&mut Shape)) -> Cluster {
+    let cluster = without_observer(nodes, seed, shape);
+    cluster.start_observer();
+    cluster
+}
+
+/// The same without the observer, so that its shards make no events.
+fn without_observer(nodes: u64, seed: u64, shape: impl Fn(&mut Shape)) -> Cluster {
     let plan = ClusterPlan {
         nodes,
         clients: 0,
@@ -60,7 +71,6 @@ fn scripted(nodes: u64, seed: u64, shape: impl Fn(&mut Shape)) -> Cluster {
     cluster.kept_log_bytes.set(1 << 10);
     cluster.net.loss.set(u64::MAX);
     cluster.net.bytes_per_s.set(None);
-    cluster.start_load(&plan);
     cluster
 }
 
@@ -132,6 +142,25 @@ impl Cluster {
         let ((life, cores), book) = (self.net.choose(true)?, self.book.clone());
         let asked = async move { client::ask(&cores, 0, request, &book).await };
         Some(spawn_in(life, asked))
+    }
+
+    /// Begins a call on core 0 of `member`. The model does not learn of it.
+    fn begin_call<T: 'static>(
+        &self,
+        member: &Member,
+        call: impl AsyncFnOnce(SimCore) -> T + 'static,
+    ) -> JoinHandle<T> {
+        let core = self.net.serving(member.id).unwrap()[0].clone();
+        spawn_in(member.life.get(), async move { call(core).await })
+    }
+
+    /// The same, and waits for its end.
+    fn call<T: 'static>(
+        &self,
+        member: &Member,
+        call: impl AsyncFnOnce(SimCore) -> T + 'static,
+    ) -> T {
+        self.drive("a call", self.begin_call(member, call)).unwrap()
     }
 
     fn put(&self, shard: u16) -> Option<i64> {
@@ -260,7 +289,7 @@ fn isolated_leader_rejects_lease_time_to_live() {
         let [leader] = cluster.started();
         let cores = cluster.net.serving(leader.id).unwrap();
         cluster.isolate(leader);
-        let asked = async move { cores[0].leases.time_to_live(7, false).await };
+        let asked = async move { cores[0].leases.time_to_live(7, false, None).await };
         let told = cluster.drive("the call", spawn_in(leader.life.get(), asked));
         assert!(told.unwrap().is_err());
     });

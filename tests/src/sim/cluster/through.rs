@@ -7,6 +7,7 @@ use std::time::Duration;
 use engine::error::Error;
 use engine::keys::KeyRange;
 use engine::node::core::leader::LeaderCall;
+use engine::node::message::Position;
 use engine::node::request::RangeRequest;
 
 use crate::sim::client::{self, Recorder};
@@ -133,7 +134,8 @@ impl LeaderCall for Call {
         let (core, Some(revision)) = (&self.cores[self.at], *revision) else {
             return;
         };
-        core.leader.wait_write_visible(revision, false).await;
+        let position = Position { revision, index: 0 };
+        core.leader.wait_write_visible(position).await;
         let mut range = RangeRequest::all(KeyRange::One("k00".into()));
         range.serializable = true;
         if let Ok(read) = core.reads.range(&range).await {

@@ -21,6 +21,7 @@ impl Cluster {
         self.await_members()?;
         self.check_progress(None, HEALED_TIMEOUTS)
             .map_err(|error| format!("without any fault: {error}"))?;
+        self.check_minority()?;
         let leader = self.await_members()?;
         let cores = self.net.serving(leader.id).expect("it leads");
         let mut voters = logged_members(&cores).last_voters();

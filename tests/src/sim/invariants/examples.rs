@@ -50,7 +50,7 @@ pub fn assert_violation(result: Result<(), String>, what: &str) {
 pub fn with_deleted_key() -> Model {
     let mut model = Model::new();
     let number = model.begin(&Request::Grant { id: 5, ttl_s: 2 });
-    model.granted(number, 5);
+    model.granted(number, 5).unwrap();
     let mut attached = put("a", "1");
     attached.lease = 5;
     model.begin(&Request::Put(attached));

@@ -13,7 +13,7 @@ impl Model {
     pub fn check_leases(&mut self, found: &BTreeMap<i64, Vec<Bytes>>) -> Result<(), String> {
         for (id, lease) in &self.leases {
             let is_there = found.contains_key(id);
-            let may_go = lease.may_be_gone || lease.ttl_s < 1000;
+            let may_go = lease.may_be_gone || lease.may_expire();
             if lease.granted && !may_go && !is_there {
                 return Err(format!("lease {id} was granted and is lost"));
             }
@@ -84,7 +84,7 @@ mod tests {
             ttl_s: 100_000,
         };
         let number = model.begin(&grant);
-        model.granted(number, 5);
+        model.granted(number, 5).unwrap();
         assert_violation(model.check_leases(&BTreeMap::new()), "is lost");
         let there = BTreeMap::from([(5, Vec::new())]);
         model.check_leases(&there).unwrap();

@@ -112,8 +112,10 @@ impl Model {
                 done = Some(exec);
             }
         }
-        let mut ending = self.leases.iter().filter(|it| self.may_end(it.1, revision));
-        let ended = ending.find_map(|(id, _)| Some((*id, fits(&Request::Revoke(*id))?)));
+        let first = events.first().and_then(|it| self.state.get(&it.kv.key));
+        let lease = first.and_then(|kv| self.leases.get_key_value(&kv.lease));
+        let ending = lease.filter(|it| self.may_end(it.1, revision));
+        let ended = ending.and_then(|(id, _)| Some((*id, fits(&Request::Revoke(*id))?)));
         if let Some((id, exec)) = ended {
             let is_revoke = |number| matches!(self.pending[number], Request::Revoke(_));
             if let Some(lease) = self.leases.get_mut(&id)
@@ -164,7 +166,10 @@ impl Model {
             (Request::Revoke(id), _) => exec.revoke(*id),
             _ => return Err("it changes no key".to_owned()),
         }
-        Ok(exec)
+        match exec.lacks_key {
+            true => Err("it keeps the value of a key that does not exist".to_owned()),
+            false => Ok(exec),
+        }
     }
 
     /// Checks that a revision's events equal `changes`.
@@ -197,6 +202,11 @@ impl Model {
             versions.push((revision, after));
         }
         self.state = exec.state;
+        for kv in self.state.values() {
+            if let Some(lease) = self.leases.get_mut(&kv.lease) {
+                lease.held.get_or_insert((revision, revision)).1 = revision;
+            }
+        }
     }
 }
 
@@ -276,6 +286,29 @@ mod tests {
         };
         model.read(number, range, reply);
         assert_violation(model.close(2), "count is 0, not 1");
+    }
+
+    #[test]
+    fn a_count_of_another_revision_is_detected() {
+        let count_at_2 = |count| {
+            let mut model = Model::new();
+            for (key, revision) in [("a", 2), ("b", 3)] {
+                acknowledged(&mut model, key, "1", revision);
+                model.show(&[created(key, "1", revision, 0)]).unwrap();
+            }
+            let mut range = RangeRequest::all(KeyRange::From("\0".into()));
+            (range.revision, range.count_only) = (2, true);
+            let number = model.begin(&Request::Range(range.clone()));
+            let reply = RangeReply {
+                revision: 3,
+                count,
+                ..RangeReply::default()
+            };
+            model.read(number, range, reply);
+            model.close(3)
+        };
+        count_at_2(1).unwrap();
+        assert_violation(count_at_2(2), "count is 2, not 1");
     }
 
     #[test]

@@ -1,11 +1,13 @@
 //! What the simulator checks, one invariant per file. Each file ends with examples that violate it.
 
+pub mod compactions;
 pub mod durability;
 pub mod healing;
 pub mod leases;
 pub mod linearizability;
 pub mod log_matching;
 pub mod one_leader;
+pub mod refusals;
 pub mod renewals;
 pub mod same_state;
 pub mod shown;
@@ -25,6 +27,7 @@ impl Model {
         self.check_durable(settled)?;
         self.check_observed(settled)?;
         self.linearize(settled)?;
+        self.check_refusals()?;
         let watchers = std::mem::take(&mut self.watched);
         watchers.iter().try_for_each(|it| self.check_watched(it))
     }

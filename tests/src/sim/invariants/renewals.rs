@@ -56,7 +56,7 @@ impl Model {
         let is_early = |term: &Term| {
             term.revision < revision && shown.is_some_and(|(_, at_ns)| self.holds(term, *at_ns))
         };
-        lease.may_be_gone || (lease.ttl_s < 1000 && !lease.terms.iter().any(is_early))
+        lease.may_be_gone || (lease.may_expire() && !lease.terms.iter().any(is_early))
     }
 
     fn holds(&self, term: &Term, at_ns: u64) -> bool {

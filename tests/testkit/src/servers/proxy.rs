@@ -2,7 +2,6 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::sleep;
@@ -11,13 +10,11 @@ use std::time::{Duration, Instant};
 /// Read buffer size.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Polling interval of the accept loop.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
 /// On drop, closes all connections and stops accepting.
 #[derive(Debug)]
 pub struct Proxy {
     addr: SocketAddr,
+    listener: TcpListener,
     shared: Arc<Shared>,
 }
 
@@ -27,7 +24,6 @@ struct Shared {
     /// One-way latency.
     delay: Duration,
     open: Mutex<Vec<TcpStream>>,
-    is_over: AtomicBool,
 }
 
 /// A delivery time and the bytes to deliver.
@@ -37,25 +33,24 @@ impl Proxy {
     /// Listens on a free port and forwards to `to`.
     pub fn start(to: SocketAddr, delay: Duration) -> io::Result<Proxy> {
         let listener = TcpListener::bind(("127.0.0.1", 0))?;
-        listener.set_nonblocking(true)?;
         let addr = listener.local_addr()?;
         let shared = Arc::new(Shared {
             to,
             delay,
             open: Mutex::default(),
-            is_over: AtomicBool::new(false),
         });
-        let theirs = shared.clone();
+        let (theirs, accepting) = (shared.clone(), listener.try_clone()?);
         std::thread::spawn(move || {
-            while !theirs.is_over.load(Ordering::Relaxed) {
-                match listener.accept() {
-                    // If the upstream is down, this closes the accepted connection.
-                    Ok((near, _)) => drop(theirs.connect(near)),
-                    Err(_) => sleep(POLL_INTERVAL),
-                }
+            while let Ok((near, _)) = accepting.accept() {
+                // If the upstream is down, this closes the accepted connection.
+                let _ = theirs.connect(near);
             }
         });
-        Ok(Proxy { addr, shared })
+        Ok(Proxy {
+            addr,
+            listener,
+            shared,
+        })
     }
 
     /// The listening address.
@@ -74,7 +69,8 @@ impl Proxy {
 
 impl Drop for Proxy {
     fn drop(&mut self) {
-        self.shared.is_over.store(true, Ordering::Relaxed);
+        // This fails the `accept` that waits.
+        let _ = rustix::net::shutdown(&self.listener, rustix::net::Shutdown::Both);
         self.cut();
     }
 }
@@ -87,7 +83,6 @@ impl Shared {
     fn connect(&self, near: TcpStream) -> io::Result<()> {
         let far = TcpStream::connect(self.to)?;
         for stream in [&near, &far] {
-            stream.set_nonblocking(false)?;
             stream.set_nodelay(true)?;
             self.open().push(stream.try_clone()?);
         }

@@ -102,6 +102,12 @@ fn samples() -> Vec<PeerMessage> {
         PeerMessage::ReadRevision {
             shard: ShardId(2),
             token: 8,
+            term: None,
+        },
+        PeerMessage::ReadRevision {
+            shard: ShardId(2),
+            token: 8,
+            term: Some(4),
         },
         PeerMessage::Revision {
             shard: ShardId(3),

@@ -9,12 +9,12 @@ use std::rc::Rc;
 use futures::lock::Mutex;
 
 use crate::env::Env;
-use crate::error::Error;
+use crate::error::{Error, Limit};
 use crate::limits::{DUMPS_MAX, STEP_KEYS};
 use crate::mvcc::Key;
 use crate::mvcc::dump::{DumpBatch, DumpWalk};
 use crate::mvcc::pages::Scan;
-use crate::node::message::GatherDump;
+use crate::node::message::{GatherDump, OpenDump};
 use crate::node::pacer::Pacer;
 use crate::node::shard::Shard;
 
@@ -23,16 +23,15 @@ impl<E: Env> Shard<E> {
     /// closing are both synchronous: if they were reordered, the shard would never sweep again.
     ///
     /// # Errors
-    /// Too many dumps are open.
-    pub(crate) fn open_dump(&self, id: u64) -> Result<i64, Error> {
+    /// The connection has as many dumps open as are left for all others.
+    pub(crate) fn open_dump(&self, open: &OpenDump) -> Result<i64, Error> {
         let mut dumps = self.upkeep.dumps.borrow_mut();
-        if dumps.len() >= DUMPS_MAX {
-            return Err(Error::TooManyRequests);
+        let own = dumps.values().filter(|it| it.0 == open.connection).count();
+        if own >= DUMPS_MAX - dumps.len() {
+            return Err(Limit::Snapshots.into());
         }
-        dumps.insert(
-            id,
-            Rc::new(Mutex::new((DumpWalk::new(0, 0), Scan::default()))),
-        );
+        let walk = Rc::new(Mutex::new((DumpWalk::new(0, 0), Scan::default())));
+        dumps.insert(open.id, (open.connection, walk));
         Ok(self.store.borrow().index.compacted())
     }
 
@@ -43,19 +42,27 @@ impl<E: Env> Shard<E> {
     }
 
     fn dump_walk(&self, id: u64) -> Result<Rc<Mutex<(DumpWalk, Scan)>>, Error> {
-        let walk = self.upkeep.dumps.borrow().get(&id).cloned();
+        let walk = self.upkeep.dumps.borrow().get(&id).map(|it| it.1.clone());
         walk.ok_or(Error::Stopped)
     }
 
-    /// Collects the versions that belong in a dump.
+    /// Collects the versions that belong in a dump, and returns the leases of its keys.
     ///
     /// # Errors
-    /// There is no such dump.
-    pub(crate) async fn gather_dump(&self, gather: GatherDump) -> Result<(), Error> {
-        let walk = self.dump_walk(gather.id);
-        let gathered = self.gather(gather.at, gather.compacted).await;
-        walk?.lock().await.0 = gathered;
-        Ok(())
+    /// There is no such dump, or it is closed meanwhile.
+    pub(crate) async fn gather_dump(&self, gather: GatherDump) -> Result<Vec<i64>, Error> {
+        let mut walk = DumpWalk::new(gather.at, gather.compacted);
+        let (mut after, mut pacer) = (None::<Key>, Pacer::new(&self.context));
+        loop {
+            let open = self.dump_walk(gather.id)?;
+            after = walk.gather(&self.store.borrow().index, after.as_deref(), STEP_KEYS);
+            if after.is_none() {
+                let leases = Vec::from_iter(std::mem::take(&mut walk.leases));
+                open.lock().await.0 = walk;
+                return Ok(leases);
+            }
+            pacer.rest::<E>(false).await;
+        }
     }
 
     /// Goes back to the first record of a dump.
@@ -81,18 +88,6 @@ impl<E: Env> Shard<E> {
                 Some(batch) => return Ok(batch),
                 None => scan.load(&pages, &missing).await?,
             }
-        }
-    }
-
-    async fn gather(&self, at: i64, compacted: i64) -> DumpWalk {
-        let mut walk = DumpWalk::new(at, compacted);
-        let (mut after, mut pacer) = (None::<Key>, Pacer::new(&self.context));
-        loop {
-            after = walk.gather(&self.store.borrow().index, after.as_deref(), STEP_KEYS);
-            if after.is_none() {
-                return walk;
-            }
-            pacer.rest::<E>(false).await;
         }
     }
 }

@@ -12,6 +12,7 @@ use crate::error::Error;
 use crate::group::types::LogId;
 use crate::mvcc::dump::DumpWalk;
 use crate::mvcc::pages::Scan;
+use crate::node::connection::ConnectionId;
 use crate::node::message::Values;
 use crate::node::shard::upkeep::reclaim::Reclaimer;
 use crate::node::space::Sizes;
@@ -19,7 +20,7 @@ use crate::node::space::shortage::SpaceShortage;
 use crate::wal::Lsn;
 
 /// Dumps that are open on one shard, by their ids.
-pub(crate) type Dumps = RefCell<BTreeMap<u64, Rc<Mutex<(DumpWalk, Scan)>>>>;
+pub(crate) type Dumps = RefCell<BTreeMap<u64, (Option<ConnectionId>, Rc<Mutex<(DumpWalk, Scan)>>)>>;
 
 /// State of the background work on one shard.
 #[derive(Default)]

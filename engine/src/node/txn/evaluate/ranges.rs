@@ -15,7 +15,7 @@ use crate::mvcc::{Key, Version};
 use crate::node::request::{RangeRequest, ReadStrategy, SortTarget};
 use crate::node::store::{Store, pair};
 use crate::node::txn::effort::{Effort, Stop};
-use crate::node::txn::program::Plan;
+use crate::node::txn::program::ShardPlan;
 use crate::node::txn::range_reply::{PENDING, Part};
 
 /// Extra candidates buffered before the top-k selection prunes them.
@@ -23,7 +23,11 @@ const SLACK: usize = 1024;
 
 impl<D: Disk> Evaluation<'_, D> {
     /// The part that `plan` gets next.
-    pub(super) fn range(&mut self, request: &RangeRequest, plan: &mut Plan) -> Result<Part, Stop> {
+    pub(super) fn range(
+        &mut self,
+        request: &RangeRequest,
+        plan: &mut ShardPlan,
+    ) -> Result<Part, Stop> {
         let at = match request.revision {
             revision if revision > 0 => revision,
             _ => HEAD,
@@ -136,7 +140,9 @@ impl<D: Disk> Evaluation<'_, D> {
     /// How many keys of the range there are at `at`.
     fn count(&mut self, range: &KeyRange, at: i64) -> Result<i64, Stop> {
         let index = &self.store.index;
-        self.effort.pass(index.count_cost(range, at))?;
+        if at != HEAD {
+            self.effort.pass(index.count_cost(range, at))?;
+        }
         let stored = index.count(range, at);
         if at != HEAD || self.own.is_empty() {
             return Ok(stored as i64);

@@ -112,8 +112,8 @@ fn compare(
     let mut attempts = Attempts::default();
     let mut loads = Vec::new();
     loop {
-        let evaluation = Evaluation::new(store, ShardId(0), 1, false, budget);
-        match evaluation.compare(compares, &mut attempts) {
+        let evaluation = Evaluation::new(store, ShardId(0), false, budget);
+        match evaluation.compare(compares, |_| true, &mut attempts) {
             Err(Stop::Missing(pages)) => {
                 loads.push(pages.len());
                 assert!(loads.len() < 100, "it makes no progress: {loads:?}");
@@ -176,8 +176,8 @@ fn changed_value_is_compared_again() {
         let mut attempts = Attempts::default();
         let compares = [value_is(CompareResult::NotEqual, b"x")];
         for attempt in 0.. {
-            let evaluation = Evaluation::new(&store, ShardId(0), 1, false, ReadCost::TURN);
-            let missing = match evaluation.compare(&compares, &mut attempts) {
+            let evaluation = Evaluation::new(&store, ShardId(0), false, ReadCost::TURN);
+            let missing = match evaluation.compare(&compares, |_| true, &mut attempts) {
                 Err(Stop::Missing(pages)) => pages,
                 done => {
                     assert_eq!(done.unwrap(), [verdict]);
@@ -212,9 +212,9 @@ fn prev_kv_preload_is_bounded_by_bytes() {
         prev_kv: false,
         stamp: 0,
     });
-    let evaluation = || Evaluation::new(&store, ShardId(0), 1, true, ReadCost::TURN);
+    let evaluation = || Evaluation::new(&store, ShardId(0), true, ReadCost::TURN);
     let most = CHANGE_PREVIOUS_BYTES / VALUE_BYTES;
-    let deleted = evaluation().plan(&[delete], &[None; 256]).unwrap_err();
+    let deleted = evaluation().plan([delete].iter().enumerate()).unwrap_err();
     assert_eq!(missing(deleted).len(), most);
     let revoked = evaluation().plan_revoke(7).unwrap_err();
     assert_eq!(missing(revoked).len(), most);
@@ -238,10 +238,10 @@ fn historical_range_charges_keys_once() {
         keys_only: true,
         ..RangeRequest::all(all())
     });
-    let evaluation = Evaluation::new(&store, ShardId(0), 1, false, ReadCost::from_bytes(1 << 40));
-    let plan = evaluation.plan(&ops, &[None; 256]).unwrap();
-    let (_, Part::Range { kvs, count }) = &plan.parts[1] else {
-        panic!("{:?}", plan.parts[1]);
+    let evaluation = Evaluation::new(&store, ShardId(0), false, ReadCost::from_bytes(1 << 40));
+    let plan = evaluation.plan(ops.iter().enumerate()).unwrap();
+    let (_, Part::Range { kvs, count }) = plan.parts.last().unwrap() else {
+        panic!("{:?}", plan.parts);
     };
     assert_eq!((kvs.len(), *count), (1, 1));
 }
@@ -258,10 +258,10 @@ fn limited_historical_range_needs_no_permit() {
         limit: 1,
         ..RangeRequest::all(all())
     });
-    let evaluation = Evaluation::new(&store, ShardId(0), 1, false, ReadCost::TURN);
-    let plan = evaluation.plan(&ops, &[None; 256]).unwrap();
-    let (_, Part::Range { kvs, count }) = &plan.parts[1] else {
-        panic!("{:?}", plan.parts[1]);
+    let evaluation = Evaluation::new(&store, ShardId(0), false, ReadCost::TURN);
+    let plan = evaluation.plan(ops.iter().enumerate()).unwrap();
+    let (_, Part::Range { kvs, count }) = plan.parts.last().unwrap() else {
+        panic!("{:?}", plan.parts);
     };
     assert_eq!((kvs.len(), *count), (2, KEYS as i64));
 }

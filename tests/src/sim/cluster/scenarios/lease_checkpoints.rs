@@ -26,7 +26,7 @@ impl Cluster {
         }
         let next = self.drive_until("the election", || self.net.choose(true));
         let (life, cores) = next.unwrap();
-        let asked = async move { cores[0].leases.time_to_live(LEASE, false).await };
+        let asked = async move { cores[0].leases.time_to_live(LEASE, false, None).await };
         let told = self.drive("the call", spawn_in(life, asked));
         told.unwrap().unwrap().ttl_s
     }

@@ -1,5 +1,7 @@
 //! A lease and its keys end together or not at all, whenever the leader fails.
 
+use engine::node::message::RevokeLease;
+
 use super::*;
 
 const LEASE: i64 = 1;
@@ -15,7 +17,7 @@ impl Cluster {
     /// The lease's keys as the leader reports them, or `None` if it does not exist.
     fn leased_keys(&self) -> Option<usize> {
         let (life, cores) = self.net.choose(true).unwrap();
-        let asked = async move { cores[0].leases.time_to_live(LEASE, true).await };
+        let asked = async move { cores[0].leases.time_to_live(LEASE, true, None).await };
         let told = self.drive("the call", spawn_in(life, asked));
         let told = told.unwrap().unwrap();
         (told.ttl_s >= 0).then_some(told.keys.len())
@@ -76,13 +78,51 @@ fn lease_being_revoked_is_not_renewed_or_reported() {
         let cores = cluster.net.serving(leader.id).unwrap();
         let asked = spawn_in(leader.life.get(), async move {
             let renewed = cores[0].leases.keep_alive(LEASE);
-            let left = cores[0].leases.time_to_live(LEASE, true);
+            let left = cores[0].leases.time_to_live(LEASE, true, None);
             let (renewed, left) = futures::join!(renewed, left);
             (renewed.unwrap().ttl_s, left.unwrap().ttl_s)
         });
         cluster.wait(1);
         cluster.net.drops.take();
         assert_eq!(cluster.drive("the calls", asked), Ok((0, -1)));
+    });
+}
+
+/// On real threads a put can be refused after core 0 has ended the lease for puts, and before the
+/// revoke has its revision. The simulator's turns never overlap, so the refusal is given here.
+#[test]
+fn refusal_waits_for_a_revoke_that_takes_its_revision_later() {
+    scenario(3, |cluster| {
+        cluster.members().for_each(|it| it.executors.set((2, 1)));
+        let [leader, one, other] = cluster.started();
+        let (cores, book) = (
+            cluster.net.serving(leader.id).unwrap(),
+            cluster.book.clone(),
+        );
+        let (core, life, put) = (cores[1].clone(), leader.life.get(), cluster.put_to(1, 0));
+        let granted = spawn_in(life, async move { core.leases.grant(LEASE, 100_000).await });
+        cluster.drive("the grant", granted).unwrap().unwrap();
+        cluster.withhold(&[(one, 1), (other, 1)]);
+        let is_refused = Rc::new(Cell::new(false));
+        let noted = is_refused.clone();
+        let calls = spawn_in(life, async move {
+            let (leases, refuse) = (&cores[1].leases, async || {
+                Err::<(), _>(Error::LeaseNotFound)
+            });
+            let (revoked, granted, (), _) = futures::join!(
+                leases.revoke(RevokeLease::by_node(LEASE)),
+                // This passes the revoke, which waits behind the put.
+                leases.grant(2, 100_000),
+                async { noted.set(cores[1].leader.decide(refuse, |_| true).await.is_err()) },
+                client::ask(&cores, 1, put, &book),
+            );
+            revoked.and(leases.revoke(RevokeLease::by_node(granted?.id)).await)
+        });
+        cluster.pass(cluster.election_timeout()).unwrap();
+        assert!(!is_refused.get(), "the revoke may still be void");
+        cluster.net.drops.take();
+        cluster.drive("the calls", calls).unwrap().unwrap();
+        assert!(is_refused.get());
     });
 }
 

@@ -63,6 +63,41 @@ fn follower_of_an_isolated_leader_answers_no_read() {
     });
 }
 
+#[test]
+fn voter_of_three_confirms_the_leader_by_asking() {
+    scenario(3, |cluster| {
+        // The third core has no shard.
+        cluster.members().for_each(|it| it.executors.set((3, 1)));
+        let [leader, follower] = cluster.started();
+        cluster.drop_if(|_, it| matches!(it, PeerMessage::Log(_, LogMessage::Heard { .. })));
+        assert_eq!(cluster.answers_in_pair(leader, follower), Ok(vec![true; 6]));
+    });
+}
+
+#[test]
+fn learner_confirms_nothing_by_asking() {
+    scenario(3, |cluster| {
+        let [leader] = cluster.started();
+        let answers = cluster
+            .answers_in_pair(leader, cluster.add_learner())
+            .unwrap();
+        assert_eq!(answers.into_iter().max(), Some(false));
+    });
+}
+
+#[test]
+fn later_confirmation_answers_a_read_whose_question_was_lost() {
+    scenario(3, |cluster| {
+        let [_, follower, _] = cluster.started_on_two_cores();
+        cluster.drop_if(|_, it| matches!(it, PeerMessage::ReadRevision { .. }));
+        let first = cluster.send_get(follower, 1, false);
+        cluster.pass(Duration::from_millis(10)).unwrap();
+        cluster.net.drops.take();
+        assert!(!first.get());
+        assert!(cluster.read_on_core_1(follower).is_some() && first.get());
+    });
+}
+
 /// It could be a change of the reader's permissions.
 #[test]
 fn read_waits_for_a_change_without_a_revision() {

@@ -2,7 +2,17 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::error::Error;
+use crate::node::request::{DeleteRequest, PutRequest};
+
+fn txn(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
+    TxnPlan::new(request.clone(), ops_max, 4)
+        .map(drop)
+        .map_err(|it| it.error)
+}
+
+fn txn_cost(request: &TxnRequest) -> u64 {
+    TxnPlan::new(request.clone(), 9, 4).unwrap().quota_bytes
+}
 
 fn put(key: &'static str) -> Op {
     Op::Put(PutRequest {
@@ -64,8 +74,7 @@ fn delete(key: &'static str, end: &'static str) -> Op {
         prev_kv: false,
         stamp: 0,
     };
-    let raw_end = end.into();
-    Op::Delete { request, raw_end }
+    Op::Delete(request)
 }
 
 #[test]
@@ -84,6 +93,16 @@ fn duplicate_keys_across_nested_txns() {
     let next = child(vec![put("b")], Vec::new());
     assert_eq!(txn(&success(vec![apart, next.clone()]), 9), met);
     assert_eq!(txn(&success(vec![delete("a", "c"), next]), 9), met);
+    let several = child(vec![put("a"), put("c")], vec![put("e")]);
+    for (key, end, hits) in [
+        ("b", "c", false),
+        ("b", "d", true),
+        ("d", "", false),
+        ("e", "", true),
+    ] {
+        let all = success(vec![delete(key, end), several.clone()]);
+        assert_eq!(txn(&all, 9) == met, hits, "{key} {end}");
+    }
 }
 
 #[test]

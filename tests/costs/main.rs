@@ -1,0 +1,113 @@
+//! What every RPC costs, by counts. Each row of `rows.toml` runs through the server's gRPC, API and
+//! forwarding on simulated members. It must keep the `rules`, and stay near `table.txt`.
+//!
+//! `STOA_ROWS=Lease,Put` selects rows by parts of their names. `STOA_RECORD=1` rewrites the lines
+//! that have moved.
+#![allow(clippy::unwrap_used, clippy::print_stdout)]
+
+mod client;
+mod cluster;
+mod measure;
+mod network;
+mod row;
+mod rules;
+mod table;
+mod work;
+
+use std::panic::catch_unwind;
+
+use server::rpc::Method;
+
+use measure::{Load, measure};
+use row::{Flag, Row, Rows};
+use table::Table;
+
+/// Calls per round trip, and in all: idle, overlapping, and enough for writes to be batched.
+const RATES: [(f64, usize); 3] = [(0.1, 2), (3.0, 20), (20.0, 100)];
+
+/// A row's loads, the smaller first.
+fn loads(row: &Row) -> Vec<Load> {
+    let mut loads = Vec::new();
+    for is_at_follower in [false, true] {
+        let mut add = |calls, n, round_trip_ms, rate| {
+            loads.push(Load {
+                is_at_follower,
+                calls,
+                n,
+                round_trip_ms,
+                rate,
+            });
+        };
+        let at_once = (!row.flags.contains(&Flag::Alone)).then_some(100);
+        for calls in [1].into_iter().chain(at_once) {
+            for n in row.n.map_or(vec![0], |n| vec![n, 10 * n]) {
+                add(calls, n, 5, None);
+            }
+        }
+        if row.flags.contains(&Flag::Steady) {
+            for round_trip_ms in [2, 5, 20] {
+                for (rate, calls) in RATES {
+                    add(calls, 0, round_trip_ms, Some(rate));
+                }
+            }
+        }
+    }
+    loads
+}
+
+#[test]
+fn every_rpc_has_a_row() {
+    let rows = Rows::read().rows;
+    for method in Method::ALL {
+        let has_row = rows.values().any(|row| row.call.method == *method);
+        assert!(has_row, "tests/costs/rows.toml has no row for {method:?}");
+    }
+    assert!(
+        rows.keys().eq(Table::read().0.keys()),
+        "table.txt has other rows: record it"
+    );
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn costs_keep_the_rules_and_match_the_table() {
+    let (rows, mut table, mut faults) = (Rows::read(), Table::read(), Vec::new());
+    let records = std::env::var("STOA_RECORD").is_ok_and(|it| it == "1");
+    let wanted = std::env::var("STOA_ROWS").unwrap_or_default();
+    let is_wanted = |name: &str| wanted.split(',').any(|part| name.contains(part));
+    assert!(
+        rows.rows.keys().any(|it| is_wanted(it)),
+        "no row matches {wanted}"
+    );
+    for (name, row) in rows.rows.iter().filter(|it| is_wanted(it.0)) {
+        println!("{name}");
+        let (mut costs, mut lines) = (Vec::new(), Vec::new());
+        for load in loads(row) {
+            let Ok(cost) = catch_unwind(|| measure(&rows, row, load)) else {
+                faults.push(format!("{name} ({load}): it panicked"));
+                break;
+            };
+            let broken = rules::broken(row, load, cost, &costs);
+            faults.extend(broken.iter().map(|rule| format!("{name} ({load}): {rule}")));
+            costs.push((load, cost));
+            let line = table::line(load, cost);
+            println!("{line}");
+            match table.find(name, &line) {
+                Some(recorded) if table::is_near(recorded, &line) => lines.push(recorded.clone()),
+                _ if records => lines.push(line),
+                recorded => faults.push(format!(
+                    "{name} has moved; if that is meant, run with STOA_RECORD=1\n-{}\n+{line}",
+                    recorded.map_or("", String::as_str)
+                )),
+            }
+        }
+        table.0.insert(name.clone(), lines);
+    }
+    if records {
+        table
+            .0
+            .retain(|name, lines| rows.rows.contains_key(name) && !lines.is_empty());
+        table.write();
+    }
+    assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+}

@@ -1,0 +1,73 @@
+//! Measures work without a clock: a unit is an allocation or a comparison of two byte strings. Both
+//! are counted below the program, so new code is measured without a counter of its own. A loop
+//! that does neither is not seen.
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::ffi::c_int;
+
+thread_local! {
+    static DONE: Cell<u64> = const { Cell::new(0) };
+}
+
+/// This thread's work since the last call.
+pub fn take() -> u64 {
+    DONE.take()
+}
+
+fn count() {
+    DONE.with(|done| done.set(done.get() + 1));
+}
+
+struct Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+// SAFETY: every call goes to the system's allocator unchanged, and counting allocates nothing.
+unsafe impl GlobalAlloc for Counting {
+    // SAFETY: as for the trait.
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        count();
+        // SAFETY: the caller's promises are passed on.
+        unsafe { System.alloc(layout) }
+    }
+
+    // SAFETY: as for the trait.
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller's promises are passed on.
+        unsafe { System.dealloc(block, layout) }
+    }
+}
+
+// SAFETY: it keeps the contract of the C function that it replaces.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn memcmp(one: *const u8, other: *const u8, len: usize) -> c_int {
+    count();
+    let mut at = 0;
+    while at < len {
+        // SAFETY: the caller promises `len` bytes behind each pointer.
+        let difference = unsafe { *one.add(at) as c_int - *other.add(at) as c_int };
+        if difference != 0 {
+            return difference;
+        }
+        at += 1;
+    }
+    0
+}
+
+// SAFETY: it keeps the contract of the C function, which optimized code calls for equality.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn bcmp(one: *const u8, other: *const u8, len: usize) -> c_int {
+    // SAFETY: the caller's promises are passed on.
+    unsafe { memcmp(one, other, len) }
+}
+
+#[test]
+fn allocations_and_comparisons_are_counted() {
+    take();
+    let [one, other] = std::hint::black_box(["ab", "ac"].map(String::from));
+    assert_eq!(take(), 2);
+    assert!(one < other);
+    assert_eq!(take(), 1);
+}

@@ -1,0 +1,120 @@
+//! One connection asks for more than a limit allows, and another is served all the same.
+
+use engine::limits::{DUMPS_MAX, HEAVY_WAITING_MAX};
+use engine::node::connection::ConnectionId;
+use engine::node::core::dump::Dump;
+use engine::node::core::leader::LeaderCall;
+use engine::node::load::LoadMax;
+use futures::future::{join, join_all};
+
+use super::*;
+
+const GREEDY: ConnectionId = ConnectionId(1);
+const MODEST: ConnectionId = ConnectionId(2);
+
+#[test]
+fn one_connection_does_not_get_all_snapshots() {
+    let cluster = scripted(1, 0, |_| ());
+    let [member] = cluster.started();
+    cluster.call(member, async |core| {
+        let all = join_all((0..DUMPS_MAX).map(|_| Dump::open(&core)));
+        let mut all = GREEDY.scope(all).await;
+        assert_eq!(MODEST.scope(Dump::open(&core)).await.err(), None);
+        let refusal = all.pop().unwrap().err().unwrap().to_string();
+        assert!(refusal.contains("snapshots"), "{refusal}");
+    });
+    cluster.check_nothing_is_left().unwrap();
+}
+
+#[test]
+fn one_connection_does_not_get_all_requests_in_flight() {
+    let (requests, bytes) = (24, usize::MAX);
+    let cluster = scripted(1, 0, |it| it.load_max = Some(LoadMax { requests, bytes }));
+    let [member] = cluster.started();
+    cluster.call(member, async move |core| {
+        let put = PutRequest {
+            key: "k".into(),
+            ..PutRequest::default()
+        };
+        let all = GREEDY.scope(join_all((0..requests).map(|_| core.writes.put(&put))));
+        let (mut all, one) = join(all, MODEST.scope(core.writes.put(&put))).await;
+        assert_eq!(one.err(), None);
+        let refusal = all.pop().unwrap().unwrap_err().to_string();
+        assert!(refusal.contains("this connection"), "{refusal}");
+    });
+}
+
+/// A call that the leader answers after a millisecond.
+struct Forwarded;
+
+impl LeaderCall for Forwarded {
+    type Reply = ();
+    type Failure = Error;
+
+    async fn run_here(&self) -> Result<(), Error> {
+        Err(Error::NoLeader)
+    }
+
+    async fn send(&self, _: u64) -> Option<Result<(), Error>> {
+        tasks::sleep(Duration::from_millis(1)).await;
+        Some(Ok(()))
+    }
+
+    async fn wait_visible(&self, _: &()) {}
+
+    fn timed_out(&self) -> Error {
+        Error::Timeout
+    }
+}
+
+#[test]
+fn a_follower_forwards_no_more_than_a_connections_share() {
+    let (requests, bytes) = (24, usize::MAX);
+    let cluster = scripted(3, 0, |it| it.load_max = Some(LoadMax { requests, bytes }));
+    let [_, follower] = cluster.started();
+    cluster.call(follower, async move |core| {
+        let all = GREEDY.scope(join_all((0..requests).map(|_| core.leader.run(Forwarded))));
+        let (all, one) = join(all, MODEST.scope(core.leader.run(Forwarded))).await;
+        assert_eq!(one, Ok(()));
+        assert!(all[0].is_ok() && all[requests - 1].is_err(), "{all:?}");
+    });
+}
+
+#[test]
+fn heavy_requests_take_turns_by_connection() {
+    let cluster = scripted(1, 0, |_| ());
+    let [member] = cluster.started();
+    // No hash ends while a core is stopped.
+    cluster.executor.stop_core(member.life.get(), 1);
+    let served = Rc::new(Cell::new(0));
+    let hash = |connection: ConnectionId| {
+        let served = served.clone();
+        cluster.begin_call(member, async move |core| {
+            let hash = connection.scope(core.maintenance.hash_kv(0)).await;
+            hash.map(|_| served.replace(served.get() + 1))
+        })
+    };
+    let all = Vec::from_iter((0..HEAVY_WAITING_MAX + 10).map(|_| hash(GREEDY)));
+    cluster.wait(2);
+    let one = hash(MODEST);
+    cluster.wait(1);
+    cluster.executor.resume();
+    let served_before = cluster.drive("the hash", one).unwrap().unwrap();
+    assert!(served_before < 20, "{served_before}");
+    let refusal = all.iter().find_map(|it| it.take()?.err()).unwrap();
+    assert!(refusal.to_string().contains("heavy"), "{refusal}");
+}
+
+#[test]
+fn heavy_requests_that_are_given_up_leave_the_queue() {
+    let cluster = scripted(1, 0, |_| ());
+    let [member] = cluster.started();
+    cluster.executor.stop_core(member.life.get(), 1);
+    cluster.call(member, async |core| {
+        let hash = || tasks::timeout(Duration::from_secs(2), core.maintenance.hash_kv(0));
+        join_all((0..HEAVY_WAITING_MAX + 10).map(|_| hash())).await;
+        assert_eq!(hash().await.ok(), None, "it waits, and is not refused");
+    });
+    cluster.executor.resume();
+    cluster.check_nothing_is_left().unwrap();
+}
