@@ -68,6 +68,9 @@ pub struct Args {
     /// Round trip between members, such as 2ms, added by a relay in front of each
     #[arg(long, value_parser = span::parse)]
     pub distance: Option<Duration>,
+    /// One-way delay between members: half of a --distance
+    #[arg(long, value_parser = span::parse, conflicts_with = "distance")]
+    pub peer_delay: Option<Duration>,
     /// Numbers of Stoa shards, separated by commas; each is measured as a server of its own
     /// [default: Stoa's]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
@@ -122,7 +125,7 @@ impl Args {
         if self.nodes == 1 && (self.follower_only || self.distance.is_some()) {
             return Err("--follower-only and --distance need --nodes 2 or more".to_owned());
         }
-        let distance = self.distance.map(Distance::calibrate).transpose();
+        let distance = self.round_trip().map(Distance::calibrate).transpose();
         let dir = self.dir.clone().unwrap_or_else(disk_dir);
         let dir = dir
             .canonicalize()
@@ -161,6 +164,10 @@ impl Args {
         };
         self.add_sides(&mut plan)?;
         Ok(plan)
+    }
+
+    fn round_trip(&self) -> Option<Duration> {
+        self.distance.or(self.peer_delay.map(|one_way| 2 * one_way))
     }
 
     fn add_sides(&self, plan: &mut Plan) -> Result<(), String> {
@@ -268,7 +275,7 @@ impl Args {
             (self.nodes != 1).then(|| format!(" --nodes {}", self.nodes)),
             text(self.leader_only, " --leader-only"),
             text(self.follower_only, " --follower-only"),
-            self.distance
+            self.round_trip()
                 .map(|it| format!(" --distance {}us", it.as_micros())),
             list("--shards", &self.shards),
             list("--executors", &self.executors),
