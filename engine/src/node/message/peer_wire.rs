@@ -62,13 +62,9 @@ pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
         PeerMessage::Member(peer) => {
             let mut members = Members::default();
             members.peers.insert(0, (**peer).clone());
-            out.open.put_u8(MEMBER);
-            out.put(codec::put_members(&members));
+            put_members(&mut out, MEMBER, &members);
         }
-        PeerMessage::Members(members) => {
-            out.open.put_u8(MEMBERS);
-            out.put(codec::put_members(members));
-        }
+        PeerMessage::Members(members) => put_members(&mut out, MEMBERS, members),
         PeerMessage::ReadRevision { shard, token, term } => {
             out.put_head(READ_REVISION, &[*token]);
             out.open.put_u16_le(shard.0);
@@ -123,6 +119,11 @@ pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
         }
     }
     out.finish()
+}
+
+fn put_members(out: &mut Pieces, tag: u8, members: &Members) {
+    out.open.put_u8(tag);
+    out.put(codec::put_members(members));
 }
 
 fn put_file(out: &mut BytesMut, file: CheckpointFile) {
