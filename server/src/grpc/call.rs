@@ -196,13 +196,15 @@ async fn answer<S: Service, T: Time>(
         phases.restart(context.deadlines.now());
     }
     let mut reply = service.unary(method, message, meta).await?;
+    let mut repeats = 0;
     while !wanted.admits(&room, reply.len()) {
+        repeats += 1;
         let bytes = reply.len();
         drop(reply);
         room.learn(bytes);
         drop(room);
         let waiting = Wait::Client.begin();
-        room = Box::pin(wanted.find_again(bytes)).await?;
+        room = Box::pin(wanted.find_again(bytes, repeats)).await?;
         drop(waiting);
         phases.restart(context.deadlines.now());
         reply = service.unary(method, request.clone(), meta).await?;

@@ -29,6 +29,9 @@ use super::status::Status;
 use super::transport::Transport;
 use super::usage::Waiter;
 
+/// How often a read is repeated because its response has outgrown its reservation.
+const REPEATS_MAX: u8 = 4;
+
 /// The expected size class of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cost {
@@ -132,8 +135,13 @@ impl ReservationRequest<'_> {
         .await
     }
 
-    /// Like [`Self::find`], for a response that was discarded and had `bytes`.
-    pub async fn find_again(&self, bytes: usize) -> Result<Reservation, Status> {
+    /// Like [`Self::find`], for a response that was discarded `repeats` times and last had `bytes`.
+    /// One that keeps growing waits for a permit, under which any size is kept.
+    pub async fn find_again(&self, bytes: usize, repeats: u8) -> Result<Reservation, Status> {
+        let bytes = match repeats {
+            ..REPEATS_MAX => bytes,
+            _ => bytes.max(MEDIUM_BYTES_MAX + 1),
+        };
         self.queue(self.wait(bytes)).await
     }
 
