@@ -1,7 +1,7 @@
 //! Per-core limits on the number and size of in-flight requests. Capacity is reserved before a
 //! request is sent and released with its response, even if the caller has gone away.
 //!
-//! The last request slots are a reserve, of which one connection gets only a share. Until those are
+//! The last slots and bytes are a reserve, of which one connection gets only a share. Until that is
 //! needed, nothing is counted by connection.
 
 use std::cell::{Cell, RefCell};
@@ -13,7 +13,7 @@ use crate::error::{Error, Limit};
 use crate::limits::{CORE_REQUEST_BYTES_MIN, CORE_REQUESTS_MAX, NODE_REQUEST_BYTES};
 use crate::node::connection::ConnectionId;
 
-/// The reserve is 1/N of the slots. A connection may take of it up to 1/N of what is still free.
+/// The reserve is 1/N of a limit. A connection may take of it up to 1/N of what is still free.
 const RESERVE_PARTS: usize = 8;
 
 /// Limits on a core's in-flight requests.
@@ -42,8 +42,14 @@ pub struct Load {
     max: LoadMax,
     requests: Cell<usize>,
     bytes: Cell<usize>,
-    /// The slots that each connection has from the reserve.
-    shares: RefCell<BTreeMap<ConnectionId, usize>>,
+    shares: RefCell<BTreeMap<ConnectionId, Share>>,
+}
+
+/// What a connection has from the reserve.
+#[derive(Debug, Default)]
+struct Share {
+    requests: usize,
+    bytes: usize,
 }
 
 impl Load {
@@ -69,7 +75,7 @@ impl Load {
         if requests > self.max.requests || (self.bytes.get() > 0 && all > self.max.bytes) {
             return Err(Error::TooManyRequests);
         }
-        let share_of = self.take_share()?;
+        let share_of = self.take_share(bytes)?;
         self.requests.set(requests);
         self.bytes.set(all);
         Ok(Some(LoadReservation {
@@ -79,19 +85,25 @@ impl Load {
         }))
     }
 
-    /// Returns the connection that is charged, if the next slot is one of the reserve.
-    fn take_share(&self) -> Result<Option<ConnectionId>, Limit> {
+    /// Returns the connection that is charged, if a request of `bytes` draws on the reserve.
+    fn take_share(&self, bytes: usize) -> Result<Option<ConnectionId>, Limit> {
         let free = self.max.requests - self.requests.get();
-        let is_short = free <= self.max.requests / RESERVE_PARTS;
+        let free_bytes = self.max.bytes.saturating_sub(self.bytes.get() + bytes);
+        let lacks_slots = free <= self.max.requests / RESERVE_PARTS;
+        let lacks_bytes = bytes > 0 && free_bytes <= self.max.bytes / RESERVE_PARTS;
+        let is_short = lacks_slots || lacks_bytes;
         let Some(connection) = is_short.then(ConnectionId::current).flatten() else {
             return Ok(None);
         };
         let mut shares = self.shares.borrow_mut();
         let share = shares.entry(connection).or_default();
-        if *share > free / RESERVE_PARTS {
+        if lacks_slots && share.requests > free / RESERVE_PARTS
+            || lacks_bytes && share.bytes > free_bytes / RESERVE_PARTS
+        {
             return Err(Limit::ConnectionRequests);
         }
-        *share += 1;
+        share.requests += 1;
+        share.bytes += bytes;
         Ok(Some(connection))
     }
 
@@ -116,8 +128,9 @@ impl Drop for LoadReservation {
         if let Some(connection) = &self.share_of {
             let mut shares = self.load.shares.borrow_mut();
             let share = shares.get_mut(connection).expect("it has this slot");
-            *share -= 1;
-            if *share == 0 {
+            share.requests -= 1;
+            share.bytes -= self.bytes;
+            if share.requests == 0 {
                 shares.remove(connection);
             }
         }

@@ -5,6 +5,7 @@ use super::{Load, LoadMax};
 use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::{CORE_REQUEST_BYTES_MIN, NODE_REQUEST_BYTES};
+use crate::node::connection::ConnectionId;
 use crate::node::cost::ReadCost;
 use crate::node::message::{
     Ask, AttachedLeases, BeginHeavy, GetInShard, InterestBarrier, LeaseKeys, MakeCheckpoint,
@@ -48,6 +49,21 @@ fn inflight_requests_are_bounded_by_count_and_bytes() {
     let alone = load.hold(of(put(9000))).unwrap();
     assert!(load.hold(of(put(1))).is_err(), "it is let in alone");
     drop(alone);
+}
+
+#[test]
+fn one_connection_cannot_take_all_slots_or_bytes() {
+    for (requests, bytes) in [(100, usize::MAX), (usize::MAX, 100_000)] {
+        let load = Load::new(LoadMax { requests, bytes });
+        let hold = |connection| ConnectionId(connection).enter(|| load.hold(Some(1000)));
+        let flood = Vec::from_iter(std::iter::from_fn(|| hold(1).ok()));
+        assert!((87..95).contains(&flood.len()), "{}", flood.len());
+        let refusal = hold(1).unwrap_err().to_string();
+        assert_eq!(refusal, "etcdserver: too many requests");
+        assert!(hold(2).is_ok());
+        drop(flood);
+        assert!(load.shares.borrow().is_empty());
+    }
 }
 
 #[test]
