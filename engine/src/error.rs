@@ -91,7 +91,8 @@ pub enum Error {
     /// Too many requests are in flight.
     #[error("etcdserver: too many requests")]
     TooManyRequests,
-    #[error("etcdserver: too many requests: {0}")]
+    /// The same text, since clients compare all of it. The server logs the cause.
+    #[error("etcdserver: too many requests")]
     Limit(#[from] Limit),
     #[error("etcdserver: no leader")]
     NoLeader,

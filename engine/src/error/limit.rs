@@ -1,11 +1,11 @@
-//! The limits that etcd does not have, as a refusal names them.
+//! The limits that etcd does not have, as the log names them.
 
 use thiserror::Error;
 
 /// The limit that a request has met.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum Limit {
-    #[error("this connection has used up its share of the requests in flight")]
+    #[error("a connection has used up its share of the requests in flight")]
     ConnectionRequests,
     #[error("the queue of heavy requests is full; send fewer large ranges and hashes at once")]
     HeavyRequests,

@@ -2,8 +2,10 @@
 //! `grpc` writes it to the trailers. Messages and codes match etcd (`api/v3rpc/rpctypes`).
 
 use std::borrow::Cow;
+use std::cell::RefCell;
+use std::time::{Duration, Instant};
 
-use engine::error::{AuthError, Error};
+use engine::error::{AuthError, Error, Limit};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 macro_rules! codes {
@@ -50,6 +52,9 @@ codes! {
 
 /// Messages are truncated to this size, because they may echo long client input.
 const TEXT_BYTES_MAX: usize = 8 << 10;
+
+/// A core logs each cause of `too many requests` at most this often.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How grpc-go begins the error for a request that it cannot decode.
 pub const UNDECODABLE: &str = "grpc: error unmarshalling request";
@@ -162,8 +167,25 @@ impl From<AuthError> for Status {
 
 impl From<Error> for Status {
     fn from(error: Error) -> Self {
+        if let Error::Limit(limit) = error {
+            log_refusal(limit);
+        }
         Self::new(code(&error), error.to_string())
     }
+}
+
+/// Names the cause that the client's message cannot.
+fn log_refusal(cause: Limit) {
+    thread_local! {
+        static LOGGED: RefCell<Vec<(Limit, Instant)>> = const { RefCell::new(Vec::new()) };
+    }
+    LOGGED.with_borrow_mut(|logged| {
+        logged.retain(|(_, at)| at.elapsed() < REFUSAL_LOG_INTERVAL);
+        if logged.iter().all(|(limit, _)| *limit != cause) {
+            logged.push((cause, Instant::now()));
+            tracing::warn!(%cause, "too many requests");
+        }
+    });
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ fn login_flood_does_not_affect_other_members_or_users() {
             guessing.spawn(async move {
                 while !IS_OVER.load(Ordering::Relaxed) {
                     let refused = guess(client.clone()).await.unwrap_err();
-                    if refused.message.starts_with("etcdserver: too many requests") {
+                    if refused.message == "etcdserver: too many requests" {
                         IS_FULL.store(true, Ordering::Relaxed);
                         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
                     }
