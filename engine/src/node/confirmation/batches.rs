@@ -41,6 +41,8 @@ pub(super) struct Batches {
 
 struct Batch<F> {
     began: Instant,
+    /// Otherwise it waits for an election, and its time says nothing about the distance.
+    had_leader: bool,
     calls: Vec<Sender<Position>>,
     confirmation: Pin<Box<F>>,
 }
@@ -72,7 +74,11 @@ impl Batches {
     }
 
     /// Runs `confirm` for each batch, until no call waits.
-    pub async fn serve<F: Future<Output = Outcome>>(&self, confirm: impl Fn() -> F) {
+    pub async fn serve<F: Future<Output = Outcome>>(
+        &self,
+        confirm: impl Fn() -> F,
+        has_leader: impl Fn() -> bool,
+    ) {
         let mut running: VecDeque<Batch<F>> = VecDeque::new();
         while !running.is_empty() || !self.waiting.borrow().is_empty() {
             let span = running.front().zip(running.back());
@@ -80,7 +86,7 @@ impl Batches {
             let due = pin!(self.wait_until_due(span, running.len()));
             match select(poll_fn(|cx| poll_ended(&mut running, cx)), due).await {
                 Either::Left(((at, outcome), _)) => {
-                    if outcome.is_ok() {
+                    if outcome.is_ok() && running[at].had_leader {
                         let took = running[at].began.elapsed();
                         self.round_trip.borrow_mut().note(took);
                     }
@@ -91,6 +97,7 @@ impl Batches {
                     self.has_relayed.set(false);
                     running.push_back(Batch {
                         began: Instant::current(),
+                        had_leader: has_leader(),
                         calls: self.waiting.take(),
                         confirmation: Box::pin(confirm()),
                     });

@@ -222,7 +222,7 @@ impl<E: Env> Confirmation<E> {
             Err(_) => counts::add(&counts.read_indexes_failed, 1),
         };
         let confirm = || self.in_time(self.look_up()).inspect(count);
-        self.batches.serve(confirm).await;
+        self.batches.serve(confirm, || self.has_leader()).await;
     }
 
     async fn look_up(&self) -> Result<Position, Error> {
@@ -241,18 +241,19 @@ impl<E: Env> Confirmation<E> {
     }
 
     async fn keep_trying(&self) -> Position {
-        let context = &self.context;
-        let has_leader = || match context.status.leader() {
-            0 => None,
-            leader => (leader != context.member || context.order.is_open()).then_some(()),
-        };
+        let has_leader = || self.has_leader().then_some(());
         loop {
-            context.leader_changed.until(has_leader).await;
+            self.context.leader_changed.until(has_leader).await;
             match self.attempt().await {
                 Some(position) => return position,
                 None => E::sleep(LOOK_AGAIN).await,
             }
         }
+    }
+
+    fn has_leader(&self) -> bool {
+        let (context, leader) = (&self.context, self.context.status.leader());
+        leader != 0 && (leader != context.member || context.order.is_open())
     }
 
     async fn attempt(&self) -> Option<Position> {
