@@ -303,7 +303,7 @@ impl<E: Env> Api<E> {
             Some(links) if !self.is_alone() => {
                 Box::pin(self.ask_cluster(&**links, method, message, meta)).await
             }
-            _ if method == Method::KvRange => self.answer(method, message, meta).await,
+            _ if method == Method::KvRange => self.range(message, meta).await,
             // A sole member, or one that the sender of a forwarded call considers the leader.
             _ => Box::pin(self.answer_leading(method, message, meta)).await,
         };

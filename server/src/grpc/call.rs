@@ -179,22 +179,26 @@ async fn answer<S: Service, T: Time>(
         is_part: false,
         request: message.len(),
     };
-    let measure = async || service.measure(method, message.clone(), meta).await;
-    let mut confirmed_ns = None;
-    if wanted.is_scarce() && service.needs_confirmation(method, &message) {
-        phases.restart(context.deadlines.now());
-        Box::pin(wanted.queue(service.confirm(meta))).await??;
-        confirmed_ns = Some(context.deadlines.now());
-    }
-    let mut room = wanted.find(measure).await?;
+    // A block, so that the call's future does not keep these variables.
+    let mut room = {
+        let measure = async || service.measure(method, message.clone(), meta).await;
+        let mut confirmed_ns = None;
+        if wanted.is_scarce() && service.needs_confirmation(method, &message) {
+            phases.restart(context.deadlines.now());
+            Box::pin(wanted.queue(service.confirm(meta))).await??;
+            confirmed_ns = Some(context.deadlines.now());
+        }
+        let room = wanted.find(measure).await?;
+        // A confirmation is part of the latency, unless a wait for the client has come after it.
+        if confirmed_ns != Some(context.deadlines.now()) {
+            phases.restart(context.deadlines.now());
+        }
+        room
+    };
     if method.waits() || method.hashes_password() {
         link.keep_request(id, message.len())?;
     }
     context.node.counters.method(method).received.inc();
-    // A confirmation is part of the latency, unless a wait for the client has come after it.
-    if confirmed_ns != Some(context.deadlines.now()) {
-        phases.restart(context.deadlines.now());
-    }
     let mut reply = service.unary(method, message, meta).await?;
     let mut repeats = 0;
     while !wanted.admits(&room, reply.len()) {
