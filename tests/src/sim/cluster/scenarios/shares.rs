@@ -1,5 +1,6 @@
 //! One connection asks for more than a limit allows, and another is served all the same.
 
+use engine::error::Limit;
 use engine::limits::{DUMPS_MAX, HEAVY_WAITING_MAX};
 use engine::node::connection::ConnectionId;
 use engine::node::core::dump::Dump;
@@ -20,8 +21,8 @@ fn one_connection_does_not_get_all_snapshots() {
         let all = join_all((0..DUMPS_MAX).map(|_| Dump::open(&core)));
         let mut all = GREEDY.scope(all).await;
         assert_eq!(MODEST.scope(Dump::open(&core)).await.err(), None);
-        let refusal = all.pop().unwrap().err().unwrap().to_string();
-        assert!(refusal.contains("snapshots"), "{refusal}");
+        let refusal = all.pop().unwrap().err().unwrap();
+        assert_eq!(refusal, Limit::Snapshots.into());
     });
     cluster.check_nothing_is_left().unwrap();
 }
@@ -39,8 +40,8 @@ fn one_connection_does_not_get_all_requests_in_flight() {
         let all = GREEDY.scope(join_all((0..requests).map(|_| core.writes.put(&put))));
         let (mut all, one) = join(all, MODEST.scope(core.writes.put(&put))).await;
         assert_eq!(one.err(), None);
-        let refusal = all.pop().unwrap().unwrap_err().to_string();
-        assert!(refusal.contains("this connection"), "{refusal}");
+        let refusal = all.pop().unwrap().unwrap_err();
+        assert_eq!(refusal, Limit::ConnectionRequests.into());
     });
 }
 
@@ -102,7 +103,7 @@ fn heavy_requests_take_turns_by_connection() {
     let served_before = cluster.drive("the hash", one).unwrap().unwrap();
     assert!(served_before < 20, "{served_before}");
     let refusal = all.iter().find_map(|it| it.take()?.err()).unwrap();
-    assert!(refusal.to_string().contains("heavy"), "{refusal}");
+    assert_eq!(refusal, Limit::HeavyRequests.into());
 }
 
 #[test]
