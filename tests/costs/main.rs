@@ -93,8 +93,8 @@ fn costs_keep_the_rules_and_match_the_table() {
             let line = table::line(load, cost);
             println!("{line}");
             match table.find(name, &line) {
-                Some(recorded) if table::is_near(recorded, &line) => lines.push(recorded.clone()),
                 _ if records => lines.push(line),
+                Some(recorded) if table::is_near(recorded, &line) => {}
                 recorded => faults.push(format!(
                     "{name} has moved; if that is meant, run with STOA_RECORD=1\n-{}\n+{line}",
                     recorded.map_or("", String::as_str)

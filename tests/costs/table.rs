@@ -22,7 +22,7 @@ const HEAD: &str = "\
 
 /// Each column's name, and by what factor and then what amount a figure may differ.
 const COLUMNS: [(&str, f64, f64); 6] = [
-    ("trips", 1.1, 0.2),
+    ("trips", 1.0, 0.15),
     ("members", 1.25, 4.0),
     ("cores", 1.25, 8.0),
     ("reads", 1.25, 0.0),
