@@ -168,51 +168,47 @@ async fn answer<S: Service, T: Time>(
 ) -> Result<(Reply, Reservation), Status> {
     let (link, service) = (&context.link, &context.node.service);
     link.turn.begun();
-    let message = Inbound::new(link.clone(), id).only().await?;
-    *request = message.clone();
+    *request = Inbound::new(link.clone(), id).only().await?;
+    let message = &*request;
     // Start no work until the response has a reservation.
     let wanted = ReservationRequest {
         link,
         id,
-        cost: service.cost(method, &message),
-        is_read: service.is_read_only(method, &message),
+        cost: service.cost(method, message),
+        is_read: service.is_read_only(method, message),
         is_part: false,
         request: message.len(),
     };
-    // A block, so that the call's future does not keep these variables.
-    let mut room = {
-        let measure = async || service.measure(method, message.clone(), meta).await;
-        let mut confirmed_ns = None;
-        if wanted.is_scarce() && service.needs_confirmation(method, &message) {
-            phases.restart(context.deadlines.now());
-            Box::pin(wanted.queue(service.confirm(meta))).await??;
-            confirmed_ns = Some(context.deadlines.now());
-        }
-        let room = wanted.find(measure).await?;
-        // A confirmation is part of the latency, unless a wait for the client has come after it.
-        if confirmed_ns != Some(context.deadlines.now()) {
-            phases.restart(context.deadlines.now());
-        }
-        room
-    };
+    let measure = async || service.measure(method, message.clone(), meta).await;
+    let mut confirmed_ns = None;
+    if wanted.is_scarce() && service.needs_confirmation(method, message) {
+        phases.restart(context.deadlines.now());
+        Box::pin(wanted.queue(service.confirm(meta))).await??;
+        confirmed_ns = Some(context.deadlines.now());
+    }
+    let mut room = wanted.find(measure).await?;
     if method.waits() || method.hashes_password() {
         link.keep_request(id, message.len())?;
     }
     context.node.counters.method(method).received.inc();
-    let mut reply = service.unary(method, message, meta).await?;
+    // A confirmation is part of the latency, unless a wait for the client has come after it.
+    if confirmed_ns != Some(context.deadlines.now()) {
+        phases.restart(context.deadlines.now());
+    }
     let mut repeats = 0;
-    while !wanted.admits(&room, reply.len()) {
+    let reply = loop {
+        let bytes = match service.unary(method, message.clone(), meta).await? {
+            reply if wanted.admits(&room, reply.len()) => break reply,
+            discarded => discarded.len(),
+        };
         repeats += 1;
-        let bytes = reply.len();
-        drop(reply);
         room.learn(bytes);
         drop(room);
         let waiting = Wait::Client.begin();
         room = Box::pin(wanted.find_again(bytes, repeats)).await?;
         drop(waiting);
         phases.restart(context.deadlines.now());
-        reply = service.unary(method, request.clone(), meta).await?;
-    }
+    };
     if wanted.overflows(&room, reply.len()) {
         room.learn(reply.len());
         let text =
