@@ -18,7 +18,7 @@ use crate::node::cost::{ReadCost, may_be_large};
 use crate::node::counts;
 use crate::node::message::{Reply, RunTxn, WaitForRoom, Written, size};
 use crate::node::request::{
-    DeleteReply, DeleteRequest, OpReply, PutReply, PutRequest, TxnReply, TxnRequest,
+    DeleteReply, DeleteRequest, OpReply, PutReply, PutRequest, RangeRequest, TxnReply, TxnRequest,
 };
 use crate::node::route::{ShardList, shard_of};
 use crate::node::shards::Shards;
@@ -147,12 +147,7 @@ impl<E: Env> Writes<E> {
 
     /// Estimates the cost of the reads within a write.
     async fn cost_of(&self, plan: &TxnPlan) -> Result<ReadCost, Error> {
-        let reads = plan
-            .ops
-            .iter()
-            .filter_map(FlatOp::read)
-            .filter(may_be_large);
-        let cost = self.shards.weigh(reads.collect()).await?;
+        let cost = self.shards.weigh(large_reads(plan).collect()).await?;
         cost.check_estimated_response()?;
         Ok(cost)
     }
@@ -167,7 +162,7 @@ impl<E: Env> Writes<E> {
         let (mut cost, mut is_outrun, bytes) = (ReadCost::default(), false, plan.bytes);
         // An estimate takes a visit to each shard. So a write first tries without one, and its
         // shards divide the budget.
-        let mut lacks_estimate = plan.span_count > 0;
+        let mut lacks_estimate = plan.span_count > 0 && large_reads(plan).next().is_some();
         for _ in 0..WRITE_ATTEMPTS_MAX {
             let shards: ShardList = match is_outrun {
                 true => self.shards.all().collect(),
@@ -196,8 +191,9 @@ impl<E: Env> Writes<E> {
             };
             match written {
                 Ok(reply) => return Ok(*reply),
-                Err(Halt::Heavy(_)) if lacks_estimate => {
-                    (cost, lacks_estimate) = (Box::pin(self.cost_of(plan)).await?, false);
+                Err(Halt::Heavy(least)) if lacks_estimate => {
+                    cost = least.max(Box::pin(self.cost_of(plan)).await?);
+                    lacks_estimate = false;
                 }
                 // Evaluation stopped early, so `least` is only a lower bound.
                 Err(Halt::Heavy(least)) => cost = least.max(terms.budget).doubled(),
@@ -215,6 +211,11 @@ impl<E: Env> Writes<E> {
         }
         Err(Error::TooManyRequests)
     }
+}
+
+fn large_reads(plan: &TxnPlan) -> impl Iterator<Item = RangeRequest> {
+    let reads = plan.ops.iter().filter_map(FlatOp::read);
+    reads.filter(may_be_large)
 }
 
 async fn attempt<E: Env>(own: &Participant<E>, txn: RunTxn) -> Result<Written, Error> {
