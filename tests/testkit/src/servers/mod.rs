@@ -1,6 +1,7 @@
 //! Finds, starts, throttles, calls and monitors servers for system tests.
 
 pub mod call;
+pub mod cgroup;
 pub mod client;
 pub mod env;
 pub mod hosts;

@@ -1,7 +1,7 @@
-//! Simulates a slow disk by limiting a process's write IOPS on the device behind a directory.
+//! Simulates a slow disk by limiting a process's IOPS on the device behind a directory.
 //! Requires root.
 //!
-//! Uses `blkio.throttle.write_iops_device` with cgroup v1 and `io.max` with v2.
+//! Uses `blkio.throttle.*_iops_device` with cgroup v1 and `io.max` with v2.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use std::{fs, io};
 /// How long to wait for the cgroup to empty before leaking it.
 const LEAVE_LIMIT: Duration = Duration::from_secs(5);
 
-/// A cgroup with a write IOPS limit, removed on drop.
+/// A cgroup with an IOPS limit, removed on drop.
 #[derive(Debug)]
 pub struct Throttle {
     group: PathBuf,
@@ -53,22 +53,43 @@ impl Throttle {
             version,
             _mounted: mounted,
         };
-        let (file, limit) = match version {
-            1 => (
-                "blkio.throttle.write_iops_device",
-                format!("{device} {writes}"),
-            ),
-            _ => ("io.max", format!("{device} wiops={writes}")),
-        };
-        fs::write(throttle.group.join(file), limit).map_err(failed)?;
+        throttle.limit("write", "wiops", writes).map_err(failed)?;
         Ok(throttle)
+    }
+
+    /// Allows at most `iops` reads and as many writes per second to the device behind `dir`.
+    pub fn of_both(dir: &Path, iops: u32) -> Result<Throttle, String> {
+        let throttle = Throttle::new(dir, iops)?;
+        let limited = throttle.limit("read", "riops", iops);
+        limited.map_err(|e| format!("throttling {}: {e}", throttle.device))?;
+        Ok(throttle)
+    }
+
+    /// Returns the disk reads that the cgroup has issued since its creation.
+    pub fn reads(&self) -> io::Result<u64> {
+        self.count("Read ", "rios=")
     }
 
     /// Returns the disk writes that the cgroup has issued since its creation.
     pub fn writes(&self) -> io::Result<u64> {
+        self.count("Write ", "wios=")
+    }
+
+    fn limit(&self, name_v1: &str, name_v2: &str, iops: u32) -> io::Result<()> {
+        let (file, limit) = match self.version {
+            1 => (
+                format!("blkio.throttle.{name_v1}_iops_device"),
+                iops.to_string(),
+            ),
+            _ => ("io.max".to_owned(), format!("{name_v2}={iops}")),
+        };
+        fs::write(self.group.join(file), format!("{} {limit}", self.device))
+    }
+
+    fn count(&self, name_v1: &str, name_v2: &str) -> io::Result<u64> {
         let (file, name) = match self.version {
-            1 => ("blkio.throttle.io_serviced", "Write "),
-            _ => ("io.stat", "wios="),
+            1 => ("blkio.throttle.io_serviced", name_v1),
+            _ => ("io.stat", name_v2),
         };
         let text = fs::read_to_string(self.group.join(file))?;
         // A device without I/O has no line.
@@ -80,6 +101,11 @@ impl Throttle {
             number.split_whitespace().next()?.parse().ok()
         });
         Ok(number.unwrap_or(0))
+    }
+
+    /// The cgroup's directory, for [`crate::target::Target::confine`].
+    pub fn group(&self) -> &Path {
+        &self.group
     }
 
     /// Moves the process into the cgroup.
