@@ -11,10 +11,10 @@ use std::slice;
 pub const ALIGN_BYTES: usize = 4096;
 
 /// Larger buffers are not pooled.
-const POOLED_BUFFER_MAX_BYTES: usize = 1 << 20;
+const POOLED_BUFFER_MAX_BYTES: usize = 256 << 10;
 
 /// Maximum total size of one thread's pool.
-const POOL_MAX_BYTES: usize = 4 << 20;
+const POOL_MAX_BYTES: usize = 512 << 10;
 
 thread_local! {
     static POOL: RefCell<BufferPool> =

@@ -25,6 +25,7 @@ use std::io;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use engine::limits::{BATCH_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 use engine::node::message::Position;
+use runtime::tcp::READ_BYTES;
 
 pub const HEAD_BYTES: usize = 16;
 
@@ -139,6 +140,10 @@ pub fn take(received: &mut BytesMut, awaits_answers: bool) -> io::Result<Option<
         return bad("peer frame too large");
     }
     if received.len() < HEAD_BYTES + len {
+        // A batch's buffer would otherwise double several times, and stay with its entries.
+        if len <= BATCH_BYTES_MAX {
+            received.reserve(HEAD_BYTES + len - received.len() + READ_BYTES);
+        }
         return Ok(None);
     }
     let sum = crc32c::crc32c(named);
