@@ -72,9 +72,11 @@ pub enum Error {
     )]
     NoMemory,
     #[error("not enough memory for this delete: compact first, or delete fewer keys at a time")]
-    NoMemoryToDelete,
+    NoMemoryToDelete { bytes: u64 },
     #[error("not enough memory for this range: read it in parts, with a limit")]
     NoMemoryToRead,
+    #[error("not enough memory for {0}: try again later, or give the member more memory")]
+    NoMemoryFor(&'static str),
     /// A CORRUPT alarm is active.
     #[error("etcdserver: corrupt cluster")]
     Corrupt,
@@ -211,7 +213,10 @@ impl Error {
             ) => Class::Retry,
             Self::Auth(_) => Class::Caller,
             Self::Limit(_) => Class::Retry,
-            Self::NoMemory | Self::NoMemoryToDelete | Self::NoMemoryToRead => Class::Retry,
+            Self::NoMemory
+            | Self::NoMemoryToDelete { .. }
+            | Self::NoMemoryToRead
+            | Self::NoMemoryFor(_) => Class::Retry,
             Self::LearnerNotReady | Self::NotEnoughStarted | Self::Unhealthy => Class::Retry,
             Self::NoSpace | Self::Corrupt | Self::TooManyRequests | Self::NoLeader => Class::Retry,
             Self::LeaderChanged | Self::Stopped | Self::Replaced | Self::Timeout => Class::Unknown,

@@ -5,7 +5,7 @@
 //!
 //! | rank | modules |
 //! |---|---|
-//! | 0 | `limits` `ids` `keys` `level` `error` `event` `env` |
+//! | 0 | `limits` `ids` `keys` `level` `error` `event` `env` `memory` |
 //! | 1 | `format` |
 //! | 2 | `wal` `mvcc` `lease` `watch` `auth` (these do not import each other) |
 //! | 3 | `group` |
@@ -25,6 +25,7 @@ pub mod keys;
 pub mod lease;
 pub mod level;
 pub mod limits;
+pub mod memory;
 pub mod mvcc;
 pub mod node;
 pub mod wal;

@@ -43,7 +43,7 @@ pub const BATCH_OPS_MAX: usize = 8192;
 pub const PAGE_BYTES_MIN: usize = 8 << 10;
 
 /// Pages that begin within this many bytes may share one read.
-pub const PAGE_RUN_BYTES: usize = 128 << 10;
+pub const PAGE_RUN_BYTES: usize = 256 << 10;
 
 /// The pages that a response of several reads keeps, so as not to load them again.
 pub const HELD_PAGES_BYTES: usize = 16 << 20;
@@ -62,10 +62,6 @@ pub const PAGE_FILE_BYTES_MIN: u64 = 2 << 20;
 
 /// Lower bound on the segment size, for small disks: twice the largest batch.
 pub const WAL_SEGMENT_BYTES_MIN: u64 = 8 << 20;
-
-/// Node-wide limit on cached pages that no client has got or listed. Each shard may keep at least
-/// what it seals at a time.
-pub const PAGE_CACHE_UNREAD_BYTES: usize = 16 << 20;
 
 /// Minimum size of the page cache, unless it is configured explicitly.
 pub const PAGE_CACHE_BYTES_MIN: usize = 64 << 20;
@@ -104,25 +100,20 @@ pub const RESERVE_BYTES: u64 = 256 << 20;
 /// A shard seals its staged values into pages once they reach this size, or sooner.
 pub const SEAL_BYTES: usize = 4 << 20;
 
-/// What each of `shards` seals at a time, and what it keeps of its applied log entries.
-pub fn buffer_bytes(shards: u16) -> usize {
-    (4 * SEAL_BYTES / usize::from(shards.max(1))).clamp(SEAL_BYTES / 8, SEAL_BYTES)
-}
+/// What all shards together keep of their applied log entries.
+pub const LOG_CACHE_BYTES: usize = 4 << 20;
 
-/// The indexes may take this much of the memory that the process leaves. Deleting their keys takes
-/// as much again, until a compaction.
-pub const INDEX_PERCENT: u64 = 40;
+/// What each of `shards` seals at a time.
+pub fn buffer_bytes(shards: u16) -> usize {
+    (2 * SEAL_BYTES / usize::from(shards.max(1))).clamp(SEAL_BYTES / 8, SEAL_BYTES)
+}
 
 /// Per-shard limit on staged values. At the limit, writes wait for sealing.
 pub const STAGED_BYTES_MAX: usize = 512 << 20;
 
-/// What each of `shards` may stage, or have unapplied as a follower, given the node's `budget`.
-pub fn staged_bytes_max(shards: u16, budget: u64) -> u64 {
-    let share = |bytes: u64| bytes / u64::from(shards.max(1));
-    let least = share(16 << 20).max(2 * buffer_bytes(shards) as u64);
-    // However many shards there are, a large budget lets a busy one absorb a burst.
-    let most = share(2 << 30).clamp(64 << 20, STAGED_BYTES_MAX as u64);
-    share(budget).clamp(least, most)
+/// What each of `shards` may stage, or have unapplied as a follower, however much memory there is.
+pub fn staged_bytes_max(shards: u16) -> u64 {
+    ((2 << 30) / u64::from(shards.max(1))).clamp(64 << 20, STAGED_BYTES_MAX as u64)
 }
 
 /// Maximum number of in-flight requests per core. More are rejected with `too many requests`.
@@ -146,6 +137,11 @@ pub const EXPIRE_MAX: usize = 500;
 
 /// Keys handled between two yields of background work (compaction, checkpoints, hashes).
 pub const STEP_KEYS: usize = 512;
+
+/// How many keys of a step or turn `key` counts as, so that those are bounded in bytes too.
+pub const fn key_weight(key: &[u8]) -> usize {
+    1 + key.len() / 256
+}
 
 /// Keys that a read may scan without yielding. A larger read is heavy.
 pub const READ_TURN_KEYS: usize = 4 * STEP_KEYS;
@@ -215,7 +211,7 @@ pub const WATCH_FRAGMENT_BYTES: usize = 2 << 20;
 /// Limit on the events queued on a watch stream. Beyond it, its watchers fall back to history.
 pub const WATCH_STREAM_BYTES: usize = 8 << 20;
 
-/// Size of each core's buffer of recent events, which lets a watcher switch from history to live.
+/// Size of all cores' buffers of recent events, which let a watcher switch from history to live.
 pub const WATCH_RECENT_BYTES: usize = 8 << 20;
 
 /// Maximum number of revisions read for a watcher per catch-up step, and sent in one response.

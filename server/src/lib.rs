@@ -22,7 +22,7 @@ pub mod reexec;
 mod resolver;
 pub mod rpc;
 pub mod shutdown;
-mod sizing;
+pub mod sizing;
 pub mod store_dir;
 pub mod tls;
 pub mod whole_file;

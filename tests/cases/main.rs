@@ -8,6 +8,7 @@ mod bounds;
 mod burst;
 mod clients;
 mod cluster;
+mod cold_reads;
 mod config_file;
 mod cores;
 mod crash;

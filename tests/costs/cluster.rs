@@ -266,7 +266,7 @@ async fn boot(options: NodeOptions, disk: MemoryDisk) -> Vec<Core> {
         let bytes_max = limits::REQUEST_BYTES_DEFAULT;
         let api = Api::new(core.clone(), bytes_max, auth.clone());
         let api = api.with_links(links.clone(), Arc::default());
-        let limits = Limits::default().shared_by(SHAPE.cores.into(), 8 << 30);
+        let limits = Limits::default().shared_by(SHAPE.cores.into(), Default::default());
         let calls = forwarded::server(core.clone(), bytes_max, auth.clone());
         Core {
             node: Node::new(api, SimTime, limits),

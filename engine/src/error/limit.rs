@@ -7,6 +7,8 @@ use thiserror::Error;
 pub enum Limit {
     #[error("a connection has used up its share of the requests in flight")]
     ConnectionRequests,
+    #[error("not enough memory for more requests in flight; send fewer at once, or add memory")]
+    Memory,
     #[error("the queue of heavy requests is full; send fewer large ranges and hashes at once")]
     HeavyRequests,
     #[error("too many snapshots are open; read them to their end, or cancel them")]

@@ -36,7 +36,7 @@ use crate::level;
 
 pub const VERSION: u16 = 1;
 
-const HEADER_BYTES: usize = 16;
+pub const HEADER_BYTES: usize = 16;
 const TAG_CHANGES: u8 = 1;
 const TAG_META: u8 = 2;
 const TAG_FENCE: u8 = 3;
@@ -45,7 +45,7 @@ const TAG_VALUE: u8 = 5;
 const TAG_AUTH: u8 = 6;
 const CHANGES_BYTES: usize = 1 + 8 + 4 + 4 + 4;
 const PUT_BYTES: usize = 1 + 4 + 8 + 8 + 8 + 4 + 4;
-const DELETE_BYTES: usize = 1 + 4 + 4;
+pub const DELETE_BYTES: usize = 1 + 4 + 4;
 const META_BYTES: usize = 1 + 8 + 1 + 8 + 8 + 1;
 
 const _: () = assert!(HEADER_BYTES == 2 + 2 + 4 + 8);

@@ -42,7 +42,13 @@ impl<D: Disk> FileWriter<D> {
 
     /// Writes the buffer in chunks of [`WRITE_BYTES`] and keeps the remainder buffered.
     pub async fn write_out(&mut self) -> Result<(), Fault> {
-        let whole = self.out.len() / WRITE_BYTES * WRITE_BYTES;
+        self.write_out_within(WRITE_BYTES).await
+    }
+
+    /// The same in smaller chunks, if no more than `bytes` may stay buffered.
+    pub async fn write_out_within(&mut self, bytes: usize) -> Result<(), Fault> {
+        let chunk = bytes.clamp(1, WRITE_BYTES).next_multiple_of(BLOCK_BYTES);
+        let whole = self.out.len() / chunk * chunk;
         self.write(whole).await
     }
 

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::codec;
+use super::recovered::GroupLog;
 use super::types::{Entry, LogId, Members, Membership, Payload};
 use crate::wal::{FrameHead, FrameLocation, Lsn};
 
@@ -31,8 +32,9 @@ pub(super) struct Entries {
 struct Slot {
     id: LogId,
     entry: Option<Entry>,
-    /// Location in the lane. `None` for queued and recovered entries, which stay in memory.
-    place: Option<(FrameHead, FrameLocation)>,
+    /// Where its frame is. Only batches are read back.
+    place: Option<FrameLocation>,
+    /// `None` for queued and recovered entries.
     lsn: Option<Lsn>,
     /// Its place is not known yet: it waits for space, or the lane is on another core.
     waits: bool,
@@ -40,28 +42,41 @@ struct Slot {
     bytes: usize,
 }
 
+impl Slot {
+    /// Drops a durable batch from memory, and returns the bytes that this frees.
+    fn evict(&mut self) -> usize {
+        let evicted = self
+            .entry
+            .take_if(|it| self.place.is_some() && it.batch_bytes() > 0);
+        evicted.map_or(0, |_| self.bytes)
+    }
+}
+
 pub(super) enum Found {
     Cached(Entry),
-    InLane(FrameHead, FrameLocation),
+    InLane(LogId, FrameLocation),
 }
 
 impl Entries {
     /// `members` is the membership as of the entry `covered`.
-    pub fn new(
-        purged: Option<LogId>,
-        recovered: VecDeque<Entry>,
-        covered: Option<LogId>,
-        members: Option<Arc<Members>>,
-    ) -> Self {
+    pub fn new(found: GroupLog, covered: Option<LogId>, members: Option<Arc<Members>>) -> Self {
+        let (purged, recovered, mut cached_bytes) = (found.purged, found.entries, 0);
         let later = recovered.iter().filter(|entry| Some(entry.id) > covered);
         let later = later.filter_map(|entry| Some((entry.id.index, entry.members()?.clone())));
-        let slot = |entry: Entry| Slot {
-            id: entry.id,
-            entry: Some(entry),
-            place: None,
-            lsn: None,
-            waits: false,
-            bytes: 0,
+        let slot = |entry: Entry| {
+            let place = found.places.get(&entry.id.index).copied();
+            let place = place.filter(|_| entry.batch_bytes() > 0);
+            let len = place.map_or(entry.batch_bytes(), |it| it.len as usize);
+            let is_whole = len == entry.batch_bytes();
+            cached_bytes += usize::from(is_whole) * (len + SLOT_BYTES);
+            Slot {
+                id: entry.id,
+                entry: is_whole.then_some(entry),
+                place,
+                lsn: None,
+                waits: false,
+                bytes: len + SLOT_BYTES,
+            }
         };
         Self {
             purged,
@@ -69,7 +84,7 @@ impl Entries {
             memberships: later.collect(),
             slots: recovered.into_iter().map(slot).collect(),
             last_batch: None,
-            cached_bytes: 0,
+            cached_bytes,
             evicted: 0,
             first_members: members,
         }
@@ -103,6 +118,10 @@ impl Entries {
 
     pub fn cached(&self, index: u64) -> Option<Entry> {
         self.slot(index)?.entry.clone()
+    }
+
+    pub fn is_evicted(&self, index: u64) -> bool {
+        self.slot(index).is_some_and(|slot| slot.entry.is_none())
     }
 
     /// The entries in `range`, with blanks in the place of batches.
@@ -169,13 +188,7 @@ impl Entries {
     }
 
     /// Adds an entry with a payload of `bytes`. Without a `place`, its frame waits for space.
-    pub fn push(
-        &mut self,
-        entry: Entry,
-        bytes: usize,
-        head: FrameHead,
-        place: Option<(Lsn, FrameLocation)>,
-    ) {
+    pub fn push(&mut self, entry: Entry, bytes: usize, place: Option<(Lsn, FrameLocation)>) {
         if entry.batch_bytes() > 0 {
             self.last_batch = Some(entry.id.index);
         }
@@ -186,7 +199,7 @@ impl Entries {
         self.slots.push_back(Slot {
             id: entry.id,
             entry: Some(entry),
-            place: place.map(|(_, place)| (head, place)),
+            place: place.map(|(_, place)| place),
             lsn: place.map(|(lsn, _)| lsn),
             waits: place.is_none(),
             bytes: bytes + SLOT_BYTES,
@@ -201,7 +214,7 @@ impl Entries {
             && slot.id.term == head.term
             && codec::is_entry(head.kind)
         {
-            slot.place = Some((head, place));
+            slot.place = Some(place);
             slot.lsn = Some(lsn);
             slot.waits = false;
         }
@@ -249,16 +262,33 @@ impl Entries {
             let Some(slot) = self.slots.get_mut(self.evicted) else {
                 return;
             };
-            // A queued entry is not in the lane yet, so it could not be read back.
-            if slot.id.index > index || slot.waits {
+            // Only a durable frame can be read back.
+            if slot.id.index > index || slot.id.index >= self.durable || slot.waits {
                 return;
             }
-            // Recovered entries stay in memory and do not count toward `cached_bytes`.
-            if slot.place.is_some() {
-                slot.entry = None;
-                self.cached_bytes -= slot.bytes;
-            }
+            self.cached_bytes -= slot.evict();
             self.evicted += 1;
+        }
+    }
+
+    /// Evicts the newest durable entries above `index`, back to the last that was evicted.
+    pub fn evict_after(&mut self, index: u64) {
+        let newest = self.slots.iter_mut().rev();
+        let newest = newest.take_while(|it| it.id.index > index && it.entry.is_some());
+        let durable = newest.filter(|it| it.id.index < self.durable);
+        self.cached_bytes -= durable.map(Slot::evict).sum::<usize>();
+    }
+
+    /// Caches an unapplied entry that was read back.
+    pub fn restore(&mut self, entry: Entry) {
+        let at = self.position(entry.id.index).expect("it was just read");
+        let slot = &mut self.slots[at];
+        assert!(
+            slot.id == entry.id && at >= self.evicted,
+            "it is not applied"
+        );
+        if slot.entry.replace(entry).is_none() {
+            self.cached_bytes += slot.bytes;
         }
     }
 
@@ -273,7 +303,7 @@ impl Entries {
             bytes = bytes.saturating_sub(size);
             found.extend(match (&slot.entry, slot.place) {
                 (Some(entry), _) => Some(Found::Cached(entry.clone())),
-                (None, place) => place.map(|(head, place)| Found::InLane(head, place)),
+                (None, place) => place.map(|place| Found::InLane(slot.id, place)),
             });
         }
         found

@@ -11,6 +11,7 @@ use super::Group;
 use super::message::{Head, LogMessage, Outcome, VoteKind};
 use super::raft::{Ballot, REQUESTS_MAX, Types};
 use super::stall::Standstill;
+use super::storage::MESSAGE_BYTES;
 use super::types::{Entry, LogId};
 use crate::env::raft_runtime::{Instant, spawn, spawn_boxed};
 use crate::error::Error;
@@ -25,6 +26,8 @@ pub(super) struct Inbound {
     unapplied_bytes_max: u64,
     /// Requests that openraft has not answered yet.
     pending: Cell<usize>,
+    /// The size of their entries.
+    pending_bytes: Cell<usize>,
     /// The first term in which a member that is not whole may follow.
     admitted_from: Cell<Option<u64>>,
     /// When a leader was last heard from.
@@ -161,7 +164,7 @@ impl Group {
         entries: Vec<Entry>,
     ) {
         // Backpressure: the leader finds out that the entries were dropped, and sends them again.
-        if !entries.is_empty() && self.is_apply_backlog_full() {
+        if !entries.is_empty() && self.is_backlog_full(&entries) {
             return;
         }
         if self.take_commit(from, head) {
@@ -177,9 +180,20 @@ impl Group {
         self.append(from, head, entries, answer);
     }
 
-    /// Whether unapplied entries exceed their memory limit while some of them are committed.
-    fn is_apply_backlog_full(&self) -> bool {
-        let (state, most) = (&self.0, self.0.inbound.unapplied_bytes_max);
+    /// Whether the entries on their way to the disk exceed their memory limit, or the unapplied
+    /// ones do while some of them are committed.
+    fn is_backlog_full(&self, next: &[Entry]) -> bool {
+        let (state, share) = (&self.0, self.0.owner.memory_share());
+        let is_large = || next.iter().map(Entry::batch_bytes).sum::<usize>() > MESSAGE_BYTES;
+        if state.inbound.pending_bytes.get() > share || share == 0 && is_large() {
+            return true;
+        }
+        if state.owner.is_quorum_full() {
+            // The deletes that end this must commit even if they cannot be applied.
+            state.log.evict_unapplied();
+            return false;
+        }
+        let most = state.inbound.unapplied_bytes_max.min(share as u64);
         let (applied, entries) = (state.log.applied_len(), state.log.entries());
         applied < state.committed.get()
             && entries.cached_bytes() as u64 > most
@@ -238,13 +252,19 @@ impl Group {
         entries: Vec<Entry>,
         answer: impl FnOnce(Outcome) -> LogMessage + 'static,
     ) {
-        let raft = self.raft();
+        let (group, bytes) = (
+            self.clone(),
+            entries.iter().map(Entry::batch_bytes).sum::<usize>(),
+        );
         self.serve(from, async move {
-            let outcome = match raft
+            let pending = &group.0.inbound.pending_bytes;
+            pending.update(|all| all + bytes);
+            let appended = group
+                .raft()
                 .append_entries(request(from, head, entries))
-                .await
-                .ok()?
-            {
+                .await;
+            pending.update(|all| all - bytes);
+            let outcome = match appended.ok()? {
                 Ok(_) => Outcome::Accepted,
                 Err(AppendError::Conflict { .. }) => Outcome::Lacks(head.after?),
                 Err(AppendError::HigherVote(ballot)) => Outcome::Refused(ballot),

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use futures::future::LocalBoxFuture;
 
 use crate::ids::LaneId;
 use crate::wal::{Done, FrameHead, FrameLocation, Lsn, WalError};
@@ -35,7 +34,4 @@ pub trait LaneAccess {
 
     /// Whether no frame has to wait for space.
     fn has_room(&self) -> bool;
-
-    /// See [`Lane::read`](crate::wal::Lane::read).
-    fn read(&self, place: FrameLocation) -> LocalBoxFuture<'_, Result<Bytes, WalError>>;
 }

@@ -1,5 +1,5 @@
-//! Stores one group's log in a WAL lane shared with other groups. Unapplied entries and a bounded
-//! cache of applied ones stay in memory. Older entries are read back from the lane.
+//! Stores one group's log in a WAL lane shared with other groups. New entries stay in memory until
+//! they are applied, and a bounded cache of them after that. Others are read back from the disk.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::future::pending;
@@ -10,18 +10,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::channel::oneshot;
-use futures::future::join_all;
 
 use super::codec;
 use super::entries::{Entries, Found};
 use super::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use super::raft::Ballot;
 use super::recovered::GroupLog;
-use super::types::{Entry, LogId, Members, Vote};
+use super::types::{Entry, LogId, Members, Payload, Vote};
 use crate::env::raft_runtime::Instant;
 use crate::env::signal::Signal;
 use crate::ids::GroupId;
-use crate::wal::{Done, FrameHead, Lsn, WalError};
+use crate::wal::{Done, FrameHead, FrameReader, Lsn, WalError};
 
 /// The log store of one group. Clones share it.
 #[derive(Clone)]
@@ -30,6 +29,7 @@ pub struct LogStore(Rc<Shared>);
 struct Shared {
     group: GroupId,
     lane: Rc<dyn LaneAccess>,
+    reader: FrameReader,
     entries: Rc<RefCell<Entries>>,
     on_placed: OnPlaced,
     vote: RefCell<StoredVote>,
@@ -59,7 +59,7 @@ impl LogStore {
     /// `covered`, and has `members`. `fail` is called if the lane cannot be written or read.
     pub fn new(
         group: GroupId,
-        lane: Rc<dyn LaneAccess>,
+        (lane, reader): (Rc<dyn LaneAccess>, FrameReader),
         found: GroupLog,
         (covered, members): (Option<LogId>, Option<Arc<Members>>),
         fail: impl Fn(WalError) + 'static,
@@ -69,11 +69,14 @@ impl LogStore {
         let vote = found.vote.filter(|vote| vote.term == term);
         let vote = vote.or((term > 0).then_some(Vote { term, member: 0 }));
         let unlogged = found.purged.filter(|at| Some(*at) > found.purge_logged);
-        let entries = Entries::new(found.purged, found.entries, covered, members);
+        let has_moved = found.lanes.iter().any(|id| *id != lane.id());
+        let needs_reset = found.needs_reset;
+        let entries = Entries::new(found, covered, members);
         let entries = Rc::new(RefCell::new(entries));
         let store = Self(Rc::new(Shared {
             group,
-            has_moved: found.lanes.iter().any(|id| *id != lane.id()),
+            has_moved,
+            reader,
             lane,
             entries: entries.clone(),
             on_placed: Rc::new(move |head, (lsn, at)| entries.borrow_mut().placed(head, lsn, at)),
@@ -92,7 +95,7 @@ impl LogStore {
         }));
         // The next checkpoint will not say where this log begins, so the log must.
         if let Some(last) = unlogged {
-            if found.needs_reset {
+            if needs_reset {
                 store.truncate_after(None);
             }
             store.purge(last);
@@ -123,12 +126,12 @@ impl LogStore {
         self.entries().purged()
     }
 
-    /// The entry at `index`, if it is in memory. Unapplied entries always are.
+    /// The entry at `index`, if it is in memory.
     pub fn cached(&self, index: u64) -> Option<Entry> {
         self.entries().cached(index)
     }
 
-    /// Total size of the entries in memory, excluding recovered ones.
+    /// Total size of the entries in memory.
     #[cfg(any(test, feature = "testing"))]
     pub fn cached_bytes(&self) -> usize {
         self.entries().cached_bytes()
@@ -147,10 +150,25 @@ impl LogStore {
     pub fn set_applied(&self, last: LogId, cache_bytes: usize) {
         let before = self.0.applied.replace(Some(last));
         assert!(before < Some(last), "entries are applied in order");
-        self.0
-            .entries
-            .borrow_mut()
-            .evict_through(last.index, cache_bytes);
+        self.shrink_cache(cache_bytes);
+    }
+
+    pub(super) fn shrink_cache(&self, bytes: usize) {
+        if let Some(last) = self.applied() {
+            self.0.entries.borrow_mut().evict_through(last.index, bytes);
+        }
+    }
+
+    /// Leaves the durable entries to the disk, except for the next to apply.
+    pub(super) fn evict_unapplied(&self) {
+        self.0.entries.borrow_mut().evict_after(self.applied_len());
+    }
+
+    /// Caches the first `bytes` of the unapplied entries in `range`.
+    pub(super) async fn load(&self, range: Range<u64>, bytes: usize) {
+        for entry in self.read(range, bytes).await {
+            self.0.entries.borrow_mut().restore(entry);
+        }
     }
 
     /// Has `then` called with each commit that openraft finds.
@@ -329,7 +347,7 @@ impl LogStore {
             }
             let bytes = payload.len();
             let place = self.put(head, payload, done);
-            self.0.entries.borrow_mut().push(entry, bytes, head, place);
+            self.0.entries.borrow_mut().push(entry, bytes, place);
         }
         then.into_iter().for_each(|then| then());
     }
@@ -357,28 +375,41 @@ impl LogStore {
         {
             return vec![entry];
         }
-        let found = self.entries().look_up(&range, bytes);
-        let lane = &self.0.lane;
-        let places = found.iter().filter_map(|found| match found {
-            Found::Cached(_) => None,
-            Found::InLane(_, place) => Some(lane.read(*place)),
-        });
-        let mut payloads = join_all(places).await.into_iter();
-        let mut entries = Vec::with_capacity(found.len());
-        for found in found {
-            match found {
-                Found::Cached(entry) => entries.push(entry),
-                Found::InLane(head, _) => match payloads.next() {
-                    Some(Ok(payload)) => entries.extend(codec::read_entry(&head, payload)),
-                    // This entry and all earlier ones were purged and their segments recycled.
-                    Some(Err(WalError::Released(_))) | None => entries.clear(),
-                    Some(Err(error)) => {
-                        (self.0.fail)(error);
-                        pending::<()>().await;
-                    }
-                },
+        loop {
+            let found = self.entries().look_up(&range, bytes);
+            let in_lane = found.iter().filter_map(|found| match found {
+                Found::Cached(_) => None,
+                Found::InLane(id, place) => Some((*id, *place)),
+            });
+            let (ids, places): (Vec<_>, Vec<_>) = in_lane.unzip();
+            let read = match places.is_empty() {
+                true => Ok(Vec::new()),
+                false => self.0.reader.read(places).await,
+            };
+            match read {
+                Ok(payloads) => return join(found, payloads),
+                // It was purged meanwhile, and its segment recycled.
+                Err(_)
+                    if ids
+                        .iter()
+                        .any(|id| self.entries().id_at(id.index) != Some(*id)) => {}
+                Err(error) => {
+                    (self.0.fail)(error);
+                    pending::<()>().await;
+                }
             }
         }
-        entries
     }
+}
+
+fn join(found: Vec<Found>, payloads: Vec<Bytes>) -> Vec<Entry> {
+    let mut payloads = payloads.into_iter().map(Payload::Batch);
+    let entry = |found| match found {
+        Found::Cached(entry) => entry,
+        Found::InLane(id, _) => Entry {
+            id,
+            payload: payloads.next().expect("each was read"),
+        },
+    };
+    found.into_iter().map(entry).collect()
 }

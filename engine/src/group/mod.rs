@@ -68,7 +68,8 @@ use crate::env::Env;
 use crate::env::raft_runtime::{self, Instant, sleep, spawn};
 use crate::error::Error;
 use crate::ids::GroupId;
-use crate::wal::WalError;
+use crate::limits::WAL_FILL_BYTES;
+use crate::wal::{FrameReader, WalError};
 
 pub use owner::Owner;
 pub use read_quorum::ReadQuorum;
@@ -127,6 +128,7 @@ pub struct Start {
     pub member: u64,
     pub timing: Timing,
     pub lane: Rc<dyn LaneAccess>,
+    pub reader: FrameReader,
     /// The recovered log.
     pub log: GroupLog,
     /// The last entry that the checkpoint covers.
@@ -162,7 +164,7 @@ impl Group {
             }
         };
         let checkpoint = (covered, start.members.clone());
-        let log = LogStore::new(id, start.lane, start.log, checkpoint, fail);
+        let log = LogStore::new(id, (start.lane, start.reader), start.log, checkpoint, fail);
         let group = Self(Rc::new_cyclic(|state: &Weak<State>| {
             let state = state.clone();
             let group = move || state.upgrade().map(Self);
@@ -446,6 +448,9 @@ impl Group {
             spawn(async move {
                 loop {
                     sleep(Duration::ZERO).await;
+                    if let Some(unapplied) = group.to_load() {
+                        Box::pin(group.0.log.load(unapplied, WAL_FILL_BYTES)).await;
+                    }
                     if !group.apply_some() {
                         return;
                     }
@@ -454,11 +459,29 @@ impl Group {
         }
     }
 
+    /// The entries to apply, if the first is only on the disk.
+    fn to_load(&self) -> Option<std::ops::Range<u64>> {
+        let unapplied = self.0.log.applied_len()..self.0.committed.get();
+        Some(unapplied).filter(|it| !it.is_empty() && self.0.log.entries().is_evicted(it.start))
+    }
+
+    fn cache_bytes_max(&self) -> usize {
+        self.0.cache_bytes.min(self.0.owner.memory_share() / 4)
+    }
+
+    /// Evicts applied entries for which there is no memory.
+    pub fn shrink_cache(&self) {
+        self.0.log.shrink_cache(self.cache_bytes_max());
+    }
+
     /// Applies a bounded number of entries. Returns `true` if more may be ready.
     fn apply_some(&self) -> bool {
         self.0.log.advanced().notify();
         let mut left = self.0.apply_step_bytes;
         for _ in 0..APPLY_STEP {
+            if self.to_load().is_some() {
+                return true;
+            }
             match self.apply_next() {
                 Ok(Some(bytes)) => match left.checked_sub(bytes) {
                     Some(rest) => left = rest,
@@ -496,7 +519,7 @@ impl Group {
             }
             Payload::Members(_) | Payload::Blank => state.owner.passed(entry.id),
         }
-        state.log.set_applied(entry.id, self.0.cache_bytes);
+        state.log.set_applied(entry.id, self.cache_bytes_max());
         Ok(Some(bytes))
     }
 

@@ -9,15 +9,12 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use bytes::Bytes;
-use futures::future::LocalBoxFuture;
-
 use super::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use crate::env::Disk;
 use crate::env::raft_runtime::spawn;
 use crate::error::Class;
 use crate::ids::LaneId;
-use crate::wal::{FrameLocation, Lane, WalError};
+use crate::wal::{Lane, WalError};
 
 /// Frames that wait for space in the lane. A task appends them for as long as there are any.
 type Waiting = Rc<RefCell<VecDeque<Frame>>>;
@@ -57,10 +54,6 @@ impl<D: Disk> LaneAccess for Outgoing<D> {
 
     fn has_room(&self) -> bool {
         self.waiting.borrow().is_empty()
-    }
-
-    fn read(&self, place: FrameLocation) -> LocalBoxFuture<'_, Result<Bytes, WalError>> {
-        Box::pin(self.lane.read(place))
     }
 }
 

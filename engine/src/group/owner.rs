@@ -37,6 +37,12 @@ pub trait Owner: 'static {
     /// Whether any member is [far](super::distance::FAR) from this node, which leads.
     fn has_far_member(&self) -> bool;
 
+    /// The bytes that one of the group's queues may hold now; 0 if the memory is all but gone.
+    fn memory_share(&self) -> usize;
+
+    /// Whether nothing can commit without a member whose memory is full.
+    fn is_quorum_full(&self) -> bool;
+
     /// Reports a fatal error. The node must stop.
     fn fail(&self, error: Error);
 }

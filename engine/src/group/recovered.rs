@@ -1,11 +1,11 @@
 //! Rebuilds one group's log from its frames at startup.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::group::codec;
 use crate::group::types::{Entry, LogId, Vote};
 use crate::ids::LaneId;
-use crate::wal::FrameHead;
+use crate::wal::{FrameHead, FrameLocation};
 
 /// One group's log as recovered from all lanes.
 #[derive(Debug, Default)]
@@ -15,8 +15,10 @@ pub struct GroupLog {
     pub purged: Option<LogId>,
     /// The purge point that the frames record. A sole member's checkpoint may imply a later one.
     pub purge_logged: Option<LogId>,
-    /// The entries after `purged`.
+    /// The entries after `purged`. A batch that is shorter than its place has only its header.
     pub entries: VecDeque<Entry>,
+    /// Where the last batch with each index is.
+    pub places: BTreeMap<u64, FrameLocation>,
     /// The log on disk does not match the checkpoint and must be reset.
     pub needs_reset: bool,
     /// The lanes that hold its frames. A shard changes lanes when the number of cores does.
@@ -24,6 +26,14 @@ pub struct GroupLog {
 }
 
 impl GroupLog {
+    /// Records where the next frame is.
+    pub fn note_place(&mut self, head: &FrameHead, place: FrameLocation) {
+        self.lanes.insert(place.lane);
+        if head.kind == codec::NORMAL {
+            self.places.insert(head.index, place);
+        }
+    }
+
     /// Replays one of the group's frames, in write order. Returns `false` if the frame is
     /// malformed.
     pub fn take(&mut self, head: &FrameHead, payload: bytes::Bytes) -> bool {

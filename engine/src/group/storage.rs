@@ -13,7 +13,7 @@ use super::raft::{Ballot, RaftLogId, Types};
 use super::types::Entry;
 
 /// A message takes further entries while it is smaller than this.
-const MESSAGE_BYTES: usize = 256 << 10;
+pub(super) const MESSAGE_BYTES: usize = 256 << 10;
 
 fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
@@ -30,11 +30,15 @@ fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
 }
 
 impl RaftLogReader<Types> for LogStore {
+    /// openraft looks for ids and memberships with this, so no batch is read for it.
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug>(
         &mut self,
         range: R,
     ) -> io::Result<Vec<Entry>> {
-        Ok(self.read(indexes(&range), usize::MAX).await)
+        let outline = self.entries().outline(&indexes(&range)).into_iter();
+        Ok(outline
+            .map(|it| self.cached(it.id.index).unwrap_or(it))
+            .collect())
     }
 
     /// Feeds the state machine, which has no use for batches.

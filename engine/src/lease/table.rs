@@ -128,6 +128,10 @@ impl Table {
         self.leases.len()
     }
 
+    pub fn count(&self) -> usize {
+        self.leases.len()
+    }
+
     pub fn contains(&self, id: LeaseId) -> bool {
         self.leases.contains_key(&id)
     }

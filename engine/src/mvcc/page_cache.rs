@@ -10,16 +10,16 @@
 use std::cell::Cell;
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::Arc;
 
 use super::version::PageId;
 use crate::format::page::Page;
-use crate::limits::PAGE_BYTES_MIN;
+use crate::memory::{Charge, Ledger, Purpose};
 
 /// A lower queue may keep 1/N of the cache from the higher ones.
 const KEPT_PARTS: usize = 8;
-/// A page that large lists read in bulk is cached at this load within so many polls.
-const BULK_LOADS: u8 = 3;
-const BULK_POLLS: u8 = 20;
+/// The ledger is told of no smaller change, except at a poll.
+const CREDIT_BYTES: u64 = 256 << 10;
 
 type ByPage<T> = HashMap<PageId, T, BuildHasherDefault<PageHasher>>;
 
@@ -34,14 +34,14 @@ pub enum Access {
 
 pub(crate) struct PageCache {
     bytes_max: usize,
-    /// The limit of the lowest queue.
-    once_max: usize,
+    memory: Arc<Ledger>,
+    /// How many caches share it.
+    shards: u16,
+    charge: Charge,
     bytes: usize,
     entries: ByPage<Entry>,
     /// By [`Access`].
     queues: [Queue; 3],
-    bulk_loads: ByPage<u8>,
-    polls: u8,
     hits: Cell<u64>,
 }
 
@@ -62,15 +62,15 @@ struct Entry {
 }
 
 impl PageCache {
-    pub(crate) fn new(bytes_max: usize, once_max: usize) -> Self {
+    pub(crate) fn new(bytes_max: usize, (memory, shards): (Arc<Ledger>, u16)) -> Self {
         Self {
             bytes_max,
-            once_max,
+            charge: memory.charge(Purpose::Cache, 0),
+            memory,
+            shards,
             bytes: 0,
             entries: ByPage::default(),
             queues: Default::default(),
-            bulk_loads: ByPage::default(),
-            polls: 0,
             hits: Cell::new(0),
         }
     }
@@ -83,14 +83,28 @@ impl PageCache {
         self.hits.get()
     }
 
-    /// To be called periodically, with the present limit.
-    pub(crate) fn poll(&mut self, bytes_max: usize) {
-        self.polls = (self.polls + 1) % BULK_POLLS;
-        if self.polls == 0 {
-            self.bulk_loads = ByPage::default();
-        }
-        self.bytes_max = bytes_max;
+    /// What it may hold now.
+    fn limit(&self) -> usize {
+        let share = self.memory.cache_bytes_max() / u64::from(self.shards);
+        self.bytes_max.min(share as usize)
+    }
+
+    /// What it can take without evicting anything.
+    pub(crate) fn room(&self) -> usize {
+        self.limit().saturating_sub(self.bytes)
+    }
+
+    /// Follows the ledger. To be called periodically.
+    pub(crate) fn poll(&mut self) {
+        self.report(0);
         self.shrink();
+    }
+
+    fn report(&self, credit: u64) {
+        let evictable = self.queues.iter().map(|it| it.bytes as u64).sum::<u64>();
+        if evictable.abs_diff(self.charge.bytes()) > credit {
+            self.charge.set(evictable);
+        }
     }
 
     /// Looks up a page and notes its use.
@@ -111,17 +125,6 @@ impl PageCache {
         self.pin(id, page);
         self.entries[&id].used.update(|used| used.max(access));
         self.unpin(id);
-    }
-
-    /// Counts a load in bulk, which is cheap to repeat. Returns whether lists keep coming back.
-    pub(crate) fn is_listed_often(&mut self, id: PageId) -> bool {
-        if self.bulk_loads.len() > self.bytes_max / PAGE_BYTES_MIN {
-            // So many pages would not fit anyway.
-            self.bulk_loads = ByPage::default();
-        }
-        let loads = self.bulk_loads.entry(id).or_default();
-        *loads += 1;
-        *loads == BULK_LOADS && self.bulk_loads.remove(&id).is_some()
     }
 
     /// Caches a page and prevents its eviction until a matching [`PageCache::unpin`].
@@ -158,13 +161,13 @@ impl PageCache {
     /// Evicts pages that are no longer referenced, even pinned ones.
     pub(crate) fn remove(&mut self, pages: impl Iterator<Item = PageId>) {
         for id in pages {
-            self.bulk_loads.remove(&id);
             let Some(Entry { page, queue, .. }) = self.entries.remove(&id) else {
                 continue;
             };
             self.bytes -= page.image().len();
             queue.inspect(|it| self.queues[*it as usize].bytes -= page.image().len());
         }
+        self.report(0);
         for queue in &mut self.queues {
             if queue.pages.len() > 2 * self.entries.len() {
                 queue.pages.retain(|id| self.entries.contains_key(id));
@@ -173,13 +176,10 @@ impl PageCache {
     }
 
     /// The queue that has to give up a page, if any has.
-    fn victim(&self) -> Option<Access> {
+    fn victim(&self, limit: usize) -> Option<Access> {
         let [once, list, get] = self.queues.each_ref().map(|queue| queue.bytes);
-        let (is_full, kept) = (
-            once + list + get > self.bytes_max,
-            self.bytes_max / KEPT_PARTS,
-        );
-        if once > self.once_max || is_full && once > kept {
+        let (is_full, kept) = (once + list + get > limit, limit / KEPT_PARTS);
+        if is_full && once > kept {
             return Some(Access::Once);
         }
         is_full.then_some(if list > kept {
@@ -190,7 +190,8 @@ impl PageCache {
     }
 
     fn shrink(&mut self) {
-        while let Some(victim) = self.victim() {
+        let limit = self.limit();
+        while let Some(victim) = self.victim(limit) {
             let queue = &mut self.queues[victim as usize];
             let id = queue
                 .pages
@@ -210,6 +211,7 @@ impl PageCache {
                 self.entries.remove(&id);
             }
         }
+        self.report(CREDIT_BYTES);
     }
 }
 

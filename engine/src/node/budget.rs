@@ -1,9 +1,9 @@
 //! One budget for all of a node's background work: checkpoints, sweeps, garbage collection,
 //! snapshots, hash checks, the scrubber, and copies for other members.
 //!
-//! A step is charged the time that it took, whether on a CPU or waiting for the disk. While clients
-//! are active, steps take turns across all cores and leave most of the time free. Work that
-//! somebody waits for, or that has fallen behind, is *urgent* and only yields.
+//! A step is charged the time that it took, whether on a CPU or waiting for the disk, in proportion
+//! to its core's load. Under a full load, steps take turns across all cores and leave most of the
+//! time free. Work that somebody waits for, or that has fallen behind, is *urgent* and only yields.
 //!
 //! Sealing and repairs are exempt. A shortage of quota or memory makes sweeps, rewrites,
 //! checkpoints and snapshots urgent. A checkpoint has fallen behind when the log is at twice its
@@ -18,18 +18,21 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::env::Clock;
 
-/// Background work may take 1/N of the time.
+/// Under a full load, background work may take 1/N of the time.
 const PARTS: u64 = 4;
 /// No step is charged more, so that work finishes however slow the disk or busy the core.
 const CHARGE_MAX_NS: u64 = 10_000_000;
-/// Clients count as active for this long after a request.
-const ACTIVE_NS: u64 = 20_000_000;
+/// The load is measured over at least this long.
+const WINDOW_NS: u64 = 10_000_000;
+/// So many reads a second are a core's full load.
+const FULL_LOAD: u64 = 5000;
+/// A write, which also needs the disk and the other cores, counts as so many reads.
+const WRITE_READS: u64 = 4;
 
 /// What the cores share.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct Timetable {
-    active_until_ns: AtomicU64,
     booked_until_ns: AtomicU64,
 }
 
@@ -37,7 +40,10 @@ pub struct Timetable {
 pub(crate) struct Budget {
     timetable: Arc<Timetable>,
     clock: Rc<dyn Clock>,
-    requests: Cell<u64>,
+    /// When the window began, and the requests until then.
+    window: Cell<(u64, u64)>,
+    /// Requests a second in the last one.
+    load: Cell<u64>,
 }
 
 impl Budget {
@@ -45,21 +51,28 @@ impl Budget {
         Self {
             timetable,
             clock,
-            requests: Cell::new(0),
+            window: Cell::default(),
+            load: Cell::new(0),
         }
     }
 
     /// Books the step after one that began at `began_ns`, and returns the nanoseconds until it may
-    /// begin. `requests` is any number that changes with each request.
-    pub fn book(&self, began_ns: u64, requests: u64) -> u64 {
+    /// begin. `reads` counts this core's, and `writes` the node's.
+    pub fn book(&self, began_ns: u64, reads: u64, writes: u64) -> u64 {
         let (table, now) = (&self.timetable, self.clock.now_ns());
-        if self.requests.replace(requests) != requests {
-            table.active_until_ns.fetch_max(now + ACTIVE_NS, Relaxed);
-        }
-        if table.active_until_ns.load(Relaxed) <= now {
-            return 0;
+        let ((since_ns, before), requests) = (self.window.get(), reads + WRITE_READS * writes);
+        if now >= since_ns + WINDOW_NS {
+            self.window.set((now, requests));
+            let count = requests.saturating_sub(before);
+            self.load
+                .set(count.saturating_mul(1_000_000_000) / (now - since_ns));
         }
         let took = now.saturating_sub(began_ns).min(CHARGE_MAX_NS);
+        let took = took * self.load.get().min(FULL_LOAD) / FULL_LOAD;
+        // A timer would take longer than such a rest.
+        if self.load.get() < FULL_LOAD / 16 {
+            return 0;
+        }
         table.booked_until_ns.fetch_max(now, Relaxed);
         table.booked_until_ns.fetch_add(PARTS * took, Relaxed) + (PARTS - 1) * took - now
     }
@@ -80,13 +93,17 @@ mod tests {
     }
 
     #[test]
-    fn cores_take_turns_while_clients_are_active() {
-        let (table, clock) = (Arc::<Timetable>::default(), Rc::new(At(Cell::new(1))));
+    fn background_work_yields_in_proportion_to_the_load() {
+        let (table, clock) = (Arc::<Timetable>::default(), Rc::new(At(Cell::new(1000))));
         let [one, other] = [0; 2].map(|_| Budget::new(table.clone(), clock.clone()));
-        assert_eq!(one.book(0, 0), 0, "no client");
-        assert_eq!([one.book(0, 1), other.book(0, 0)], [3 * MS, 7 * MS]);
+        assert_eq!(one.book(999 * MS, 125, 0), 0, "125 gets a second");
+        clock.0.set(2000);
+        assert_eq!(one.book(1998 * MS, 2625, 0), 3 * MS, "half a load");
+        assert_eq!(other.book(1998 * MS, 0, 0), 0, "an idle core");
+        clock.0.set(3000);
+        let waits = [&one, &other].map(|it| it.book(2999 * MS, 2625, 9000));
+        assert_eq!(waits, [3 * MS, 7 * MS], "busy cores take turns");
         clock.0.set(60_000);
-        assert_eq!(one.book(0, 1), 0, "the clients have left");
-        assert_eq!(one.book(0, 2), 30 * MS, "a step of a minute");
+        assert_eq!(one.book(0, 2625, 900_000), 30 * MS, "a step of a minute");
     }
 }

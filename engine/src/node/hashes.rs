@@ -38,7 +38,9 @@ pub(crate) async fn for_client<E: Env>(shards: &Shards<E>, revision: i64) -> Res
 /// other requests.
 pub(crate) async fn before_compaction<E: Env>(shards: &Shards<E>, revision: i64) -> Option<HashKv> {
     let in_use = shards.context.space.live_bytes();
-    if revision < 0 || in_use > HASHED_COMPACTION_BYTES_MAX {
+    // A compaction that frees scarce memory must not wait for any.
+    let is_short = !shards.context.memory.fits(2 * in_use);
+    if revision < 0 || in_use > HASHED_COMPACTION_BYTES_MAX || is_short {
         return None;
     }
     // Fails if another compaction overtakes this one.

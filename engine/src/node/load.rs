@@ -8,13 +8,18 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::error::{Error, Limit};
 use crate::limits::{CORE_REQUEST_BYTES_MIN, CORE_REQUESTS_MAX, NODE_REQUEST_BYTES};
+use crate::memory::Ledger;
 use crate::node::connection::ConnectionId;
 
 /// The reserve is 1/N of a limit. A connection may take of it up to 1/N of what is still free.
 const RESERVE_PARTS: usize = 8;
+
+/// The least that a request takes in memory. Smaller ones, such as deletes, are only counted.
+const CALL_BYTES: usize = 1024;
 
 /// Limits on a core's in-flight requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +45,7 @@ impl LoadMax {
 #[derive(Debug)]
 pub struct Load {
     max: LoadMax,
+    memory: Arc<Ledger>,
     requests: Cell<usize>,
     bytes: Cell<usize>,
     shares: RefCell<BTreeMap<ConnectionId, Share>>,
@@ -54,8 +60,14 @@ struct Share {
 
 impl Load {
     pub fn new(max: LoadMax) -> Rc<Self> {
+        Self::within(max, Arc::default())
+    }
+
+    /// With limits that are lower while `memory` is short.
+    pub fn within(max: LoadMax, memory: Arc<Ledger>) -> Rc<Self> {
         Rc::new(Self {
             max,
+            memory,
             requests: Cell::new(0),
             bytes: Cell::new(0),
             shares: RefCell::default(),
@@ -75,7 +87,12 @@ impl Load {
         if requests > self.max.requests || (self.bytes.get() > 0 && all > self.max.bytes) {
             return Err(Error::TooManyRequests);
         }
-        let share_of = self.take_share(bytes)?;
+        let share = self.memory.share();
+        let is_large = bytes > CALL_BYTES && self.bytes.get() > 0;
+        if requests * CALL_BYTES > share || is_large && all > share {
+            return Err(self.memory.refuse(Limit::Memory).into());
+        }
+        let share_of = self.take_share(bytes, share)?;
         self.requests.set(requests);
         self.bytes.set(all);
         Ok(Some(LoadReservation {
@@ -86,11 +103,16 @@ impl Load {
     }
 
     /// Returns the connection that is charged, if a request of `bytes` draws on the reserve.
-    fn take_share(&self, bytes: usize) -> Result<Option<ConnectionId>, Limit> {
-        let free = self.max.requests - self.requests.get();
-        let free_bytes = self.max.bytes.saturating_sub(self.bytes.get() + bytes);
-        let lacks_slots = free <= self.max.requests / RESERVE_PARTS;
-        let lacks_bytes = bytes > 0 && free_bytes <= self.max.bytes / RESERVE_PARTS;
+    fn take_share(&self, bytes: usize, memory: usize) -> Result<Option<ConnectionId>, Limit> {
+        let requests_max = self.max.requests.min(memory / CALL_BYTES);
+        let bytes_max = match bytes > CALL_BYTES {
+            true => self.max.bytes.min(memory),
+            false => self.max.bytes,
+        };
+        let free = requests_max - self.requests.get();
+        let free_bytes = bytes_max.saturating_sub(self.bytes.get() + bytes);
+        let lacks_slots = free <= requests_max / RESERVE_PARTS;
+        let lacks_bytes = bytes > 0 && free_bytes <= bytes_max / RESERVE_PARTS;
         let is_short = lacks_slots || lacks_bytes;
         let Some(connection) = is_short.then(ConnectionId::current).flatten() else {
             return Ok(None);

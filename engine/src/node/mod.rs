@@ -4,7 +4,8 @@
 //! - [`startup`] recovers from disk and starts the cores
 //! - [`core`](mod@core) takes clients' requests and routes them to the shards
 //! - `services` runs the node-wide work on core 0: `leadership`, which keeps the `reign` of a
-//!   leader, and `membership`, `checkpoints`, `compaction`, `hash_checks` and `permits`
+//!   leader, and `membership`, `checkpoints`, `compaction`, `hash_checks`, `full_members` and
+//!   `permits`
 //! - `install` holds the files of a checkpoint that is copied from another member
 //! - `read` and `write` run ranges and transactions on the shards that may have their keys
 //! - `confirmation` makes sure of the leader before a read, a renewal or a refusal is answered
@@ -28,6 +29,7 @@ pub mod context;
 pub mod core;
 pub mod cost;
 pub mod counts;
+mod full_members;
 pub(crate) mod hash_checks;
 pub(crate) mod hashes;
 pub(crate) mod install;
@@ -43,6 +45,7 @@ pub mod order;
 mod pacer;
 pub(crate) mod peer_requests;
 pub(crate) mod permits;
+mod pressure;
 pub(crate) mod read;
 pub(crate) mod reign;
 pub mod replies;

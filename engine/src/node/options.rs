@@ -116,8 +116,8 @@ pub struct About {
 pub struct Limits {
     /// `--max-txn-ops`.
     pub txn_ops_max: usize,
-    /// The memory of all indexes at which puts are refused, 0 for none.
-    pub index_bytes_max: u64,
+    /// Bytes of the log that a start keeps in memory. It reads the rest again as it applies it.
+    pub replay_bytes: u64,
     /// Page files that all shards together keep open.
     pub page_handles_max: usize,
     pub auto_compaction: AutoCompaction,
@@ -152,6 +152,8 @@ pub struct Limits {
     pub apply_step_bytes: usize,
     /// Expired leases that are revoked in one round.
     pub expire_max: usize,
+    /// A revoke copies no keys if its lease has this many on a shard.
+    pub large_lease_keys: usize,
 }
 
 impl Limits {
@@ -165,7 +167,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             txn_ops_max: limits::TXN_OPS_DEFAULT,
-            index_bytes_max: 0,
+            replay_bytes: limits::CHECKPOINT_WAL_BYTES,
             page_handles_max: limits::PAGE_HANDLES_MAX,
             auto_compaction: AutoCompaction::Off,
             checks: Checks::default(),
@@ -184,6 +186,7 @@ impl Default for Limits {
             batch_bytes_max: limits::BATCH_BYTES_MAX,
             apply_step_bytes: limits::APPLY_STEP_BYTES,
             expire_max: limits::EXPIRE_MAX,
+            large_lease_keys: limits::STEP_KEYS,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::context::CoreContext;
+use super::pressure;
 use crate::env::Env;
 
 pub(crate) struct Pacer<'a> {
@@ -34,11 +35,12 @@ impl<'a> Pacer<'a> {
 
     fn book(&self) -> Duration {
         let (counts, writes) = (&self.context.counts, self.context.order.settled() as u64);
-        let requests = writes + counts.ranges.get() + counts.txns.get();
-        Duration::from_nanos(self.context.budget.book(self.began_ns, requests))
+        let reads = counts.ranges.get() + counts.txns.get();
+        Duration::from_nanos(self.context.budget.book(self.began_ns, reads, writes))
     }
 
     async fn wait<E: Env>(&mut self, time: Duration) {
+        pressure::relieve(self.context);
         match time.is_zero() {
             true => self.context.steps.next::<E>().await,
             false => E::sleep(time).await,

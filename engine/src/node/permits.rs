@@ -109,6 +109,7 @@ impl Permits {
         let bytes = running.values().map(|it| it.bytes());
         running.is_empty()
             || running.len() < HEAVY_MIN.max(usize::from(self.context.cores))
-                && bytes.fold(cost.bytes(), u64::saturating_add) <= HEAVY_BYTES
+                && bytes.fold(cost.bytes(), u64::saturating_add)
+                    <= HEAVY_BYTES.min(self.context.memory.room())
     }
 }

@@ -10,12 +10,12 @@ use futures::future::{select, try_join_all};
 use crate::env::Env;
 use crate::error::Error;
 use crate::group::types::Peer;
-use crate::level;
 use crate::limits::UNKNOWN_LEASE_TTL_S;
 use crate::node::checkpoints::fetch::Fetcher;
 use crate::node::checkpoints::send::Sender;
 use crate::node::checkpoints::{CheckpointState, Checkpoints};
 use crate::node::compaction::{Compactions, auto};
+use crate::node::full_members::FullMembers;
 use crate::node::hash_checks::HashChecks;
 use crate::node::leadership::Leadership;
 use crate::node::leadership::epochs::Epochs;
@@ -42,6 +42,7 @@ pub(crate) struct Services<E: Env> {
     checkpoints: Rc<Checkpoints<E>>,
     fetcher: Rc<Fetcher<E>>,
     hash_checks: Rc<HashChecks<E>>,
+    full_members: FullMembers<E>,
 }
 
 impl<E: Env> Services<E> {
@@ -59,6 +60,7 @@ impl<E: Env> Services<E> {
         let checkpoints = Rc::new(Checkpoints::new(&local, checkpoints));
         Self {
             permits: Permits::new(local.context.clone()),
+            full_members: FullMembers::new(&local, &leadership),
             sender: Rc::new(Sender::new(&local, &checkpoints)),
             joining: Rc::new(Joining::new(&local, &roster)),
             epochs: Rc::new(Epochs::new(&local, &leadership)),
@@ -83,13 +85,14 @@ impl<E: Env> Services<E> {
         self.hash_checks.run(&self.checkpoints);
     }
 
-    /// Has whoever leads refuse puts while this member has no memory for them. Call it
-    /// periodically.
-    pub fn report_memory(&self) {
-        let context = &self.local.context;
-        context.index_memory.poll();
-        if context.index_memory.is_full() && context.members().level() >= level::DELTAS {
-            self.local.send_to_others(&PeerMessage::LacksMemory);
+    /// To be called periodically.
+    pub fn poll_memory(&self) {
+        let (context, leader) = (&self.local.context, self.local.context.status.leader());
+        context.memory.measure();
+        self.full_members.poll();
+        // The log will not get this member past its largest size, but a checkpoint may.
+        if context.index_memory.is_exhausted() && ![0, context.member].contains(&leader) {
+            self.fetcher.start(leader);
         }
     }
 
@@ -186,6 +189,7 @@ impl<E: Env> Services<E> {
                 }
             }
             NodeEvent::Compacted(revision) => self.compactions.on_commit(revision),
+            NodeEvent::MemoryFull => self.full_members.report(),
             NodeEvent::Abdicate => {
                 self.leadership.reign().inspect(|it| it.transfer.abdicate());
             }
@@ -202,7 +206,7 @@ impl<E: Env> Services<E> {
                 reign().for_each(|reign| reign.admissions.admit(from, run));
             }
             PeerMessage::Admission { run, barriers } => self.joining.on_admission(run, barriers),
-            PeerMessage::LacksMemory => self.local.context.index_memory.note_full_peer(from),
+            PeerMessage::LacksMemory => self.full_members.on_report(from),
             PeerMessage::AskMembers => self.roster.send_members(from),
             PeerMessage::Member(peer) => {
                 reign().for_each(|reign| reign.reconfiguration.on_published(from, &peer));
@@ -251,7 +255,9 @@ impl<E: Env> Services<E> {
             }
             NodeRequest::ListLeases(_) => local.lease_ids().erase(),
             NodeRequest::ListAlarms(_) => {
-                Alarms::from_iter(local.state.borrow().visible_alarms()).erase()
+                let mut alarms = BTreeSet::from_iter(local.state.borrow().visible_alarms());
+                alarms.extend(self.full_members.alarms());
+                Alarms::from_iter(alarms).erase()
             }
             NodeRequest::GroupStatus(_) => local.group_status().erase(),
             NodeRequest::HashOfCompaction(HashOfCompaction(at)) => {

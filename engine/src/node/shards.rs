@@ -16,8 +16,8 @@ use crate::node::confirmation::Confirmation;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::message::{
-    Ask, AttachedLeases, CoreRequest, LeaseKeys, ReadProgress, Reply, Request, ShardRequest,
-    WeighLease, WeighReads,
+    Ask, AttachedLeases, CoreRequest, LeaseKeys, LeaseSample, ReadProgress, Reply, Request,
+    SampleLease, ShardRequest, WeighLease, WeighReads,
 };
 use crate::node::request::RangeRequest;
 use crate::node::route::{ShardList, shard_of};
@@ -199,6 +199,17 @@ impl<E: Env> Shards<E> {
     pub(crate) async fn keys_of_leases(&self, ids: &[i64]) -> Result<Vec<Bytes>, Error> {
         let keys = self.ask_each(self.lease_holders(ids), || LeaseKeys(ids.to_vec()));
         Ok(keys.await?.into_iter().flatten().collect())
+    }
+
+    pub(crate) async fn sample_lease(&self, id: i64, many: usize) -> Result<LeaseSample, Error> {
+        let parts = self
+            .ask_each(self.lease_holders(&[id]), || SampleLease { id, many })
+            .await?;
+        let is_whole = parts.iter().all(|it| it.is_whole);
+        let mut keys = Vec::from_iter(parts.into_iter().flat_map(|it| it.keys));
+        keys.sort();
+        keys.dedup();
+        Ok(LeaseSample { keys, is_whole })
     }
 
     pub(crate) async fn weigh_lease(&self, id: i64) -> Result<ReadCost, Error> {

@@ -11,11 +11,14 @@ use crate::format::effects::Change;
 use crate::ids::{LeaseId, Revision, ShardId};
 use crate::mvcc::pages::{Access, Pages};
 use crate::mvcc::{Index, PageId, Value, Version};
-use crate::node::shared::writes::SharedWrites;
+use crate::node::shared::writes::{Revoked, SharedWrites};
 
 /// Values up to this length are copied out of the request when they are staged: a slice of it
 /// would keep the whole network buffer alive until the value is sealed.
 const COPY_BYTES: usize = 4096;
+
+/// The keys of a lease that are copied at a time.
+const STEP_BYTES: usize = 256 << 10;
 
 /// One shard's data.
 pub struct Store<D: Disk> {
@@ -55,6 +58,40 @@ impl<D: Disk> Store<D> {
     /// Whether a put on this store, which is that of `shard`, may use `lease`. 0 stands for none.
     pub fn admit_lease(&self, lease: i64, shard: ShardId) -> bool {
         lease == 0 || self.writes.leases.admit(LeaseId(lease), shard)
+    }
+
+    /// The changes of one part of a large revoke, which has not settled.
+    pub(crate) fn deletes(&self, revoked: &Revoked) -> Vec<Change> {
+        let delete = |&(id, sub): &(u32, u32)| Change {
+            sub,
+            key: self
+                .index
+                .key_by_id(id)
+                .expect("no compaction has passed it"),
+            put: None,
+        };
+        revoked.iter().map(delete).collect()
+    }
+
+    /// The keys of a lease, unless they are `many` or long.
+    pub(crate) fn sample_lease(&self, lease: i64, many: usize) -> LeaseSample {
+        let lengths = || self.index.attached_key_lengths(lease).take(many);
+        let is_whole = lengths().count() < many && lengths().sum::<usize>() < STEP_BYTES;
+        let keys = match is_whole {
+            true => self.index.attached_keys(lease),
+            false => self.index.attached_span(lease),
+        };
+        LeaseSample { keys, is_whole }
+    }
+
+    /// The keys of the first `ids`, up to one that is gone.
+    pub(crate) fn keys_of(&self, ids: &[u32]) -> Vec<Bytes> {
+        let (keys, mut bytes) = (ids.iter().map_while(|id| self.index.key_by_id(*id)), 0);
+        let fits = |key: &Bytes| {
+            bytes += key.len();
+            bytes == key.len() || bytes <= STEP_BYTES
+        };
+        keys.take_while(fits).collect()
     }
 
     /// Stages one change in the index and, if `event` is set, returns its watch event. The previous
@@ -119,6 +156,14 @@ impl<D: Disk> Store<D> {
             prev,
         }
     }
+}
+
+/// The sorted keys of a lease.
+#[derive(Debug)]
+pub struct LeaseSample {
+    pub keys: Vec<Bytes>,
+    /// If not, the first and the last are among them.
+    pub is_whole: bool,
 }
 
 /// The detail that a watch event must include.

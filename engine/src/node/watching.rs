@@ -56,7 +56,7 @@ impl Watching {
             core,
             order: shared.order.clone(),
             watchers: shared.watchers.clone(),
-            hub: RefCell::new(Hub::new(settings, 1, 0)),
+            hub: RefCell::new(Hub::new(settings, 1, 0).within(shared.memory.clone())),
             inbox: RefCell::default(),
             open: Cell::new(false),
             incomplete_through: Cell::new(0),
@@ -153,10 +153,14 @@ impl Watching {
     pub fn next_unsettled(&self) -> Option<i64> {
         // Nothing is delivered while closed, so a wake-up would be useless.
         let next = self.open.get().then(|| self.hub.borrow().delivered() + 1)?;
-        match next <= self.incomplete_through.get() {
+        match next <= self.last_incomplete() {
             true => Some(next),
             false => self.inbox.borrow().keys().next().copied(),
         }
+    }
+
+    fn last_incomplete(&self) -> i64 {
+        self.incomplete_through.get().max(self.watchers.omitted())
     }
 
     /// Delivers all settled events.
@@ -171,7 +175,7 @@ impl Watching {
     pub fn with<T>(&self, work: impl FnOnce(&mut Hub) -> T) -> T {
         let (settled, mut hub) = (self.collect(), self.hub.borrow_mut());
         if self.open.get() {
-            let incomplete = settled.min(self.incomplete_through.get());
+            let incomplete = settled.min(self.last_incomplete());
             if incomplete > hub.delivered() {
                 hub.leave_to_history(incomplete);
             }

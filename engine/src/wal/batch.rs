@@ -12,10 +12,6 @@ use crate::format::segment::{HEADER_BYTES, Header};
 use crate::ids::LaneId;
 use crate::limits::{BLOCK_BYTES, WAL_BUFFER_BYTES, WAL_ROUND_BYTES, WAL_ROUND_WRITES};
 
-mod locate;
-
-pub(super) use locate::{FrameSource, head_offset};
-
 /// Spacing of the samples that `bytes_since` uses.
 const MARK_BYTES: u64 = 64 << 10;
 
@@ -93,8 +89,6 @@ pub(super) struct State<F: DiskFile> {
     marked: u64,
     /// Whether the closing frame of a clean shutdown has been attempted.
     closing: bool,
-    /// Everything before this segment and offset is durable.
-    durable_end: (u64, u64),
     pub(super) queued_bytes: usize,
     /// Callbacks of the round that is being written.
     flying: Vec<Done>,
@@ -115,6 +109,12 @@ pub(super) struct State<F: DiskFile> {
     pub(super) marks: VecDeque<(u64, u64)>,
     position: u64,
     buffer_bytes: usize,
+}
+
+impl<F: DiskFile> Chunk<F> {
+    fn fits(&self, size: usize) -> bool {
+        frame::start(self.used) + size <= sector::data_before(self.buf.as_ref().len())
+    }
 }
 
 impl<F: DiskFile> State<F> {
@@ -139,7 +139,6 @@ impl<F: DiskFile> State<F> {
             durable: tail.0,
             marked: tail.0,
             closing: false,
-            durable_end: (0, 0),
             queued_bytes: 0,
             flying: Vec::new(),
             failed: None,
@@ -253,6 +252,18 @@ impl<F: DiskFile> State<F> {
         matches!(self.queue.back(), Some(Work::Frames(chunk)) if chunk.fits(size))
     }
 
+    /// Lane bytes from `lsn` to the end, to within 64 KiB.
+    pub(super) fn bytes_since(&self, lsn: u64) -> u64 {
+        if lsn >= self.next_lsn {
+            return 0;
+        }
+        let after = self.marks.partition_point(|mark| mark.0 <= lsn);
+        let start = after
+            .checked_sub(1)
+            .or((!self.marks.is_empty()).then_some(0));
+        start.map_or(0, |mark| self.position - self.marks[mark].1)
+    }
+
     /// Queues a frame. On error, the state is unchanged.
     pub(super) fn append(
         &mut self,
@@ -318,6 +329,7 @@ impl<F: DiskFile> State<F> {
             Lsn(lsn),
             FrameLocation {
                 lane: self.lane,
+                seed: link.seed,
                 segment,
                 offset,
                 len,
@@ -450,13 +462,11 @@ impl<F: DiskFile> State<F> {
             // A header is written only once all earlier frames are durable.
             self.marked = self.marked.max(segment.first_lsn - 1);
         }
-        self.durable_end = (number, HEADER_BYTES as u64);
     }
 
     /// Records that a round is durable. Returns the callbacks to run.
     pub(super) fn complete(&mut self, end: RoundEnd) -> Vec<Done> {
         self.durable = end.last_lsn;
-        self.durable_end = (end.segment, end.offset);
         std::mem::take(&mut self.flying)
     }
 

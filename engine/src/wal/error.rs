@@ -76,12 +76,6 @@ pub enum WalError {
     Busy,
     #[error("a log entry of {len} bytes exceeds the segment limit of {max}")]
     TooLarge { len: u64, max: u64 },
-    /// The frame was released, and its segment may have been recycled.
-    #[error("log segment {0} was released")]
-    Released(u64),
-    /// No frame was ever appended there.
-    #[error("nothing was written at offset {offset} of log segment {segment}")]
-    NoSuchFrame { segment: u64, offset: u32 },
     #[error("the log is stopped")]
     Stopped,
     /// The lane has segments already, but `create` was given no tail.
@@ -104,7 +98,7 @@ impl WalError {
     pub fn class(&self) -> Class {
         match self {
             Self::NoSpace | Self::Busy => Class::Retry,
-            Self::TooLarge { .. } | Self::Released(_) | Self::NoSuchFrame { .. } => Class::Caller,
+            Self::TooLarge { .. } => Class::Caller,
             Self::Stopped => Class::Unknown,
             Self::Io(_)
             | Self::Corrupt { .. }
@@ -139,8 +133,6 @@ impl From<WalError> for Error {
             WalError::Stopped => Self::Stopped,
             WalError::Busy
             | WalError::TooLarge { .. }
-            | WalError::Released(_)
-            | WalError::NoSuchFrame { .. }
             | WalError::Exists(_)
             | WalError::Misuse(_) => Self::Internal(error.to_string()),
         }

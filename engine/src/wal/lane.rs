@@ -1,4 +1,4 @@
-//! The public handle of a lane: append, read, wait for durability, release. Used by `group` and by
+//! The public handle of a lane: append, wait for durability, release. Used by `group` and by
 //! node startup. The owner must spawn [`Lane::run`].
 
 use std::cell::{Cell, RefCell};
@@ -21,7 +21,6 @@ use crate::ids::LaneId;
 use crate::limits::BLOCK_BYTES;
 
 pub(super) mod pace;
-mod read;
 pub(super) mod stall;
 
 /// A lane's counters and gauges.

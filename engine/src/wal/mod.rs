@@ -18,6 +18,7 @@
 mod batch;
 mod ends;
 mod error;
+mod frame_reader;
 mod lane;
 mod names;
 mod reader;
@@ -34,10 +35,11 @@ pub use crate::format::frame::FrameHead;
 pub use crate::format::identity::Identity;
 pub use ends::{check_begins, check_ends};
 pub use error::WalError;
+pub use frame_reader::FrameReader;
 pub use lane::{Lane, LaneStats, Observer, Stage};
 pub use recover::{
-    LaneImage, LaneTail, Recovered, TailSegment, any_lane, era_after, recover, remove_lane,
-    sync_lane,
+    LaneImage, LaneTail, Recovered, TailSegment, any_lane, era_after, recover, recover_keeping,
+    remove_lane, sync_lane,
 };
 pub use room::Room;
 
@@ -51,19 +53,12 @@ pub struct FrameLocation {
     pub lane: LaneId,
     /// Number of the segment in the lane.
     pub segment: u64,
+    /// That of the segment's checksums.
+    pub seed: u32,
     /// Byte offset of the payload in the segment.
     pub offset: u32,
     /// Payload length in bytes.
     pub len: u32,
-}
-
-impl FrameLocation {
-    fn missing(self) -> WalError {
-        WalError::NoSuchFrame {
-            segment: self.segment,
-            offset: self.offset,
-        }
-    }
 }
 
 /// Called once, in append order, when a frame is durable or has failed.

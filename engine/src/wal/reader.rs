@@ -1,9 +1,7 @@
-//! Parses the frames of a segment held in memory, and distinguishes a torn tail from corruption.
+//! Parses the frames of a segment as it is read, and distinguishes a torn tail from corruption.
 //! Used by recovery; does no I/O.
 //!
 //! Offsets are logical ([`crate::format::sector`]) and start after the segment's header block.
-
-use bytes::Bytes;
 
 use crate::format::frame::{self, Frame, HEAD_BYTES};
 use crate::format::sector::{self, BLOCK_DATA_BYTES, DATA_BYTES, SECTOR_BYTES, Written};
@@ -11,11 +9,13 @@ use crate::format::segment::HEADER_BYTES;
 
 /// A segment's data, with the number and seed needed to validate its frames.
 pub(super) struct Segment {
-    pub(super) data: Vec<u8>,
+    /// From `base` on, and without the end that was never written.
+    data: Vec<u8>,
+    base: usize,
     /// When each sector was written.
-    pub(super) written: Vec<Written>,
-    pub(super) number: u64,
-    pub(super) seed: u32,
+    written: Vec<Written>,
+    number: u64,
+    seed: u32,
 }
 
 /// The next expected frame: its LSN, its predecessor's CRC and its earliest offset.
@@ -47,6 +47,47 @@ pub(super) fn offset_of(at: usize) -> u64 {
 }
 
 impl Segment {
+    pub(super) fn new(number: u64, seed: u32) -> Self {
+        Self {
+            data: Vec::new(),
+            base: 0,
+            written: Vec::new(),
+            number,
+            seed,
+        }
+    }
+
+    /// The offset in the file of the next sector to push.
+    pub(super) fn end(&self) -> u64 {
+        (HEADER_BYTES + self.written.len() * SECTOR_BYTES) as u64
+    }
+
+    /// Adds the next sectors, and drops what lies before `cursor`.
+    pub(super) fn push(&mut self, part: &[u8], cursor: &Cursor) {
+        self.data
+            .drain(..(cursor.at - self.base).min(self.data.len()));
+        self.base = cursor.at;
+        let (first, sectors) = (self.written.len(), part.chunks_exact(SECTOR_BYTES));
+        for sector in sectors.clone() {
+            self.written
+                .push(sector::written(sector, self.number, self.end()));
+        }
+        // With the part before, in which a frame may begin.
+        let near = &self.written[first.saturating_sub(sectors.len())..];
+        if first == 0 || near.iter().any(|it| *it != Written::Before) {
+            self.data.resize(first * DATA_BYTES - self.base, 0);
+            sectors.for_each(|sector| self.data.extend_from_slice(&sector[..DATA_BYTES]));
+        }
+    }
+
+    fn from(&self, at: usize) -> &[u8] {
+        self.data.get(at - self.base..).unwrap_or_default()
+    }
+
+    fn len(&self) -> usize {
+        self.written.len() * DATA_BYTES
+    }
+
     /// Returns the next frame and its offset, or `None` at the end of the valid frames. A frame
     /// either directly follows its predecessor or starts a new write at the next block.
     pub(super) fn next(&self, cursor: &mut Cursor) -> Option<(usize, Frame)> {
@@ -64,14 +105,13 @@ impl Segment {
     }
 
     fn frame_at(&self, at: usize, cursor: &Cursor) -> Option<(usize, Frame)> {
-        let frame = frame::parse(self.data.get(at..)?, self.number, self.seed)?;
+        let frame = frame::parse(self.from(at), self.number, self.seed)?;
         (frame.lsn == cursor.lsn && frame.chain == cursor.chain).then_some((at, frame))
     }
 
-    /// A copy of the payload of the frame at `at`. A slice would keep the whole segment in memory
-    /// for as long as the log retains the entry.
-    pub(super) fn payload(&self, at: usize, frame: &Frame) -> Bytes {
-        Bytes::copy_from_slice(&self.data[at + HEAD_BYTES..][..frame.len])
+    /// The payload of the frame at `at`.
+    pub(super) fn payload(&self, at: usize, frame: &Frame) -> &[u8] {
+        &self.from(at)[HEAD_BYTES..][..frame.len]
     }
 
     /// Returns where the next expected frame should be, and why it is missing.
@@ -95,10 +135,10 @@ impl Segment {
     /// Classifies the invalid frame at `at` by its sectors' stamps. The header, if valid, gives the
     /// frame's length; the write extends to the end of the block.
     fn classify(&self, at: usize, cursor: &Cursor) -> Missing {
-        let head = frame::parse_head(&self.data[at..], self.number, self.seed);
+        let head = frame::parse_head(self.from(at), self.number, self.seed);
         let head = head.filter(|head| head.lsn == cursor.lsn && head.chain == cursor.chain);
         let end = at + frame::size(head.map_or(0, |head| head.len));
-        let end = end.next_multiple_of(BLOCK_DATA_BYTES).min(self.data.len());
+        let end = end.next_multiple_of(BLOCK_DATA_BYTES).min(self.len());
         let mut sectors = self.written[at / DATA_BYTES..end / DATA_BYTES].iter();
         match sectors.any(|written| *written == Written::Before) {
             true => Missing::NotWritten,
@@ -114,7 +154,7 @@ impl Segment {
 
     /// Whether the header at `at` is all zeros, which no frame's is.
     fn is_blank(&self, at: usize) -> bool {
-        let head = self.data[at..].iter().take(HEAD_BYTES);
+        let head = self.from(at).iter().take(HEAD_BYTES);
         head.copied().all(|byte| byte == 0)
     }
 
@@ -132,10 +172,10 @@ impl Segment {
     /// Whether a frame after the cursor records that the missing one was durable.
     pub(super) fn was_durable(&self, cursor: &Cursor) -> bool {
         let (_, fresh) = starts(cursor);
-        let mut blocks = (fresh..self.data.len()).step_by(BLOCK_DATA_BYTES);
+        let mut blocks = (fresh..self.len()).step_by(BLOCK_DATA_BYTES);
         blocks.any(|at| {
             self.was_written(at)
-                && frame::parse(&self.data[at..], self.number, self.seed)
+                && frame::parse(self.from(at), self.number, self.seed)
                     .is_some_and(|frame| frame.durable >= cursor.lsn)
         })
     }

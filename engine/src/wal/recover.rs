@@ -25,7 +25,7 @@ use super::reader::{Cursor, Missing, Segment, offset_of};
 use super::{FrameHead, FrameLocation, Identity, Lsn, WalError, names};
 use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
 use crate::format::frame::{self, HEAD_BYTES};
-use crate::format::sector::{self, DATA_BYTES, SECTOR_BYTES};
+use crate::format::sector::SECTOR_BYTES;
 use crate::format::segment::{Found, HEADER_BYTES, Header, VERSION};
 use crate::ids::LaneId;
 use crate::limits::WAL_FILL_BYTES;
@@ -39,6 +39,7 @@ pub struct Recovered {
     pub head: FrameHead,
     /// Where its payload is, for reading it again.
     pub place: FrameLocation,
+    /// As much of it as was to be kept.
     pub payload: Bytes,
 }
 
@@ -83,9 +84,25 @@ pub async fn recover<D: Disk>(
     dir: &str,
     identity: Identity,
 ) -> Result<Vec<LaneImage>, WalError> {
+    recover_keeping(disk, dir, identity, &mut |_, len| len).await
+}
+
+/// Says how many bytes to keep of a frame's payload, given its length.
+type Keep<'a> = dyn FnMut(&FrameHead, usize) -> usize + 'a;
+
+/// As [`recover`], for a log that may not fit in memory.
+///
+/// # Errors
+/// The same.
+pub async fn recover_keeping<D: Disk>(
+    disk: &D,
+    dir: &str,
+    identity: Identity,
+    keep: &mut Keep<'_>,
+) -> Result<Vec<LaneImage>, WalError> {
     let mut images = Vec::new();
     for lane in lanes(disk, dir).await? {
-        images.extend(recover_lane(disk, dir, lane, identity).await?);
+        images.extend(recover_lane(disk, dir, lane, identity, keep).await?);
     }
     Ok(images)
 }
@@ -156,6 +173,7 @@ async fn recover_lane<D: Disk>(
     dir: &str,
     lane: LaneId,
     identity: Identity,
+    keep: &mut Keep<'_>,
 ) -> Result<Option<LaneImage>, WalError> {
     let dir = names::lane_dir(dir, lane);
     let names = disk.list(&dir).await.io_context("list", &dir)?;
@@ -203,7 +221,7 @@ async fn recover_lane<D: Disk>(
     let mut frames = Vec::new();
     for (at, segment) in begun.iter().enumerate() {
         let next = begun.get(at + 1).map(|next| next.header);
-        read_segment(segment, next, &mut tail, &mut frames).await?;
+        read_segment(segment, next, &mut tail, &mut frames, keep).await?;
     }
     Ok(Some(LaneImage { lane, tail, frames }))
 }
@@ -305,6 +323,7 @@ async fn read_segment<F: DiskFile>(
     next: Option<Header>,
     tail: &mut LaneTail,
     frames: &mut Vec<Recovered>,
+    keep: &mut Keep<'_>,
 ) -> Result<(), WalError> {
     let Begun {
         path,
@@ -315,27 +334,34 @@ async fn read_segment<F: DiskFile>(
     if header.era < tail.era {
         return corrupt(path, 0, "the era is older than the previous segment's");
     }
-    let segment = read_all(file, header, *seed)
-        .await
-        .io_context("read", path)?;
+    let mut segment = Segment::new(header.number, *seed);
     let mut cursor = Cursor::new(header.first_lsn, header.chain);
     let limit = next.map_or(u64::MAX, |next| next.first_lsn);
-    while cursor.lsn < limit
-        && let Some((at, frame)) = segment.next(&mut cursor)
-    {
+    // What follows a segment's last frame matters only if it is the log's last.
+    while cursor.lsn < limit {
+        let Some((at, frame)) = segment.next(&mut cursor) else {
+            if segment.end() + SECTOR_BYTES as u64 > header.bytes {
+                break;
+            }
+            let part = read_part(file, segment.end(), header.bytes).await;
+            segment.push(&part.io_context("read", path)?, &cursor);
+            continue;
+        };
         let place = FrameLocation {
             lane: header.lane,
             segment: header.number,
+            seed: *seed,
             offset: offset_of(at + HEAD_BYTES) as u32,
             len: frame.len as u32,
         };
         if frame.head.kind != frame::CLOSING {
+            let kept = keep(&frame.head, frame.len).min(frame.len);
             frames.push(Recovered {
                 era: header.era,
                 lsn: Lsn(frame.lsn),
                 head: frame.head,
                 place,
-                payload: segment.payload(at, &frame),
+                payload: Bytes::copy_from_slice(&segment.payload(at, &frame)[..kept]),
             });
         }
     }
@@ -397,30 +423,14 @@ fn check_end(
     }
 }
 
-/// Reads everything after the header block and separates the data from the sector stamps.
-async fn read_all<F: DiskFile>(file: &F, header: &Header, seed: u32) -> std::io::Result<Segment> {
-    let sectors = (header.bytes as usize - HEADER_BYTES) / SECTOR_BYTES;
-    let mut data = Vec::with_capacity(sectors * DATA_BYTES);
-    let mut written = Vec::with_capacity(sectors);
-    while written.len() < sectors {
-        let offset = HEADER_BYTES + written.len() * SECTOR_BYTES;
-        let len = (header.bytes as usize - offset).min(WAL_FILL_BYTES);
-        let part = file.read(offset as u64, len).await?;
-        if part.len() < SECTOR_BYTES {
-            return Err(std::io::ErrorKind::UnexpectedEof.into());
-        }
-        for sector in part.chunks_exact(SECTOR_BYTES) {
-            let offset = HEADER_BYTES + written.len() * SECTOR_BYTES;
-            data.extend_from_slice(&sector[..DATA_BYTES]);
-            written.push(sector::written(sector, header.number, offset as u64));
-        }
+async fn read_part<F: DiskFile>(file: &F, from: u64, end: u64) -> std::io::Result<Bytes> {
+    let part = file
+        .read(from, WAL_FILL_BYTES.min((end - from) as usize))
+        .await?;
+    match part.len() < SECTOR_BYTES {
+        true => Err(std::io::ErrorKind::UnexpectedEof.into()),
+        false => Ok(part),
     }
-    Ok(Segment {
-        data,
-        written,
-        number: header.number,
-        seed,
-    })
 }
 
 #[cfg(test)]

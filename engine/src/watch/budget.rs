@@ -27,6 +27,8 @@ pub(super) struct Budget {
     held: usize,
     /// Bytes held on the node's other cores.
     elsewhere: usize,
+    /// What the ledger allows all cores.
+    memory_max: usize,
     /// Bytes held per connection. Zero entries are removed.
     owners: BTreeMap<u64, usize>,
 }
@@ -38,6 +40,7 @@ impl Budget {
             owner_max,
             held: 0,
             elsewhere: 0,
+            memory_max: usize::MAX,
             owners: BTreeMap::new(),
         }
     }
@@ -46,7 +49,9 @@ impl Budget {
         self.held
     }
 
-    pub(super) fn set_elsewhere(&mut self, bytes: usize) {
+    /// Watchers may take two of the ledger's shares.
+    pub(super) fn set_elsewhere(&mut self, bytes: usize, share: usize) {
+        self.memory_max = 2 * share;
         self.elsewhere = bytes;
     }
 
@@ -59,7 +64,7 @@ impl Budget {
         if own + bytes > self.owner_max {
             return Err(CONNECTION_FULL);
         }
-        if self.held + self.elsewhere + bytes > self.node_max {
+        if self.held + self.elsewhere + bytes > self.node_max.min(self.memory_max) {
             return Err(NODE_FULL);
         }
         self.owners.insert(owner, own + bytes);

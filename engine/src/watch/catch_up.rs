@@ -153,7 +153,7 @@ impl Hub {
     /// does, but shrinks while slow clients have a lot queued.
     fn catch_up_bytes(&self) -> usize {
         let least = limits::WATCH_CATCH_UP_BYTES_MIN.min(self.settings.catch_up_bytes);
-        let left = self.settings.queued_bytes.saturating_sub(self.queued);
+        let left = self.queue_room();
         self.settings.catch_up_bytes.min(left / 4).max(least)
     }
 

@@ -3,11 +3,13 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use slab::Slab;
 
 use crate::error::Error;
 use crate::keys::KeyRange;
+use crate::memory::Ledger;
 use crate::watch::Settings;
 use crate::watch::budget::{self, Budget};
 use crate::watch::queue::{BehindQueue, State, WatcherKey};
@@ -57,6 +59,7 @@ pub struct Hub {
     /// Bytes queued on all streams.
     pub(super) queued: usize,
     budget: Budget,
+    memory: Arc<Ledger>,
     prev_kv_watchers: usize,
     ready: Vec<StreamId>,
     unwatched: Vec<KeyRange>,
@@ -107,11 +110,23 @@ impl Hub {
             pending_events: 0,
             queued: 0,
             budget: Budget::new(settings.watchers_bytes, settings.connection_bytes),
+            memory: Arc::default(),
             prev_kv_watchers: 0,
             ready: Vec::new(),
             unwatched: Vec::new(),
             last_serial: 0,
         }
+    }
+
+    /// With limits that are lower while `memory` is short.
+    #[must_use]
+    pub fn within(self, memory: Arc<Ledger>) -> Self {
+        Self { memory, ..self }
+    }
+
+    /// Frees the recent events. History has them too.
+    pub fn forget_recent(&mut self) {
+        self.recent.restart(self.delivered + 1);
     }
 
     /// Every revision through this one was delivered.
@@ -135,7 +150,7 @@ impl Hub {
 
     /// Updates the memory held by watchers on the node's other cores.
     pub fn set_held_elsewhere(&mut self, bytes: usize) {
-        self.budget.set_elsewhere(bytes);
+        self.budget.set_elsewhere(bytes, self.memory.share());
     }
 
     /// Opens a stream for connection `owner`. `random` adds up to 10% jitter to its progress
@@ -303,8 +318,13 @@ impl Hub {
 
     /// The current limit on one stream's queued bytes.
     pub(super) fn stream_room(&self) -> usize {
-        let left = self.settings.queued_bytes.saturating_sub(self.queued);
-        self.settings.stream_bytes.min(left / 4)
+        self.settings.stream_bytes.min(self.queue_room() / 4)
+    }
+
+    /// What all streams together may still queue.
+    pub(super) fn queue_room(&self) -> usize {
+        let most = self.settings.queued_bytes.min(self.memory.spare_share());
+        most.saturating_sub(self.queued)
     }
 
     /// Queues a response and marks the stream ready if its queue was empty.

@@ -8,6 +8,7 @@ use engine::env::Env;
 use engine::error::{AuthError, Error};
 use engine::node::core::leader::LeaderCall;
 use engine::node::message::Position;
+use engine::node::shared::alarms::ALARM_NO_SPACE;
 use futures::future::{Either, select};
 use prost::Message;
 use prost::encoding::{decode_key, decode_varint};
@@ -106,6 +107,14 @@ struct Forwarded<'a, E: Env> {
 impl<E: Env> LeaderCall for Forwarded<'_, E> {
     type Reply = (Reply, Option<Position>);
     type Failure = Status;
+
+    fn bytes(&self) -> usize {
+        match self.method {
+            Method::KvPut | Method::KvDeleteRange | Method::KvTxn => self.message.len(),
+            // Other clients' writes must not cost anybody a lease.
+            _ => 0,
+        }
+    }
 
     async fn run_here(&self) -> Answer {
         let answer = (self.api).answer_leading(self.method, self.message.clone(), self.meta);
@@ -216,6 +225,7 @@ impl<E: Env> Api<E> {
             Method::Authenticate => self.verify_before_forwarding(message).await?,
             _ => message,
         };
+        let own_alarm = self.own_alarm(method, &message);
         let removes_itself = method == Method::MemberRemove
             && decode::<pb::MemberRemoveRequest>(message.clone())?.id == self.member;
         let call = Forwarded {
@@ -225,10 +235,31 @@ impl<E: Env> Api<E> {
             message,
             meta,
         };
-        match removes_itself {
-            true => Box::pin(self.remove_itself(call)).await,
-            false => Ok(self.core.leader.run(call).await?.0),
+        if removes_itself {
+            return Box::pin(self.remove_itself(call)).await;
         }
+        let reply = self.core.leader.run(call).await?.0;
+        let Some(own) = own_alarm else {
+            return Ok(reply);
+        };
+        let mut listed: pb::AlarmResponse = decode(reply.into_message().concat().into())?;
+        listed.alarms.retain(|it| *it != own);
+        listed.alarms.push(own);
+        Ok(Reply::encode(&listed))
+    }
+
+    /// What to add to the leader's list of alarms, which leaves out a member that is full alone.
+    fn own_alarm(&self, method: Method, message: &Bytes) -> Option<pb::AlarmMember> {
+        if method != Method::Alarm || !self.core.context().index_memory.is_full() {
+            return None;
+        }
+        let (asked, alarm) = (
+            decode::<pb::AlarmRequest>(message.clone()).ok()?,
+            ALARM_NO_SPACE.into(),
+        );
+        let member_id = self.member;
+        let is_listed = asked.action == 0 && [0, alarm].contains(&asked.alarm);
+        is_listed.then_some(pb::AlarmMember { member_id, alarm })
     }
 
     /// Responds on the leader's behalf once this member is told of its removal.

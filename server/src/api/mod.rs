@@ -216,6 +216,10 @@ impl<E: Env> Api<E> {
 }
 
 impl<E: Env> Service for Api<E> {
+    fn relieve_memory(&self) {
+        self.core.relieve_memory();
+    }
+
     fn is_auth_enabled(&self) -> bool {
         self.core
             .context()

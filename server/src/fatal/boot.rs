@@ -86,6 +86,6 @@ pub fn boot_exit(error: &BootError) -> Exit {
         },
         BootError::Split => Exit::IdentityMismatch(text),
         BootError::Outdated(_) => Exit::OutdatedRelease(text),
-        BootError::ShardCount { .. } => Exit::BadConfig(text),
+        BootError::ShardCount { .. } | BootError::NoMemory(_) => Exit::BadConfig(text),
     }
 }

@@ -12,6 +12,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
+use engine::memory::Purpose;
+
 use super::limits::{
     FORMER_ESTIMATE_BYTES, LARGE_ESTIMATE_BYTES, LARGE_FIRST_ESTIMATE_BYTES, Limits,
     PROGRESS_BYTES, VALUE_ESTIMATE_BYTES, VALUES_BYTES,
@@ -43,11 +45,10 @@ pub(super) trait BudgetUser: std::fmt::Debug {
 /// A core's shared budgets and their current usage.
 #[derive(Debug)]
 pub struct Shared {
+    limits: Limits,
     unread: Cell<usize>,
-    unread_max: usize,
     /// Bytes reserved for large responses being read from the store.
     reserved: Cell<usize>,
-    reserved_max: usize,
     pub(super) large: Estimate,
     /// Bytes reserved for single-value reads in progress.
     pub(super) values: Rc<Meter>,
@@ -61,7 +62,6 @@ pub struct Shared {
     next: Cell<u64>,
     looked: Cell<u64>,
     partial: Cell<usize>,
-    partial_max: usize,
     pub(super) holders: Holders,
     pub(super) calls: OpenCalls,
     /// The part of `partial` held by connections marked for eviction.
@@ -111,12 +111,11 @@ impl Estimate {
 impl Shared {
     pub fn new(limits: &Limits) -> Rc<Self> {
         Rc::new(Self {
+            limits: limits.clone(),
             unread: Cell::new(0),
-            unread_max: limits.core_unread_bytes_max,
             reserved: Cell::new(0),
-            reserved_max: limits.core_large_bytes_max,
             large: Estimate::new(LARGE_FIRST_ESTIMATE_BYTES, LARGE_ESTIMATE_BYTES),
-            values: Meter::new(VALUES_BYTES.min(2 * limits.core_large_bytes_max), None),
+            values: Meter::new(limits.fitted(VALUES_BYTES), None),
             value: Estimate::new(VALUE_ESTIMATE_BYTES, VALUE_ESTIMATE_BYTES),
             former: Estimate::new(FORMER_ESTIMATE_BYTES, FORMER_ESTIMATE_BYTES),
             queue: RefCell::default(),
@@ -124,13 +123,33 @@ impl Shared {
             next: Cell::new(0),
             looked: Cell::new(0),
             partial: Cell::new(0),
-            partial_max: limits.core_partial_bytes_max,
             holders: Holders::default(),
             calls: OpenCalls::new(limits.core_calls_max),
             evicting_bytes: Cell::new(0),
             added: Cell::new(0),
             given_up: Cell::new(0),
         })
+    }
+
+    fn unread_max(&self) -> usize {
+        self.limits
+            .core_unread_bytes_max
+            .min(self.limits.memory.spare_share())
+    }
+
+    fn reserved_max(&self) -> usize {
+        self.limits
+            .core_large_bytes_max
+            .min(self.limits.memory.share() / 2)
+    }
+
+    fn partial_max(&self) -> usize {
+        let share = self
+            .limits
+            .memory
+            .share()
+            .max(2 * self.limits.message_bytes_max);
+        self.limits.core_partial_bytes_max.min(share)
     }
 
     pub fn unread(&self) -> usize {
@@ -153,7 +172,8 @@ impl Shared {
 
     /// Whether unread responses are over budget while other calls wait for that memory.
     pub fn is_contended(&self) -> bool {
-        self.unread.get() > self.unread_max && self.has_queue()
+        (self.has_queue() || self.limits.memory.balance(Purpose::Wanted) > 0)
+            && self.unread.get() > self.unread_max()
     }
 
     /// Whether unread responses are far over budget, given that a connection now has `unread`
@@ -163,13 +183,13 @@ impl Shared {
     }
 
     fn is_far_over(&self, unread: usize) -> bool {
-        unread > self.unread_max.saturating_mul(2)
+        unread > 0 && unread > self.unread_max().saturating_mul(2)
     }
 
     /// Whether a connection whose streams have `streamed` bytes queued may add a large message
     /// that could as well be sent in parts.
     pub(super) fn has_plenty(&self, streamed: usize) -> bool {
-        streamed <= self.unread_max / 8 && self.unread.get() <= self.unread_max / 2
+        streamed <= self.unread_max() / 8 && self.unread.get() <= self.unread_max() / 2
     }
 
     /// Counts an HTTP/1 response of `bytes` as unread until the guard is dropped.
@@ -202,9 +222,9 @@ impl Shared {
 
     pub(super) fn has_large_budget(&self) -> bool {
         let reserved = self.reserved.get();
-        let fits = reserved == 0 || reserved + self.large.get() <= self.reserved_max;
+        let fits = reserved == 0 || reserved + self.large.get() <= self.reserved_max();
         let is_idle = reserved == 0 && self.unread.get() == 0;
-        fits && (is_idle || self.unread.get() + reserved <= self.unread_max)
+        fits && (is_idle || self.unread.get() + reserved <= self.unread_max())
     }
 
     pub(super) fn has_queue(&self) -> bool {
@@ -268,7 +288,7 @@ impl Shared {
 
     /// Evicts the responses of stalled clients if others need the memory or usage is far over
     /// budget.
-    pub(super) fn clear(&self, now_ns: u64) {
+    pub(crate) fn clear(&self, now_ns: u64) {
         let unread = self.unread.get();
         let is_far_over = self.is_far_over(unread);
         let looked = self.looked.get();
@@ -280,7 +300,7 @@ impl Shared {
         links.retain(|link| link.usage().unread.get() > 0);
         links.sort_by_key(|link| link.usage().since.get());
         // Free a quarter of the budget, so that this does not run again for every response.
-        let mut over = unread - self.unread_max / 4 * 3;
+        let mut over = unread.saturating_sub(self.unread_max() / 4 * 3);
         for link in links {
             let stalled = link.stalled(now_ns);
             if over > 0 && stalled > 0 {
@@ -310,7 +330,7 @@ impl Shared {
     /// budget and no other connection buffers more. Otherwise, when over budget, evicts the largest
     /// holder, or many holders if all are small.
     pub(super) fn is_refused(&self, number: u64, bytes: usize) -> bool {
-        if self.kept() <= self.partial_max {
+        if self.kept() <= self.partial_max() {
             return false;
         }
         let most = self.holders.largest_except(number);
@@ -340,7 +360,7 @@ impl Shared {
     fn mark_many_for_eviction(&self, number: u64) -> bool {
         // A successful scan frees a quarter of the budget. If less than that has arrived since, the
         // last scan could not free it, and rescanning on every frame would be wasted work.
-        if self.added.get() < self.partial_max / 4 {
+        if self.added.get() < self.partial_max() / 4 {
             return false;
         }
         self.added.set(0);
@@ -351,7 +371,7 @@ impl Shared {
         });
         others.sort_by_key(|link| Reverse(link.held().0));
         for link in &others {
-            if self.kept() <= self.partial_max / 4 * 3 {
+            if self.kept() <= self.partial_max() / 4 * 3 {
                 break;
             }
             self.mark_for_eviction(&**link);

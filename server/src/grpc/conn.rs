@@ -115,6 +115,7 @@ struct Driver<'a, S, T: Time, IO, F, B> {
 
 impl<S, T, IO, F, B> Driver<'_, S, T, IO, F, B>
 where
+    S: Service,
     T: Time,
     IO: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = ()>,
@@ -318,6 +319,7 @@ where
         let queued = link.unread();
         link.shared.note_unread(&**link, queued, now);
         link.shared.clear(now);
+        self.context.node.service.relieve_memory();
         link.offer();
         link.unpark();
         self.life.stalled = match self.life.stalled {

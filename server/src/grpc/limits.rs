@@ -1,9 +1,11 @@
 //! Per-connection and per-core limits for clients. `node` derives them from the configuration;
 //! `conn`, `call` and `net` enforce them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use engine::limits::REQUEST_BYTES_DEFAULT;
+use engine::memory::Ledger;
 use http2::Config;
 
 /// The allowance that etcd adds to `--max-request-bytes` for the gRPC envelope.
@@ -31,9 +33,6 @@ const CORE_PARTIAL_BYTES: usize = 16 << 20;
 /// Per-core budget for large responses being read from the store. One may always proceed, whatever
 /// its size.
 pub const LARGE_BYTES: usize = 32 << 20;
-
-/// Unread responses and incomplete messages may each use the memory size divided by this.
-const MEMORY_PARTS: u64 = 8;
 
 /// A response up to this size is small. It waits for no larger one.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
@@ -80,6 +79,8 @@ pub const STALLED_WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Limits of a client connection. All sizes are in bytes.
 #[derive(Clone, Debug)]
 pub struct Limits {
+    /// The limits of the core are lower while this is short.
+    pub memory: Arc<Ledger>,
     /// Maximum message size. As in etcd, `--max-request-bytes` plus [`MESSAGE_OVERHEAD_BYTES`].
     pub message_bytes_max: usize,
     /// Limit on incomplete messages across all calls of the connection.
@@ -118,6 +119,7 @@ impl Limits {
     pub fn for_request_bytes(request_bytes_max: usize) -> Self {
         let message_bytes_max = request_bytes_max.saturating_add(MESSAGE_OVERHEAD_BYTES);
         Self {
+            memory: Arc::default(),
             message_bytes_max,
             partial_bytes_max: PARTIAL_BYTES_MAX.max(message_bytes_max),
             core_partial_bytes_max: NODE_PARTIAL_BYTES,
@@ -139,6 +141,11 @@ impl Limits {
 }
 
 impl Limits {
+    /// `most`, or less if the member has little memory.
+    pub(super) fn fitted(&self, most: usize) -> usize {
+        most.min(self.memory.limit() as usize / 8)
+    }
+
     pub(super) fn http2(&self) -> Config {
         Config {
             streams_max: self.streams_max,
@@ -147,16 +154,14 @@ impl Limits {
         }
     }
 
-    /// Divides the node-wide limits among `cores`. Byte limits shrink when `memory` is small, but
-    /// never so far that ordinary requests are rejected.
+    /// Divides the node-wide limits among `cores`.
     #[must_use]
-    pub fn shared_by(self, cores: usize, memory: u64) -> Self {
+    pub fn shared_by(self, cores: usize, memory: Arc<Ledger>) -> Self {
         let cores = cores.max(1);
-        let part = usize::try_from(memory / MEMORY_PARTS).unwrap_or(usize::MAX);
-        let share = |all: usize, least: usize| (all.min(part) / cores).max(least.min(part / cores));
+        let share = |all: usize, least: usize| (all / cores).max(least);
         let partial = share(self.core_partial_bytes_max, CORE_PARTIAL_BYTES);
         Self {
-            core_large_bytes_max: self.core_large_bytes_max.min(part / 2),
+            memory,
             core_partial_bytes_max: partial.max(2 * self.message_bytes_max),
             core_unread_bytes_max: share(self.core_unread_bytes_max, CORE_UNREAD_BYTES),
             core_calls_max: (self.core_calls_max / cores).max(CORE_CALLS),

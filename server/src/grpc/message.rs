@@ -192,6 +192,11 @@ impl Decoder {
         }
     }
 
+    /// The length of the incomplete message, once its prefix is known.
+    pub fn expected(&self) -> Option<usize> {
+        (self.prefix_have == PREFIX_BYTES).then(|| self.checked_len().ok())?
+    }
+
     fn checked_len(&self) -> Result<usize, Status> {
         let [flag, length @ ..] = self.prefix;
         if flag > COMPRESSED {

@@ -56,6 +56,9 @@ pub trait Service: 'static {
         std::future::ready(Ok(()))
     }
 
+    /// Called after each turn of a connection, whose buffers may have grown.
+    fn relieve_memory(&self) {}
+
     /// Whether authentication is enabled.
     fn is_auth_enabled(&self) -> bool {
         false

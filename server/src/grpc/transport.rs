@@ -121,7 +121,7 @@ impl Transport {
             h2: RefCell::new(Connection::new(Role::Server, limits.http2())),
             small: Meter::new(limits.queued_bytes_max, None),
             medium: Meter::new(limits.queued_bytes_max, None),
-            large: Meter::new(limits.core_unread_bytes_max / 2, None),
+            large: Meter::new(limits.fitted(limits.core_unread_bytes_max) / 2, None),
             streamed: Meter::new(limits.queued_bytes_max, None),
             windowless: Parked::default(),
             throttled: Parked::default(),

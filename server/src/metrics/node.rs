@@ -87,6 +87,18 @@ node_metrics! {
     unsettled_revisions: Gauge => gauge "stoa_unsettled_revisions";
     /// Whether the disk is full, so that puts are refused: 1 or 0.
     disk_full: Gauge => gauge "stoa_disk_full";
+    /// The memory of the machine, or the lowest limit of a cgroup.
+    memory_limit_bytes: Gauge => gauge "stoa_memory_limit_bytes";
+    /// What the ledger counts: the allocated bytes, and what else was last found resident.
+    memory_used_bytes: Gauge => gauge "stoa_memory_used_bytes";
+    /// Bytes that are allocated and not freed.
+    memory_allocated_bytes: Gauge => gauge "stoa_memory_allocated_bytes";
+    /// The part of them that is page cache, which gives way to all else.
+    memory_cache_bytes: Gauge => gauge "stoa_memory_cache_bytes";
+    /// Whether the index is at its limit: 1 or 0.
+    memory_full: Gauge => gauge "stoa_memory_full";
+    /// Requests that were refused for lack of memory.
+    memory_refusals: Counter => counter "stoa_memory_refusals_total";
     /// Memory that counts toward the index's limit.
     index_bytes: Gauge => gauge "stoa_index_bytes";
     /// The size of the index at which puts are refused.

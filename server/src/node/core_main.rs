@@ -26,7 +26,6 @@ use tuning::{DurableWrites, Profile};
 
 use super::broken::stop_when_broken;
 use super::common::Common;
-use super::memory;
 use super::options;
 use super::serving::Serving;
 use super::startup_barrier::{Coordinator, CoreHandle, StartupMessage};
@@ -74,6 +73,7 @@ pub(super) async fn run(id: CoreId, input: Input) {
         common,
     } = input;
     let config = &common.config;
+    program::allocator::open_credit();
     drop(spawn_scheduled(pulse.run()));
     let (outbox, inbox) = mailbox.open();
     let cores = config.flags.cores.unwrap_or(1);
@@ -138,7 +138,7 @@ async fn open_disk(config: &Config, tuning: &Profile) -> Result<DirectDisk, Boot
             let dir = dir.display().to_string();
             BootError::Fault(Fault::io(&dir, "open the data directory", &error))
         })?;
-    let disk = disk.with_memory_limit(memory::usable() / MEMORY_PARTS);
+    let disk = disk.with_memory_limit(crate::sizing::memory::usable() / MEMORY_PARTS);
     Ok(match tuning.wal.durable_writes {
         DurableWrites::Auto => disk.with_adaptive_sync(),
         DurableWrites::Dsync | DurableWrites::WriteSync => disk,

@@ -1,136 +1,163 @@
-//! Determines the usable memory from physical RAM and cgroup limits, and returns freed memory to
-//! the kernel.
+//! Ties the engine's ledger to the allocator, the kernel and the cgroup's limit.
 
-use std::fs;
-use std::path::Path;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use engine::memory::{Heap, LITTLE_BYTES, Ledger};
 use runtime::seam::Time;
 
-const GROUPS: &str = "/sys/fs/cgroup";
+use crate::config::Config;
+use crate::sizing;
 
-/// With less usable memory than this, freed memory is returned promptly.
-const LITTLE_BYTES: u64 = 1 << 30;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Whether memory is too tight to retain freed allocations.
-pub fn is_constrained() -> bool {
-    usable() < LITTLE_BYTES
+/// The page cache defaults to 1/N of the memory. Other processes may need the rest.
+const CACHE_PARTS: u64 = 4;
+
+/// How long the allocator keeps freed memory, with plenty of it and with little. With mimalloc's
+/// second, a loaded server releases and faults in hundreds of megabytes a second.
+const KEEP_FREED_MS: [i64; 2] = [10_000, 10];
+
+/// With plenty of memory, a thread collects at every Nth poll.
+const COLLECT_POLLS: u64 = 10;
+
+/// The number of mimalloc's purge delay option, and its default value.
+const PURGE_DELAY: (i32, i64) = (15, 1000);
+
+/// `/proc/self/statm`, which stays open since descriptors may run out.
+#[derive(Debug)]
+struct Process(Option<File>);
+
+impl Process {
+    fn anonymous_pages(&self) -> Option<u64> {
+        let mut line = [0; 128];
+        let len = self.0.as_ref()?.read_at(&mut line, 0).ok()?;
+        let mut fields = str::from_utf8(&line[..len]).ok()?.split(' ').skip(1);
+        let mut next = || fields.next()?.parse::<u64>().ok();
+        let (resident, of_files) = (next()?, next()?);
+        resident.checked_sub(of_files)
+    }
 }
 
-pub(super) fn usable() -> u64 {
-    let info = rustix::system::sysinfo();
-    let machine = info.totalram.saturating_mul(u64::from(info.mem_unit));
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    machine.min(limit(&groups, Path::new(GROUPS)))
+impl Heap for Process {
+    fn allocated(&self) -> u64 {
+        program::allocator::allocated()
+    }
+
+    fn resident(&self) -> u64 {
+        self.anonymous_pages().unwrap_or(0) * rustix::param::page_size() as u64
+    }
+
+    fn release(&self) {
+        collect(true);
+    }
 }
 
-/// The lowest limit among the cgroups in `/proc/self/cgroup` and their ancestors, or `u64::MAX`. In
-/// a container the listed path is often the host's and does not exist; the mounted root then holds
-/// the container's limit.
-fn limit(groups: &str, root: &Path) -> u64 {
-    let lowest = groups.lines().filter_map(|line| {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (controllers, path) = (fields.next()?, fields.next()?);
-        // The unified hierarchy has no list of controllers.
-        let (mount, files) = match controllers {
-            // Above `memory.high` the kernel throttles the process almost to a halt.
-            "" => (root.to_path_buf(), &["memory.max", "memory.high"][..]),
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                (root.join("memory"), &["memory.limit_in_bytes"][..])
-            }
-            _ => return None,
-        };
-        let group = mount.join(path.trim_start_matches('/'));
-        let above = group.ancestors().take_while(|dir| dir.starts_with(&mount));
-        let limits = above.flat_map(|dir| files.iter().map(|file| dir.join(file)));
-        limits.filter_map(|file| number(&file)).min()
-    });
-    lowest.min().unwrap_or(u64::MAX)
+fn collect(is_urgent: bool) {
+    // SAFETY: any thread may call this at any time. If mimalloc is not the global allocator (in
+    // tests), there is nothing to collect.
+    unsafe { libmimalloc_sys::mi_collect(is_urgent) };
 }
 
-/// Reads a number from a file. `None` if the file contains `max` or does not exist.
-fn number(file: &Path) -> Option<u64> {
-    fs::read_to_string(file).ok()?.trim().parse().ok()
+/// Sets how long freed memory is kept, for a process that has `limit` bytes.
+pub fn tune_allocator(limit: u64) {
+    let keep_ms = KEEP_FREED_MS[usize::from(limit < LITTLE_BYTES)];
+    // SAFETY: both calls accept any option number. The comparison skips the change if mimalloc
+    // numbers its options differently or the environment has set the value.
+    unsafe {
+        let now = libmimalloc_sys::mi_option_get(PURGE_DELAY.0);
+        if now == PURGE_DELAY.1 || KEEP_FREED_MS.contains(&now) {
+            libmimalloc_sys::mi_option_set(PURGE_DELAY.0, keep_ms);
+        }
+    }
 }
 
-/// Interval between collections. Freed memory is first retained for ten seconds (see `main`),
-/// because a busy server reuses it.
-const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How the size of the page cache follows from the memory.
+#[derive(Clone, Copy)]
+pub(super) struct CacheSize {
+    asked: Option<u64>,
+    quota: Option<u64>,
+}
 
-/// The interval when memory is tight.
-const LOOK_OFTEN: Duration = Duration::from_millis(200);
+impl CacheSize {
+    pub fn of(config: &Config) -> Self {
+        Self {
+            asked: config.flags.page_cache_bytes,
+            quota: config.quota_bytes,
+        }
+    }
 
-/// Periodically returns this thread's freed memory to the kernel. mimalloc does so only while a
-/// thread allocates heavily, so a thread that goes idle after a burst would keep its peak usage.
-pub(super) async fn release_freed_memory(time: impl Time) {
-    let every = match is_constrained() {
-        true => LOOK_OFTEN,
-        false => POLL_INTERVAL,
-    };
+    /// The flag's value, or else a fraction of the memory capped at the quota.
+    pub fn within(self, memory: u64) -> u64 {
+        let usual = (memory / CACHE_PARTS).min(self.quota.unwrap_or(u64::MAX));
+        self.asked
+            .unwrap_or(usual.max(engine::limits::PAGE_CACHE_BYTES_MIN as u64))
+    }
+}
+
+pub(super) fn ledger(cache: CacheSize) -> Arc<Ledger> {
+    let process = Process(File::open("/proc/self/statm").ok());
+    let (ledger, limit) = (
+        Ledger::new(Some(Box::new(process))),
+        sizing::memory::usable(),
+    );
+    ledger.set_limit(limit, cache.within(limit));
+    ledger.measure();
+    let ledger = Arc::new(ledger);
+    let (followed, thread) = (
+        ledger.clone(),
+        std::thread::Builder::new().name("stoa-memory".to_owned()),
+    );
+    if let Err(error) = thread.spawn(move || follow_limit(&followed, cache)) {
+        tracing::warn!(%error, "a change of the memory limit will need a restart");
+    }
+    ledger
+}
+
+/// Runs on a thread of its own, since reading the cgroups takes a lock that the whole host shares.
+fn follow_limit(ledger: &Ledger, cache: CacheSize) {
     loop {
-        time.sleep(every).await;
-        // SAFETY: any thread may call this at any time. If mimalloc is not the global allocator (in
-        // tests), there is nothing to collect.
-        unsafe { libmimalloc_sys::mi_collect(false) };
+        std::thread::sleep(2 * POLL_INTERVAL);
+        if let Some(limit) = sizing::memory::try_usable().filter(|it| *it != ledger.limit()) {
+            tracing::info!(
+                from = ledger.limit(),
+                to = limit,
+                "the memory limit has changed"
+            );
+            ledger.set_limit(limit, cache.within(limit));
+            tune_allocator(limit);
+        }
+    }
+}
+
+/// Task that returns this thread's freed memory to the kernel, which mimalloc does only while the
+/// thread allocates. It calls `evict` first.
+pub(super) async fn release_freed(time: impl Time, ledger: Arc<Ledger>, evict: impl Fn()) {
+    for poll in 1.. {
+        time.sleep(POLL_INTERVAL).await;
+        evict();
+        if ledger.limit() < LITTLE_BYTES || poll % COLLECT_POLLS == 0 {
+            collect(false);
+            ledger.measure();
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
-
     use super::*;
-
-    fn made(files: &[(&str, &str)]) -> tempfile::TempDir {
-        let root = tempfile::tempdir().unwrap();
-        for (path, text) in files {
-            let path = root.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        }
-        root
-    }
+    use crate::config::tests::config;
 
     #[test]
-    fn lowest_cgroup_limit_applies() {
-        let root = made(&[
-            ("system.slice/memory.max", "4000\n"),
-            ("system.slice/stoa.service/memory.max", "max\n"),
-            ("memory/a/memory.limit_in_bytes", "9223372036854771712\n"),
-            ("memory/memory.limit_in_bytes", "5000\n"),
-        ]);
-        let of = |groups: &str| limit(groups, root.path());
-        assert_eq!(of("0::/system.slice/stoa.service\n"), 4000);
-        assert_eq!(of("4:cpu:/x\n3:memory:/a\n"), 5000);
-        assert_eq!(of("3:memory,cpu:/a\n0::/system.slice/stoa.service\n"), 4000);
-        assert_eq!(of("0::/other.slice\n"), u64::MAX);
-        assert_eq!(of("nonsense"), u64::MAX);
-    }
-
-    #[test]
-    fn memory_high_is_a_limit() {
-        let root = made(&[
-            ("a/memory.high", "2000\n"),
-            ("a/b/memory.max", "3000\n"),
-            ("a/b/memory.high", "max\n"),
-        ]);
-        assert_eq!(limit("0::/a/b\n", root.path()), 2000);
-    }
-
-    #[test]
-    fn parent_limit_applies_without_controller() {
-        let root = made(&[("a/memory.max", "2000\n"), ("a/b/cgroup.procs", "")]);
-        assert_eq!(limit("0::/a/b\n", root.path()), 2000);
-    }
-
-    #[test]
-    fn container_limit_is_read_at_cgroup_root() {
-        let root = made(&[("memory.max", "3000\n")]);
-        assert_eq!(limit("0::/docker/abc\n", root.path()), 3000);
-    }
-
-    #[test]
-    fn usable_memory_is_nonzero() {
-        assert!(usable() > 1 << 20);
+    fn page_cache_is_quarter_of_memory_capped_by_quota() {
+        let of = |flags: &str, memory: u64| CacheSize::of(&config(flags)).within(memory);
+        assert_eq!(of("", 6 << 30), 3 << 29);
+        assert_eq!(of("", 64 << 30), 2 << 30);
+        assert_eq!(of("--quota-backend-bytes 8589934592", 64 << 30), 8 << 30);
+        assert_eq!(of("--quota-backend-bytes=-1", 64 << 30), 16 << 30);
+        assert_eq!(of("", 1 << 20), 64 << 20);
+        assert_eq!(of("--page-cache-bytes 1000", 64 << 30), 1000);
     }
 }

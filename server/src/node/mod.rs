@@ -85,7 +85,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
         failures: flume::bounded(1),
         peer_addresses,
         to_cores,
-        shared: Shared::new(cores, config.quota_bytes.unwrap_or(0)),
+        shared: shared_state(&config, cores),
         clock: Default::default(),
         run: ThreadEntropy.next_u64(),
         home: Default::default(),
@@ -122,6 +122,11 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     drop(watchdog);
     common.places.leave();
     fatal::exit_cleanly()
+}
+
+fn shared_state(config: &Config, cores: u16) -> Shared {
+    let ledger = memory::ledger(memory::CacheSize::of(config));
+    Shared::new(cores, config.quota_bytes.unwrap_or(0), ledger)
 }
 
 /// Marks the data directory as Stoa's, then tells the log and the supervisor that the node serves.
@@ -273,7 +278,7 @@ fn fit_to_host(
         segments = tuning.wal.segment_count,
         group_commit_delay_us = tuning.wal.group_commit_delay_us,
         spin_before_park_us = tuning.runtime.spin_before_park_us,
-        page_cache_bytes = options::page_cache_bytes(config),
+        page_cache_bytes = memory::CacheSize::of(config).within(sizing::memory::usable()),
         connections_max = connections_max,
         heartbeat_ms = timing.heartbeat_ms,
         election_ms = timing.election_ms,

@@ -6,9 +6,9 @@ use engine::format::identity::Identity;
 use engine::group::Timing;
 use engine::group::types::Peer;
 use engine::limits::{
-    CHECKPOINT_WAL_BYTES, INDEX_PERCENT, PAGE_CACHE_BYTES_MIN, buffer_bytes, staged_bytes_max,
+    BATCH_BYTES_MAX, CHECKPOINT_WAL_BYTES, WATCH_RECENT_BYTES, buffer_bytes, staged_bytes_max,
 };
-use engine::node::options::{self, Limits, LoadMax};
+use engine::node::options::{self, Limits};
 use engine::node::startup::NodeOptions;
 use engine::wal::LaneOptions;
 use engine::watch::Settings;
@@ -17,25 +17,11 @@ use tuning::{DurableWrites, Profile};
 use crate::config::flags::PEER_URL;
 use crate::config::{AutoCompaction, ClusterState, Config, version};
 use crate::grpc::limits::MESSAGE_OVERHEAD_BYTES;
-use crate::node::memory;
 use crate::sizing;
 
-/// The page cache defaults to 1/N of the memory. The rest is for the index, requests and other
-/// processes.
-const MEMORY_PARTS: u64 = 4;
-
-/// In-flight requests, staged changes and events queued for slow watchers each get 1/N of the
-/// memory.
-const CHANGES_PARTS: u64 = 8;
-
-/// What the process takes without data.
-const OWN_BYTES: u64 = 64 << 20;
-
-/// A start reads the log into memory. So no more than 1/N is logged between checkpoints, or kept.
+/// No more than 1/N of the memory is logged between checkpoints, or kept: the log's small entries
+/// take almost as much in memory. A start keeps as much of their payloads.
 const LOG_PARTS: u64 = 16;
-
-/// Minimum per-core budget for watch events, and for requests on top of one of maximum size.
-const REQUESTS_BYTES_LEAST: u64 = 16 << 20;
 
 /// This member's name, URLs and level.
 pub(super) fn own_peer(config: &Config) -> Peer {
@@ -57,7 +43,7 @@ pub(super) fn node_options(
     shards: u16,
 ) -> NodeOptions {
     let flags = &config.flags;
-    let memory = memory::usable();
+    let memory = sizing::memory::usable();
     let lanes = sizing::lanes(&profile.wal, cores, shards);
     NodeOptions {
         identity: Identity::new(config.cluster_id.0, config.member_id.0),
@@ -78,15 +64,16 @@ pub(super) fn node_options(
                 .wal
                 .checkpoint_bytes
                 .unwrap_or(CHECKPOINT_WAL_BYTES.min(memory / LOG_PARTS)),
-            index_bytes_max: (memory - OWN_BYTES.min(memory / 2)) / 100 * INDEX_PERCENT,
+            replay_bytes: memory / LOG_PARTS,
             page_handles_max: usize::try_from(runtime::descriptors::limit() / 4)
                 .unwrap_or(usize::MAX),
+            // A follower, however small, holds a few copies of each shard's batch.
+            batch_bytes_max: BATCH_BYTES_MAX / usize::from(shards.clamp(2, 8)),
             seal_bytes: buffer_bytes(shards) as u64,
-            staged_bytes_max: staged_bytes_max(shards, memory / CHANGES_PARTS),
+            staged_bytes_max: staged_bytes_max(shards),
             kept_log_bytes: lanes
                 .kept_bytes
                 .min(memory / LOG_PARTS / u64::from(lanes.count)),
-            load_max: Some(load_max(cores, memory, flags.max_request_bytes)),
             strict_reconfig: flags.strict_reconfig_check,
             learners_max: flags.max_learners as usize,
             checks: flags.integrity.checks(&flags.feature_gates),
@@ -110,10 +97,11 @@ pub(super) fn node_options(
         watch: Settings {
             progress_interval_ns: flags.watch_progress_notify_interval.as_nanos() as u64,
             fragment_bytes: flags.max_request_bytes as usize + MESSAGE_OVERHEAD_BYTES,
-            queued_bytes: watch_bytes_max(cores, memory),
+            recent_bytes: WATCH_RECENT_BYTES / usize::from(cores.max(1)),
             ..Settings::default()
         },
-        page_cache_bytes: page_cache_bytes(config),
+        // The ledger has the size, which follows the memory.
+        page_cache_bytes: u64::MAX,
         batch_delay: Duration::from_micros(u64::from(profile.wal.group_commit_delay_us)),
     }
 }
@@ -146,40 +134,6 @@ pub(super) fn call_limits(config: &Config) -> crate::grpc::Limits {
     limits
 }
 
-/// One `CHANGES_PARTS` fraction of `memory`, divided by `among`.
-fn share(memory: u64, among: u16) -> u64 {
-    memory / CHANGES_PARTS / u64::from(among.max(1))
-}
-
-/// Per-core limit on in-flight requests, with a floor that covers a maximum-size request.
-fn load_max(cores: u16, memory: u64, request_bytes_max: u64) -> LoadMax {
-    let usual = LoadMax::of_core(cores);
-    let part = share(memory, cores).max(request_bytes_max + REQUESTS_BYTES_LEAST);
-    LoadMax {
-        bytes: usual.bytes.min(usize::try_from(part).unwrap_or(usize::MAX)),
-        ..usual
-    }
-}
-
-/// Per-core limit on the bytes of events queued for slow watchers.
-fn watch_bytes_max(cores: u16, memory: u64) -> usize {
-    let part = share(memory, cores).max(REQUESTS_BYTES_LEAST);
-    let usual = Settings::default().queued_bytes;
-    usual.min(usize::try_from(part).unwrap_or(usize::MAX))
-}
-
-pub(super) fn page_cache_bytes(config: &Config) -> u64 {
-    page_cache_of(config, memory::usable())
-}
-
-/// The flag's value, or else a fraction of the memory capped at the quota.
-fn page_cache_of(config: &Config, memory: u64) -> u64 {
-    let quota = config.quota_bytes.unwrap_or(u64::MAX);
-    let usual = (memory / MEMORY_PARTS).min(quota);
-    let usual = usual.max(PAGE_CACHE_BYTES_MIN as u64);
-    config.flags.page_cache_bytes.unwrap_or(usual)
-}
-
 /// Timing from the flags or etcd's defaults. The tuning profile is ignored: all members need the
 /// same timing regardless of their disks, and a standalone node may gain members later.
 pub(super) fn timing(config: &Config) -> Timing {
@@ -199,39 +153,6 @@ fn ttl_min_s(config: &Config) -> i64 {
 mod tests {
     use super::*;
     use crate::config::tests::config;
-
-    #[test]
-    fn page_cache_is_quarter_of_memory_capped_by_quota() {
-        let of = |flags: &str, memory: u64| page_cache_of(&config(flags), memory);
-        assert_eq!(of("", 6 << 30), 3 << 29);
-        assert_eq!(of("", 64 << 30), 2 << 30);
-        assert_eq!(of("--quota-backend-bytes 8589934592", 64 << 30), 8 << 30);
-        assert_eq!(of("--quota-backend-bytes=-1", 64 << 30), 16 << 30);
-        assert_eq!(of("", 1 << 20), 64 << 20);
-        assert_eq!(of("--page-cache-bytes 1000", 64 << 30), 1000);
-    }
-
-    #[test]
-    fn buffer_limits_shrink_in_small_container() {
-        let all = |shards: u16, memory: u64| {
-            let grpc = call_limits(&config("")).shared_by(1, memory);
-            let answers = grpc.core_unread_bytes_max + grpc.core_large_bytes_max;
-            let requests = grpc.core_partial_bytes_max + load_max(1, memory, 1 << 20).bytes;
-            let staged = u64::from(shards) * staged_bytes_max(shards, memory / CHANGES_PARTS);
-            (answers + requests + watch_bytes_max(1, memory)) as u64 + staged
-        };
-        let small = 256 << 20;
-        for bytes in [all(4, small), all(16, small)] {
-            assert!(bytes <= small * 7 / 8, "{bytes}");
-        }
-        // The budgets stop growing on large machines.
-        assert_eq!(all(4, 32 << 30), all(4, 64 << 30));
-        assert_eq!(all(16, 128 << 30), all(16, 256 << 30));
-        // Ordinary requests still fit when many cores each get a small share.
-        let grpc = call_limits(&config("")).shared_by(31, small);
-        assert!(grpc.core_partial_bytes_max >= 2 * grpc.message_bytes_max);
-        assert!(load_max(63, small, 60 << 20).bytes > 60 << 20);
-    }
 
     #[test]
     fn minimum_lease_ttl_matches_etcd() {

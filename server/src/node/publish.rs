@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
 use engine::error::Error;
+use engine::memory::Purpose;
 use engine::node::counts::Sample;
 use engine::wal::Stage;
 use futures::future::select;
@@ -251,7 +252,16 @@ async fn publish_node(core: &Core, metrics: &Metrics) {
     node.standby.set(core.context().alarms.is_standby().into());
     node.disk_full
         .set(i64::from(core.context().space.is_full()));
-    let index = &core.context().index_memory;
+    let (memory, index) = (&core.context().memory, &core.context().index_memory);
+    core.relieve_memory();
+    node.memory_limit_bytes.set(memory.limit() as i64);
+    node.memory_used_bytes.set(memory.used() as i64);
+    node.memory_allocated_bytes.set(memory.allocated() as i64);
+    node.memory_cache_bytes
+        .set(memory.balance(Purpose::Cache) as i64);
+    node.memory_refusals.set(memory.refusals());
+    node.memory_full.set(index.is_full().into());
+
     node.index_bytes.set(index.bytes() as i64);
     node.index_limit_bytes.set(index.limit() as i64);
     node.unsettled_revisions.set(order.last() - order.settled());

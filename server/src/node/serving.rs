@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use engine::env::Clock;
 use engine::ids::CoreId;
 use runtime::NodeEnv;
 use runtime::executor::spawn_scheduled;
@@ -10,8 +11,8 @@ use runtime::listen::{LocalSpawn, LocalTime};
 
 use super::common::Common;
 use super::endpoints::Kind;
-use super::options;
 use super::pages::Pages;
+use super::{memory, options};
 use crate::Core;
 use crate::api::Api;
 use crate::fatal::{self, Exit};
@@ -43,13 +44,17 @@ impl Serving {
             .with_metrics(common.metrics.core(core.context().core.0).cloned());
         let limits = options::call_limits(&common.config);
         let cores = usize::from(core.context().cores);
-        let limits = limits.shared_by(cores, super::memory::usable());
+        let ledger = common.shared.memory.clone();
+        let limits = limits.shared_by(cores, ledger.clone());
         let time = LocalTime::default();
         let node = Node::new(api, time, limits);
         node.counters.time_all(flags.metrics == "extensive");
         let pages = Rc::new(Pages::new(core.clone(), node.clone(), common));
         drop(spawn_scheduled(pages.clone().publish()));
-        drop(spawn_scheduled(super::memory::release_freed_memory(time)));
+        // Work on any core may wait for what stalled clients hold here.
+        let shared = node.shared.clone();
+        let evict = move || shared.clear(time.now_ns());
+        drop(spawn_scheduled(memory::release_freed(time, ledger, evict)));
         Self {
             id: core.context().core,
             node,

@@ -114,7 +114,8 @@ pub fn code(error: &Error) -> Code {
         Error::NotEnoughStarted => Code::Unknown,
         Error::NoSpace
         | Error::NoMemory
-        | Error::NoMemoryToDelete
+        | Error::NoMemoryToDelete { .. }
+        | Error::NoMemoryFor(_)
         | Error::NoMemoryToRead
         | Error::TooManyRequests
         | Error::Limit(_)

@@ -1,6 +1,7 @@
 //! The rule for the numbers of executors, shards and WAL lanes, however a store begins.
 
 pub mod cpus;
+pub mod memory;
 
 use engine::limits::{KEPT_LOG_BYTES, WAL_SEGMENT_BYTES_MIN};
 use tuning::{Profile, Wal};

@@ -13,32 +13,7 @@ use tools::cli;
 /// Every request allocates small buffers, many of which are freed on another core. glibc's
 /// allocator took a sixth of the CPU time of a put.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// Delay before freed memory is returned to the kernel. Puts keep reusing the same temporary
-/// memory: with mimalloc's default of one second, a loaded server released and faulted in hundreds
-/// of megabytes per second.
-const KEEP_FREED_MS: i64 = 10_000;
-
-/// The delay in a small container, where retaining memory risks an OOM kill.
-const KEEP_LITTLE_FREED_MS: i64 = 10;
-
-/// The number of mimalloc's purge delay option, and its default value.
-const PURGE_DELAY: (i32, i64) = (15, 1000);
-
-fn keep_freed_memory() {
-    let keep_ms = match memory::is_constrained() {
-        true => KEEP_LITTLE_FREED_MS,
-        false => KEEP_FREED_MS,
-    };
-    // SAFETY: both calls accept any option number. Comparing with the default skips the change if
-    // mimalloc numbers its options differently or the environment has set the value.
-    unsafe {
-        if libmimalloc_sys::mi_option_get(PURGE_DELAY.0) == PURGE_DELAY.1 {
-            libmimalloc_sys::mi_option_set(PURGE_DELAY.0, keep_ms);
-        }
-    }
-}
+static ALLOCATOR: program::allocator::Counting = program::allocator::Counting;
 
 fn print(page: &str) {
     // Ignore errors such as a closed pipe.
@@ -46,7 +21,7 @@ fn print(page: &str) {
 }
 
 fn main() {
-    keep_freed_memory();
+    memory::tune_allocator(server::sizing::memory::usable());
     if cfg!(target_feature = "crt-static") {
         program::resolver::use_built_in();
     }

@@ -32,6 +32,9 @@ fn filled(count: usize, flags: &[&str]) -> Vec<Target> {
     targets
 }
 
+/// A cache too small to be warmed, which would find the damage first.
+const UNWARMED: &str = "--page-cache-bytes=1000000";
+
 /// Kills the member and calls `change` with the file that has [`VALUE`], and the offset of that.
 fn alter(target: &mut Target, change: fn(&mut [u8], usize)) -> PathBuf {
     target.kill();
@@ -104,7 +107,7 @@ fn a_flipped_bit_is_found_reported_repaired_and_never_served() {
         .enumerate()
     {
         let file = alter(&mut targets[hit], |bytes, at| bytes[at] ^= 1);
-        targets[hit].set_extra(&[flag]);
+        targets[hit].set_extra(&[flag, UNWARMED]);
         targets[hit].restart().unwrap();
         if hit == 1 {
             make_leader(&targets, hit);
@@ -129,7 +132,7 @@ fn a_flipped_bit_is_found_reported_repaired_and_never_served() {
 fn a_single_node_reports_damage_until_the_versions_are_compacted() {
     let target = &mut filled(1, &[]).remove(0);
     alter(target, |bytes, at| bytes[at] ^= 1);
-    target.set_extra(&["--scrub-interval=100ms", "--scrub-rate=1000000"]);
+    target.set_extra(&["--scrub-interval=100ms", "--scrub-rate=1000000", UNWARMED]);
     let began = std::time::Instant::now();
     target.restart().unwrap();
     until(|| samples(target.addr())["stoa_scrub_passes_total"] >= 3.0);

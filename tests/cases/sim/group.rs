@@ -44,6 +44,12 @@ impl Owner for Witness {
     fn has_far_member(&self) -> bool {
         false
     }
+    fn memory_share(&self) -> usize {
+        usize::MAX
+    }
+    fn is_quorum_full(&self) -> bool {
+        false
+    }
     fn fail(&self, error: Error) {
         self.0.replace(Some(error));
     }
@@ -53,7 +59,7 @@ impl Owner for Witness {
 async fn open() -> (Group, Rc<Witness>) {
     let peers = [1, 2, 9].map(|id| (id, Peer::default()));
     let payload = Payload::Members(Members::first(peers.into(), &[].into()).into());
-    let (_disk, lane) = new_lane().await;
+    let (disk, lane) = new_lane().await;
     start(&lane);
     let witness = Rc::new(Witness::default());
     let group = Group::open::<SimEnv>(Start {
@@ -64,6 +70,7 @@ async fn open() -> (Group, Rc<Witness>) {
             election_ms: 1000,
         },
         lane: Rc::new(Outgoing::new(lane)),
+        reader: engine::wal::FrameReader::new(disk, "wal"),
         log: GroupLog::default(),
         covered: None,
         members: None,

@@ -27,12 +27,15 @@ const ME: Identity = Identity {
     member: MemberId(9),
 };
 
-fn open(lane: &Lane<MemoryDisk>, found: GroupLog) -> LogStore {
+fn open(disk: &MemoryDisk, lane: &Lane<MemoryDisk>, found: GroupLog) -> LogStore {
     raft_runtime::bind::<SimEnv>();
     let fail = |error| panic!("{error}");
     LogStore::new(
         GroupId(1),
-        Rc::new(Outgoing::new(lane.clone())),
+        (
+            Rc::new(Outgoing::new(lane.clone())),
+            engine::wal::FrameReader::new(disk.clone(), "wal"),
+        ),
         found,
         (None, None),
         fail,
@@ -81,10 +84,10 @@ struct Stores;
 
 impl StoreBuilder<Types, LogStore, Machine> for Stores {
     async fn build(&self) -> Result<((), LogStore, Machine), StorageError<Types>> {
-        let (_, lane) = new_lane().await;
+        let (disk, lane) = new_lane().await;
         start(&lane);
         let machine = Machine::new(None, None, Machine::checkpoint_all);
-        Ok(((), open(&lane, GroupLog::default()), machine))
+        Ok(((), open(&disk, &lane, GroupLog::default()), machine))
     }
 }
 
@@ -101,7 +104,7 @@ fn checkpoint_restates_inflight_vote() {
             vote: Some(Vote { term: 4, member: 7 }),
             ..GroupLog::default()
         };
-        let mut store = open(&lane, found);
+        let mut store = open(&disk, &lane, found);
         let checkpoint = store.clone();
         let vote = Ballot::new(5, 8);
         let mut saving = pin!(store.save_vote(&vote));
@@ -126,9 +129,9 @@ fn checkpoint_restates_inflight_vote() {
 #[test]
 fn range_reads_omit_only_purged_prefix() {
     tasks::run(async {
-        let (_disk, lane) = new_lane().await;
+        let (disk, lane) = new_lane().await;
         start(&lane);
-        let mut store = open(&lane, GroupLog::default());
+        let mut store = open(&disk, &lane, GroupLog::default());
         append(&mut store, (0..6).map(|n| entry(1, n, 10)).collect()).await;
         purge(&mut store, 2).await;
         assert_eq!(indexes(&store, 0..5).await, [3, 4]);
@@ -144,9 +147,9 @@ fn range_reads_omit_only_purged_prefix() {
 #[test]
 fn truncation_releases_cached_bytes() {
     tasks::run(async {
-        let (_disk, lane) = new_lane().await;
+        let (disk, lane) = new_lane().await;
         start(&lane);
-        let mut store = open(&lane, GroupLog::default());
+        let mut store = open(&disk, &lane, GroupLog::default());
         append(&mut store, vec![entry(0, 0, 10)]).await;
         let first = store.cached_bytes();
         for term in 1..4 {
@@ -166,13 +169,13 @@ fn truncation_releases_cached_bytes() {
 #[test]
 fn recovered_entries_do_not_block_cache_eviction() {
     tasks::run(async {
-        let (_disk, lane) = new_lane().await;
+        let (disk, lane) = new_lane().await;
         start(&lane);
         let found = GroupLog {
             entries: [entry(0, 0, 10), entry(1, 1, 10)].into(),
             ..GroupLog::default()
         };
-        let mut store = open(&lane, found);
+        let mut store = open(&disk, &lane, found);
         for index in 2..14 {
             append(&mut store, vec![entry(1, index, 1 << 20)]).await;
             lane.flush().await.unwrap();
@@ -181,6 +184,10 @@ fn recovered_entries_do_not_block_cache_eviction() {
         assert!(store.cached_bytes() <= 4 << 20, "{}", store.cached_bytes());
         // All entries are still readable, and the cache accounting returns to zero.
         assert_eq!(indexes(&store, 0..14).await, (0..14).collect::<Vec<_>>());
+        assert_eq!(
+            store.limited_get_log_entries(2, 3).await.unwrap(),
+            [entry(1, 2, 1 << 20)]
+        );
         purge(&mut store, 5).await;
         assert_eq!(indexes(&store, 0..14).await, (6..14).collect::<Vec<_>>());
         purge(&mut store, 13).await;

@@ -10,7 +10,7 @@ pub const COLUMNS_MAX: usize = 100;
 
 /// Engine's modules by rank. A module uses only those of lower rank; those of rank 0 use each
 /// other, too.
-const RANKS: [(&str, u8); 15] = [
+const RANKS: [(&str, u8); 16] = [
     ("limits", 0),
     ("ids", 0),
     ("keys", 0),
@@ -18,6 +18,7 @@ const RANKS: [(&str, u8); 15] = [
     ("error", 0),
     ("event", 0),
     ("env", 0),
+    ("memory", 0),
     ("format", 1),
     ("wal", 2),
     ("mvcc", 2),

@@ -138,6 +138,13 @@ pub fn options(shape: &Shape) -> NodeOptions {
                 .staged_bytes_max
                 .min(Limits::default().staged_bytes_max),
             load_max: shape.load_max,
+            // A start reads most of its log twice.
+            replay_bytes: 2 << 10,
+            // A node that seals at once also takes every lease for a large one.
+            large_lease_keys: match shape.seal_bytes <= 2 << 10 {
+                true => 1,
+                false => Limits::default().large_lease_keys,
+            },
             kept_log_bytes: 1 << 30,
             reserve_bytes: shape.reserve_bytes,
             reserve_checkpoint_bytes: 0,
@@ -188,7 +195,7 @@ pub async fn start(
     let options = Rc::new(options);
     let cores = options.cores;
     let image = startup::read_node(&disk, &options).await?;
-    let shared = Shared::with_window(cores, 0, window);
+    let shared = Shared::with_window(cores, 0, Default::default(), window);
     let row = || (0..cores).map(|_| Queue::default()).collect();
     let bags: Queues = Rc::new((0..cores).map(|_| row()).collect());
     let preparing: Vec<_> = image

@@ -103,6 +103,11 @@ impl<D: Disk> IndexWriter<D> {
         Ok(self.file.write_out().await?)
     }
 
+    /// See [`FileWriter::write_out_within`].
+    pub async fn write_out_within(&mut self, bytes: usize) -> Result<(), CheckpointError> {
+        Ok(self.file.write_out_within(bytes).await?)
+    }
+
     /// Writes the footer and syncs the file. [`super::commit`] syncs the directory.
     ///
     /// `files` are the page files that the checkpoint may reference. A first section omits those

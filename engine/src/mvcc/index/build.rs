@@ -66,6 +66,7 @@ impl Builder {
         if versions.is_empty() {
             return Ok(());
         }
+        index.longest = index.longest.max(versions.len() as u64);
         let entry = Entry::saved(versions);
         let (lease, id) = (entry.lease(), self.leaves.entries.insert(entry));
         assert!(id < DIED, "fewer than 2^30 keys on a shard");

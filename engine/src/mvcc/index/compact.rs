@@ -52,6 +52,7 @@ impl Index {
                 None => self.sweep.done = true,
             }
         }
+        self.longest = self.longest.min(self.history.len() as u64 + 1);
         self.is_swept()
     }
 

@@ -68,6 +68,8 @@ pub struct Index {
     newest: Revision,
     /// How often [`Index::drop_above`] has run.
     rollbacks: u64,
+    /// Upper bound on the versions of any one key.
+    longest: u64,
     listing: Option<Listing>,
 }
 
@@ -108,6 +110,7 @@ impl Index {
             let before = (id, entry.versions().is_empty(), entry.is_alive());
             let lease = entry.lease();
             entry.push(version.into());
+            self.longest = self.longest.max(entry.versions().len() as u64);
             self.attachments.change(id, lease, entry.lease());
             before
         });
@@ -218,9 +221,41 @@ impl Index {
         self.attachments.leases().collect()
     }
 
-    /// About how many keys the largest lease has here.
-    pub fn largest_lease(&self) -> u64 {
-        self.attachments.largest()
+    /// The entries of a lease's keys, in the order of those. An entry keeps its id until a
+    /// compaction has passed its delete.
+    pub fn attached_ids(&self, lease: i64) -> Vec<u32> {
+        let mut ids = Vec::from_iter(self.attachments.entries(lease));
+        ids.sort_unstable_by(|a, b| self.compare_keys(*a, *b));
+        ids
+    }
+
+    /// The first and the last key of a lease.
+    pub fn attached_span(&self, lease: i64) -> Vec<Bytes> {
+        let order = |a: &u32, b: &u32| self.compare_keys(*a, *b);
+        let ids = || self.attachments.entries(lease);
+        let ends = ids().min_by(order).into_iter().chain(ids().max_by(order));
+        ends.filter_map(|id| self.key_by_id(id)).collect()
+    }
+
+    /// `None` if there is no such entry.
+    pub fn key_by_id(&self, id: u32) -> Option<Bytes> {
+        let leaves = &self.tree.leaves;
+        leaves
+            .entries
+            .get(id)
+            .map(|_| leaves.key_parts(id).concat().into())
+    }
+
+    fn compare_keys(&self, a: u32, b: u32) -> std::cmp::Ordering {
+        let ([a, a_rest], [b, b_rest]) = (self.picked_key(a), self.picked_key(b));
+        let len = a.len().min(b.len());
+        let rests = || {
+            a[len..]
+                .iter()
+                .chain(a_rest)
+                .cmp(b[len..].iter().chain(b_rest))
+        };
+        a[..len].cmp(&b[..len]).then_with(rests)
     }
 
     /// Moves the sealed value of `key` at `revision` to `slot`. Returns the slot that is garbage
@@ -301,6 +336,12 @@ impl Index {
         let lists = self.history.memory_bytes() + self.lifetimes.memory_bytes();
         versions
             + (self.tree.leaves.memory_bytes() + self.attachments.memory_bytes() + lists) as u64
+    }
+
+    /// What it must be able to allocate: a tombstone for each key, and copies of the longest list
+    /// of versions when that grows or is loaded.
+    pub fn spare_bytes(&self) -> u64 {
+        (3 * self.tree.counts().live + 2 * self.longest) * size_of::<Packed>() as u64
     }
 
     /// What staged versions take, with their values.

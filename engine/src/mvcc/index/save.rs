@@ -11,7 +11,7 @@ use super::Index;
 use super::entry::Entry;
 use super::node::Subtree;
 use crate::ids::Revision;
-use crate::limits::STEP_KEYS;
+use crate::limits::{STEP_KEYS, key_weight};
 use crate::mvcc::version::{Key, Version};
 
 /// If more than 1/N of the keys have such a tombstone, they are dropped and all is saved anew.
@@ -40,7 +40,7 @@ impl Saved {
             swept.insert(key.into(), tombstone);
         }
         self.swept
-            .take_if(|swept| swept.len() > STEP_KEYS.max(keys / SWEPT_PARTS));
+            .take_if(|swept| swept.len() * key_weight(key) > STEP_KEYS.max(keys / SWEPT_PARTS));
     }
 }
 
@@ -96,6 +96,7 @@ impl Saver {
                     if is_whole && !entry.has_moved.get() {
                         leaf.unsaved.update(|bits| bits & !(1 << place));
                     }
+                    out.budget = out.budget.saturating_sub(key_weight(&self.next) - 1);
                     self.next.push(0);
                 }
                 ControlFlow::Continue(())
@@ -111,6 +112,7 @@ impl Saver {
             out.spend()?;
             let (key, revision) = first.remove_entry();
             (out.save)(&key, &Version::tombstone(revision));
+            out.budget = out.budget.saturating_sub(key_weight(&key) - 1);
             if *key > *self.next {
                 // An earlier key whose value moves from now on belongs to the next delta.
                 self.next = Key::from_slice(&key);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::read::Reader;
+use super::warm::Warmer;
 use super::{Access, PageError, Pages};
 use crate::env::Disk;
 use crate::format::page::Page;
@@ -20,8 +21,6 @@ pub struct Fetch<T> {
 #[derive(Clone, Copy)]
 pub struct Reading<'a> {
     pub access: Access,
-    /// Part of a large list. A page of which it takes most is cached only if that keeps happening.
-    pub is_bulk: bool,
     /// Reads at once.
     pub depth: usize,
     pub held: Option<&'a HeldPages>,
@@ -57,7 +56,6 @@ impl<T> Fetch<T> {
         let (shard, mut moved, mut failure) = (inner.options.shard, Vec::new(), None);
         let mut deliver = |id, page: &Result<Page, PageError>| {
             let wanted = self.wanted.remove(&id).unwrap_or_default();
-            let count = wanted.len();
             for (slot, target) in wanted {
                 match page
                     .as_ref()
@@ -69,26 +67,26 @@ impl<T> Fetch<T> {
                     Err(error) => failure = Some(error),
                 }
             }
-            count
         };
-        if let Some(held) = how.held {
-            ids.retain(|id| {
-                held.get(shard, *id)
-                    .map(|page| deliver(*id, &Ok(page)))
-                    .is_none()
-            });
+        if ids.len() > 1 {
+            Box::pin(Warmer(inner).load_around(&ids)).await;
         }
+        ids.retain(|id| {
+            let cached = inner.cache.borrow().get(*id, how.access).cloned();
+            let page = cached.or_else(|| how.held?.get(shard, *id));
+            page.map(|page| deliver(*id, &Ok(page))).is_none()
+        });
         inner.reads.update(|reads| reads + ids.len() as u64);
         let mut loaded = |id, page| {
-            let count = deliver(id, &page);
+            deliver(id, &page);
             let (Ok(page), mut cache) = (page, inner.cache.borrow_mut()) else {
                 return;
             };
-            let is_spent = how.is_bulk && 2 * count > page.records() as usize;
-            if !is_spent || cache.is_listed_often(id) {
-                cache.insert(id, page.detached(), how.access);
+            let page = page.detached();
+            if !inner.options.memory.0.is_scarce() {
+                how.held.inspect(|held| held.add(shard, id, &page));
             }
-            how.held.inspect(|held| held.add(shard, id, &page));
+            cache.insert(id, page, how.access);
         };
         Reader(inner).read_each(&ids, how.depth, &mut loaded).await;
         failure.map_or(Ok(moved), Err)
@@ -126,7 +124,7 @@ impl HeldPages {
         let mut held = self.lock();
         if let Some(room) = held.room.checked_sub(page.image().len()) {
             held.room = room;
-            held.pages.insert((shard, id), page.detached());
+            held.pages.insert((shard, id), page.clone());
         }
     }
 

@@ -42,7 +42,7 @@ impl<D: Disk> Pages<D> {
         }
         remove_unknown(&disk, &options.dir, &known).await?;
         let last = known.last_key_value().map_or(0, |(number, _)| number + 1);
-        let cache = PageCache::new(options.cache_bytes, options.unread_bytes);
+        let cache = PageCache::new(options.cache_bytes, options.memory.clone());
         let inner = Inner {
             disk,
             options,
@@ -57,6 +57,8 @@ impl<D: Disk> Pages<D> {
             totals: Cell::new(None),
             open_file: Cell::new(None),
             writer: Mutex::new(Writer::new(None)),
+            warming: Mutex::new(()),
+            scarce_read: Mutex::new(()),
         };
         inner.go_on().await?;
         Ok(Self {

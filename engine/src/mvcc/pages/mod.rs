@@ -22,10 +22,12 @@ mod referenced;
 mod rewrite;
 mod scan;
 mod seal;
+mod warm;
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::lock::Mutex;
@@ -41,8 +43,9 @@ use crate::format::identity::Identity;
 use crate::format::page::{Page, PageLocation, RECORD_BYTES};
 use crate::ids::{Revision, ShardId};
 use crate::limits::{
-    BLOCK_BYTES, PAGE_CACHE_BYTES_MIN, PAGE_CACHE_UNREAD_BYTES, PAGE_FILE_BYTES, PAGE_HANDLES_MAX,
+    BLOCK_BYTES, PAGE_CACHE_BYTES_MIN, PAGE_FILE_BYTES, PAGE_HANDLES_MAX, REQUEST_BYTES_DEFAULT,
 };
+use crate::memory::Ledger;
 
 pub use super::page_cache::Access;
 pub use damage::Damage;
@@ -55,6 +58,7 @@ pub use referenced::Referenced;
 pub use rewrite::{FileWork, RecordChunk};
 pub use scan::Scan;
 pub use seal::Source;
+pub use warm::warm;
 
 /// One version of a key with its value, as passed to sealing and read back for rewriting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,8 +83,8 @@ pub struct PageOptions {
     pub identity: Identity,
     /// Size limit of the page cache. Defaults to [`PAGE_CACHE_BYTES_MIN`].
     pub cache_bytes: usize,
-    /// The part of it for pages that no client has got or listed.
-    pub unread_bytes: usize,
+    /// The ledger, and the number of shards that share it.
+    pub memory: (Arc<Ledger>, u16),
     /// Size at which a new page file is started: [`PAGE_FILE_BYTES`], or less on a small disk.
     pub file_bytes: u64,
     /// Maximum number of cached read handles.
@@ -95,7 +99,7 @@ impl PageOptions {
             shard,
             identity,
             cache_bytes: PAGE_CACHE_BYTES_MIN,
-            unread_bytes: PAGE_CACHE_UNREAD_BYTES,
+            memory: (Arc::default(), 1),
             file_bytes: PAGE_FILE_BYTES,
             handles_max: PAGE_HANDLES_MAX,
         }
@@ -112,6 +116,8 @@ pub struct PageStats {
     pub allocated_bytes: u64,
     /// Weight of the records that are still referenced.
     pub live_bytes: u64,
+    /// The part of `allocated_bytes` that a rewrite would free.
+    pub garbage_bytes: u64,
     pub cached_bytes: usize,
     /// Page cache hits.
     pub hits: u64,
@@ -174,6 +180,10 @@ struct Inner<D: Disk> {
     /// The file that the next seal appends to.
     open_file: Cell<Option<u32>>,
     writer: Mutex<Writer<D::File>>,
+    /// Held while an extent is loaded.
+    warming: Mutex<()>,
+    /// Held by a read for which memory is scarce.
+    scarce_read: Mutex<()>,
 }
 
 /// A record's size in bytes for garbage accounting.
@@ -228,21 +238,29 @@ impl<D: Disk> Pages<D> {
         }
     }
 
-    /// Limits the cache to a part of its size. To be called periodically.
-    pub fn poll_cache(&self, percent: usize) {
-        let whole = self.inner.options.cache_bytes;
-        self.inner
-            .cache
-            .borrow_mut()
-            .poll(whole - whole / 100 * (100 - percent));
+    /// Fits the cache to the ledger. To be called periodically.
+    pub fn shrink_cache(&self) {
+        self.inner.cache.borrow_mut().poll();
+    }
+
+    /// About how much memory `pages` take.
+    pub fn bytes_of(&self, pages: &[PageId]) -> u64 {
+        let most = (REQUEST_BYTES_DEFAULT / BLOCK_BYTES) as u32;
+        let blocks = |id: &PageId| u64::from(self.inner.end_within(*id, most) - id.block);
+        pages.iter().map(blocks).sum::<u64>() * BLOCK_BYTES as u64
     }
 
     fn add_up_files(&self) -> PageStats {
         let files = self.inner.files.borrow();
         let bytes = |file: &PageFile<D::File>| u64::from(file.image.blocks) * BLOCK_BYTES as u64;
+        let garbage = |file: &PageFile<D::File>| {
+            let FileImage { live, total, .. } = file.image;
+            bytes(file) * total.saturating_sub(live) / total.max(1)
+        };
         let retired = files.values().filter(|file| file.retired.is_some());
         PageStats {
             files: files.len(),
+            garbage_bytes: files.values().map(garbage).sum(),
             retired_bytes: retired.map(bytes).sum(),
             allocated_bytes: files.values().map(bytes).sum(),
             live_bytes: files.values().map(|f| f.image.live).sum(),
@@ -309,6 +327,16 @@ impl<D: Disk> Inner<D> {
     fn blocks(&self, file: u32) -> u32 {
         let files = self.files.borrow();
         files.get(&file).map_or(0, |file| file.image.blocks)
+    }
+
+    /// A block at or before which the page ends, unless it has more than `blocks`.
+    fn end_within(&self, page: PageId, blocks: u32) -> u32 {
+        let (files, most) = (self.files.borrow(), page.block + blocks);
+        let Some(file) = files.get(&page.file) else {
+            return most;
+        };
+        let is_end = |block: &u32| *block == file.image.blocks || file.starts.has(*block);
+        (page.block + 1..most).find(is_end).unwrap_or(most)
     }
 
     fn place(&self, page: PageId) -> PageLocation {

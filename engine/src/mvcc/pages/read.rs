@@ -1,5 +1,7 @@
 //! Reads and verifies pages, past the cache. Neighbours share one read, and several reads overlap.
 
+use std::io;
+
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 
@@ -14,7 +16,7 @@ use crate::mvcc::version::PageId;
 const PAGE_BLOCKS: u32 = (PAGE_BYTES / BLOCK_BYTES) as u32;
 const RUN_BLOCKS: u32 = (PAGE_RUN_BYTES / BLOCK_BYTES) as u32;
 /// To read across this many unwanted blocks costs less than another read.
-const GAP_BLOCKS: u32 = 2;
+const GAP_BLOCKS: u32 = 8;
 
 /// Consecutive blocks of a file, as they were read. There are none if that failed.
 struct Blocks<F> {
@@ -95,7 +97,8 @@ impl<D: Disk> Reader<'_, D> {
         Ok((pages, id.block))
     }
 
-    async fn read_run(&self, run: &[PageId]) -> Vec<(PageId, Result<Page, PageError>)> {
+    /// Reads ascending pages of one file at once, with all that lies between them.
+    pub(super) async fn read_run(&self, run: &[PageId]) -> Vec<(PageId, Result<Page, PageError>)> {
         let end = self.end_of(run[run.len() - 1]);
         let blocks = self.read_blocks(run[0], end).await;
         let mut pages = Vec::with_capacity(run.len());
@@ -111,18 +114,22 @@ impl<D: Disk> Reader<'_, D> {
 
     /// A block at or before which the page ends, unless it is a large one.
     fn end_of(&self, page: PageId) -> u32 {
-        let (files, most) = (self.0.files.borrow(), page.block + PAGE_BLOCKS);
-        let Some(file) = files.get(&page.file) else {
-            return most;
+        self.0.end_within(page, PAGE_BLOCKS)
+    }
+
+    /// Reads take turns once their buffers matter.
+    async fn read_at(&self, file: &D::File, first: PageId, len: usize) -> io::Result<Bytes> {
+        let _turn = match self.0.options.memory.0.fits(16 * len as u64) {
+            true => None,
+            false => Some(self.0.scarce_read.lock().await),
         };
-        let is_end = |block: &u32| *block == file.image.blocks || file.starts.has(*block);
-        (page.block + 1..most).find(is_end).unwrap_or(most)
+        file.read(self.0.place(first).offset(), len).await
     }
 
     async fn read_blocks(&self, first: PageId, end: u32) -> Result<Blocks<D::File>, PageError> {
         let file = self.0.handle(first).await?;
         let len = (end - first.block) as usize * BLOCK_BYTES;
-        let read = file.read(self.0.place(first).offset(), len).await;
+        let read = self.read_at(&file, first, len).await;
         Ok(Blocks {
             file,
             path: self.0.path(first.file),
@@ -135,7 +142,7 @@ impl<D: Disk> Reader<'_, D> {
     async fn page_in(&self, blocks: &Blocks<D::File>, id: PageId) -> Result<Page, PageError> {
         let (path, place, mut image) = (&blocks.path, self.0.place(id), blocks.from(id));
         let read = async |len| {
-            let read = blocks.file.read(place.offset(), len).await;
+            let read = self.read_at(&blocks.file, id, len).await;
             read.map_err(|error| unreadable(path, place.offset(), &error))
         };
         let page = async {

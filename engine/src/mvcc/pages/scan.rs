@@ -1,10 +1,11 @@
-//! Reads values for a pass over the whole store, and leaves the cache as it is.
+//! Reads values for a pass over the whole store, and evicts nothing from the cache.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::read::Reader;
+use super::warm::Warmer;
 use super::{PageError, Pages};
 use crate::env::Disk;
 use crate::format::page::Page;
@@ -42,7 +43,8 @@ impl Scan {
         drop(before);
         let mut keep = |id, page: Result<Page, PageError>| {
             self.read_bytes += page.as_ref().map_or(0, |page| page.image().len());
-            self.window.insert(id, page);
+            // The copy lets go of the blocks between the pages.
+            self.window.insert(id, page.map(|page| page.detached()));
         };
         Reader(inner)
             .read_each(&ids, PAGE_READS_MAX, &mut keep)
@@ -54,6 +56,20 @@ impl Scan {
                 Err(PageError::Gone { .. }) => Ok(()),
                 Err(error) => Err(error.clone()),
             })
+    }
+
+    /// The same, and fills the cache with their neighbours while it has room.
+    ///
+    /// # Errors
+    /// As [`Scan::load`].
+    pub async fn load_around<D: Disk>(
+        &mut self,
+        pages: &Pages<D>,
+        slots: &[PageSlot],
+    ) -> Result<(), PageError> {
+        let ids = Vec::from_iter(slots.iter().map(|slot| slot.page));
+        Warmer(&pages.inner).load_around(&ids).await;
+        self.load(pages, slots).await
     }
 
     /// The value at `slot`, if it is at hand.

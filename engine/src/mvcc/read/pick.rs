@@ -9,7 +9,7 @@ use super::{Filter, Sort, SortTarget};
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
-use crate::limits::READ_TURN_KEYS;
+use crate::limits::{READ_TURN_KEYS, key_weight};
 use crate::mvcc::index::Counter;
 use crate::mvcc::version::PageSlot;
 use crate::mvcc::{Index, Key};
@@ -165,11 +165,6 @@ impl Picks {
         self.lists.iter().map(|list| list.picks.len()).sum()
     }
 
-    pub fn memory_bytes(&self) -> u64 {
-        let bytes = |list: &List| list.keys.len() + size_of_val(&list.picks[..]);
-        self.lists.iter().map(bytes).sum::<usize>() as u64
-    }
-
     pub fn absorb(&mut self, mut other: Self) {
         self.lists.append(&mut other.lists);
         self.lower_horizon(other.horizon);
@@ -261,6 +256,12 @@ impl<'a> Picker<'a> {
         Ok(count.is_some())
     }
 
+    /// The most that the next step allocates, if its list has to grow.
+    pub fn step_bytes(&self) -> u64 {
+        (2 * (self.list.keys.len() + size_of_val(&self.list.picks[..])) + READ_TURN_KEYS * 512)
+            as u64
+    }
+
     fn scan(&mut self, index: &Index, budget: &mut usize, picks: &mut Picks) {
         let (search, from) = (self.search, self.next.take());
         let (range, sort) = (&search.range, search.sort);
@@ -271,7 +272,7 @@ impl<'a> Picker<'a> {
                 self.next = Some(Key::from_slice(key));
                 return ControlFlow::Break(());
             }
-            *budget -= 1;
+            *budget = budget.saturating_sub(key_weight(key));
             let version = entry.at(search.rev).inspect(|_| self.live += 1);
             let Some(version) = version.filter(|it| search.filter.admits(it)) else {
                 return ControlFlow::Continue(());

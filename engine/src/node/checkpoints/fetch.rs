@@ -19,7 +19,7 @@ use crate::format::identity::Identity;
 use crate::format::manifest::{Manifest, ShardImage};
 use crate::format::page::PageLocation;
 use crate::ids::ShardId;
-use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
+use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX, WRITE_BYTES};
 use crate::mvcc::checkpoint::{load_manifest, manifest_path};
 use crate::mvcc::pages;
 use crate::node::checkpoints::Checkpoints;
@@ -37,12 +37,15 @@ use crate::node::transfers::Outcome;
 const PART_TIMEOUT: Duration = Duration::from_secs(2);
 const TRIES: usize = 15;
 
-/// Attempts when another member also offers a checkpoint. The unresponsive one may have left the
-/// cluster.
+/// Attempts when another member offers a checkpoint or has become the leader. Its log may do, and
+/// the unresponsive one may have left the cluster.
 const TRIES_BESIDE_ANOTHER: usize = 3;
 
-/// Maximum backoff doublings after a checkpoint did not fit on the disk (about a minute).
+/// Maximum backoff doublings after a checkpoint did not fit (about a minute).
 const FULL_TRIES_MAX: u32 = 5;
+
+/// About what a version takes in memory beyond its size in an index file.
+const VERSION_BYTES: u64 = 32;
 
 /// Part requests in flight per file.
 const PARTS_AHEAD: usize = 4;
@@ -79,7 +82,7 @@ pub(crate) struct Fetcher<E: Env> {
     is_running: Cell<bool>,
     /// The last peer that sent `NeedsCheckpoint`.
     next_source: Cell<Option<u64>>,
-    /// Consecutive attempts that failed for lack of disk space.
+    /// Consecutive attempts that failed for lack of disk space or memory.
     full_tries: Cell<u32>,
     /// Replies to any request for a part. While they come, the peer is alive and the link moves.
     replies: Cell<u64>,
@@ -118,7 +121,7 @@ impl<E: Env> Fetcher<E> {
             let others = this.local.context.members().last_voters();
             let others = others.into_iter();
             let others = others.filter(|member| ![from, this.local.about.member].contains(member));
-            let mut is_full = false;
+            let mut doublings = 0;
             for from in [from].into_iter().chain(others) {
                 let error = match this.copy_or_clear(from).await {
                     // `is_running` stays set, so no other fetch starts before the restart.
@@ -137,21 +140,23 @@ impl<E: Env> Fetcher<E> {
                     Some(fault) if fault.class() == Class::Fatal => {
                         return this.local.context.stop(&fault.clone().into());
                     }
-                    fault => is_full = fault.is_some(),
+                    Some(_) => doublings = FULL_TRIES_MAX,
+                    None if error == FetchError::NoMemory => doublings = 2,
+                    None if error == FetchError::Silence && this.has_other_source(from) => {
+                        return this.is_running.set(false);
+                    }
+                    None => {}
                 }
                 break;
             }
-            this.back_off_fetch(is_full).await;
+            this.back_off_fetch(doublings).await;
         });
     }
 
-    /// Delays the next fetch. Backs off exponentially while the local disk is full, because each
-    /// attempt wastes the peer's I/O.
-    async fn back_off_fetch(&self, is_full: bool) {
-        let tries = match is_full {
-            true => (self.full_tries.get() + 1).min(FULL_TRIES_MAX),
-            false => 0,
-        };
+    /// Delays the next fetch. Backs off exponentially while the checkpoint does not fit, because
+    /// each attempt wastes the peer's I/O.
+    async fn back_off_fetch(&self, doublings: u32) {
+        let tries = (self.full_tries.get() + 1).min(doublings);
         self.full_tries.set(tries);
         E::sleep(PART_TIMEOUT * (1 << tries)).await;
         self.is_running.set(false);
@@ -253,6 +258,14 @@ impl<E: Env> Fetcher<E> {
             // The peer's view of this member's progress is out of date.
             return Err(FetchError::Known);
         }
+        if !self
+            .local
+            .context
+            .index_memory
+            .could_load(index_bytes(&theirs))
+        {
+            return Err(FetchError::NoMemory);
+        }
         // A local checkpoint could purge entries that the merged one does not cover. The lock also
         // delays members that copy from this one, but those are at earlier revisions and this one
         // waits only for a later one, so no two wait for each other.
@@ -316,10 +329,19 @@ impl<E: Env> Fetcher<E> {
         groups.any(|(own, group)| own.unwrap_or(0) < covered_len(group))
     }
 
-    /// Whether a member other than `asked` has offered its checkpoint.
+    fn unless_scarce(&self, usual: usize) -> usize {
+        if self.local.context.memory.is_scarce() {
+            1
+        } else {
+            usual
+        }
+    }
+
+    /// Whether a member other than `asked` has offered its checkpoint, or leads.
     fn has_other_source(&self, asked: u64) -> bool {
         let next = self.next_source.get();
         next.is_some_and(|next| next != asked)
+            || ![0, asked].contains(&self.local.context.status.leader())
     }
 
     /// Fetches the manifest of a member's current checkpoint.
@@ -371,7 +393,7 @@ impl<E: Env> Fetcher<E> {
         named.extend(paths);
         let files = stream::iter(footer.files);
         let files = files.map(|file| self.fetch_pages(source, shard, file));
-        let mut files = pin!(files.buffer_unordered(FILES_AT_ONCE));
+        let mut files = pin!(files.buffer_unordered(self.unless_scarce(FILES_AT_ONCE)));
         while let Some(fetched) = files.next().await {
             fetched?;
         }
@@ -437,7 +459,7 @@ impl<E: Env> Fetcher<E> {
             }
         });
         // Overlap local writes with the peer's reads and sends.
-        let mut parts = pin!(parts.buffered(PARTS_AHEAD));
+        let mut parts = pin!(parts.buffered(self.unless_scarce(PARTS_AHEAD)));
         while let Some(part) = parts.next().await {
             let (offset, part) = part?;
             // The file may have grown since the checkpoint.
@@ -448,7 +470,7 @@ impl<E: Env> Fetcher<E> {
                 Fault::corrupt(&path, offset, "the file ends early")
             };
             let part = part.ok_or_else(early)?;
-            incoming.push(part).await?;
+            incoming.push(part, self.unless_scarce(WRITE_BYTES)).await?;
         }
         Ok(())
     }
@@ -489,4 +511,13 @@ impl<E: Env> Fetcher<E> {
         }
         Err(FetchError::Silence)
     }
+}
+
+/// About what the indexes of a checkpoint take in memory. Too much if compactions have dropped
+/// versions of its earlier sections, which is why a sender writes it whole after a failed copy.
+fn index_bytes(manifest: &Manifest) -> u64 {
+    let sections = manifest.shards.iter().flat_map(|shard| &shard.sections);
+    sections
+        .map(|it| it.bytes + VERSION_BYTES * it.versions)
+        .sum()
 }

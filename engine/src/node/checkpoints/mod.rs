@@ -35,7 +35,7 @@ use crate::wal::{self, Lsn};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Multiplier on the log size threshold while another member is copying the last checkpoint or the
-/// log after it. Bounded because startup reads the whole log into memory.
+/// log after it. Bounded because each entry takes memory, and a start takes time for each.
 const HELD_TIMES: u64 = 16;
 
 /// The manifest may take 1/N of what was logged for it.
@@ -133,7 +133,11 @@ impl<E: Env> Checkpoints<E> {
             if is_held && self.is_member_catching_up(&mut replicated).await {
                 self.state.lock().await.hold(now());
             }
-            let times = if is_held { HELD_TIMES } else { 1 };
+            let times = if is_held && context.memory.room() > 0 {
+                HELD_TIMES
+            } else {
+                1
+            };
             let most = self
                 .local
                 .limits

@@ -1,7 +1,7 @@
 //! Serves this member's checkpoint to a lagging peer.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -18,6 +18,13 @@ use crate::node::transfers::{Outcome, Transfers};
 /// A peer's requests are remembered this far back, which covers all that it has in flight.
 const REMEMBERED: u64 = 64;
 
+/// The disk is read this much at a time, and so many reads are kept.
+const READ_BYTES: usize = 4 * PART_BYTES;
+const READS_KEPT: usize = 4;
+
+/// A checkpoint's generation, the path of one of its files, and an offset in that.
+type Place = (u64, String, u64);
+
 pub(crate) struct Sender<E: Env> {
     local: Rc<LocalMember<E>>,
     checkpoints: Rc<Checkpoints<E>>,
@@ -25,6 +32,12 @@ pub(crate) struct Sender<E: Env> {
     part_requests: RefCell<BTreeMap<(u64, u64), bool>>,
     sends: RefCell<Transfers>,
     is_scrubbing: Cell<bool>,
+    /// Parts that were read with an earlier one.
+    ahead: RefCell<VecDeque<(Place, Bytes)>>,
+    /// Whether the last copy has failed.
+    has_failed: Cell<bool>,
+    /// The compaction revision when the index was last written whole for that reason.
+    rewritten_at: Cell<i64>,
 }
 
 impl<E: Env> Sender<E> {
@@ -35,6 +48,9 @@ impl<E: Env> Sender<E> {
             part_requests: RefCell::default(),
             sends: RefCell::default(),
             is_scrubbing: Cell::default(),
+            ahead: RefCell::default(),
+            has_failed: Cell::new(false),
+            rewritten_at: Cell::new(0),
         }
     }
 
@@ -88,6 +104,8 @@ impl<E: Env> Sender<E> {
     pub fn end(&self, to: u64, token: u64, outcome: Outcome) {
         let now = self.local.context.clock.now_ns();
         self.transfers().end(to, outcome, now);
+        self.ahead.take();
+        self.has_failed.set(outcome == Outcome::Failed);
         if outcome == Outcome::Copied {
             let empty = PeerMessage::CheckpointPart {
                 token,
@@ -104,7 +122,15 @@ impl<E: Env> Sender<E> {
     async fn renew_checkpoint(&self) {
         let now = self.local.context.clock.now_ns();
         let is_held = self.checkpoints.state.lock().await.hold(now);
-        if !is_held && let Err(error) = self.checkpoints.make().await {
+        // What did not fit in the peer's memory may do so after a compaction.
+        let compacted = self.local.context.order.compacted();
+        let made = match self.has_failed.take() && self.rewritten_at.replace(compacted) < compacted
+        {
+            true => self.checkpoints.make_whole().await,
+            false if is_held => Ok(()),
+            false => self.checkpoints.make().await,
+        };
+        if let Err(error) = made {
             tracing::warn!(%error, "checkpoint failed; sending the previous one to the peer");
         }
     }
@@ -127,12 +153,8 @@ impl<E: Env> Sender<E> {
         }
         state.hold(self.local.context.clock.now_ns());
         let path = file.path(&state.shards);
-        let read = async {
-            let opened = self.local.disk.open(&path, OpenMode::READ).await?;
-            opened.read(offset, PART_BYTES).await
-        };
         let mut pacer = Pacer::new(&self.local.context);
-        let read = read.await;
+        let read = self.read_part((in_force, path.clone(), offset)).await;
         drop(state);
         // The peer must be done before the log that is held for it reaches its limit.
         let is_late = self.local.context.space.log_bytes() > self.local.limits.checkpoint_bytes;
@@ -145,6 +167,24 @@ impl<E: Env> Sender<E> {
                 (0, Bytes::new())
             }
         }
+    }
+
+    async fn read_part(&self, mut place: Place) -> std::io::Result<Bytes> {
+        let known = self.ahead.borrow().iter().position(|it| it.0 == place);
+        let mut bytes = match known.and_then(|at| self.ahead.borrow_mut().remove(at)) {
+            Some((_, bytes)) => bytes,
+            None => {
+                let file = self.local.disk.open(&place.1, OpenMode::READ).await?;
+                file.read(place.2, READ_BYTES).await?
+            }
+        };
+        if bytes.len() > PART_BYTES {
+            place.2 += PART_BYTES as u64;
+            let mut ahead = self.ahead.borrow_mut();
+            ahead.push_front((place, bytes.split_off(PART_BYTES)));
+            ahead.truncate(READS_KEPT);
+        }
+        Ok(bytes)
     }
 
     /// Finds the damage in a file that could not be read, which starts its repair. The peer may

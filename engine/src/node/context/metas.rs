@@ -67,8 +67,12 @@ impl CoreContext {
     fn apply_meta(&self, pending: PendingMeta, state: &mut NodeState) {
         let PendingMeta { meta, done, .. } = pending;
         match meta {
-            // Those that are replayed at the start are passed on all at once.
-            Meta::Compact { revision } if self.status.is_ready() || done.is_some() => {
+            // Those that are replayed at the start are passed on all at once, if memory allows.
+            Meta::Compact { revision }
+                if self.status.is_ready()
+                    || done.is_some()
+                    || self.index_memory.has_reached(25) =>
+            {
                 self.order.set_oldest_readable(revision);
                 self.notify_cores(&NoteCompaction(revision));
                 self.send(self.core, Message::Node(NodeEvent::Compacted(revision)));

@@ -20,6 +20,7 @@ use crate::group::Timing;
 use crate::group::types::Members;
 use crate::ids::{CoreId, LaneId};
 use crate::lease::Deadlines;
+use crate::memory::Ledger;
 use crate::mvcc::directories::Directories;
 use crate::node::budget::Budget;
 use crate::node::claims::Claims;
@@ -65,6 +66,7 @@ pub struct CoreContext {
     pub order: Arc<Order>,
     pub status: Arc<MemberStatus>,
     pub space: Arc<DiskSpace>,
+    pub memory: Arc<Ledger>,
     pub index_memory: Arc<IndexMemory>,
     pub alarms: Arc<ActiveAlarms>,
     pub data_level: Arc<DataLevel>,
@@ -106,6 +108,8 @@ pub struct CoreContext {
     /// Schedules the steps of heavy work on this core.
     pub steps: Steps,
     pub(crate) budget: Budget,
+    /// When the cores were last asked to give back memory.
+    pub(crate) freed_at_ns: Cell<u64>,
     mail: Rc<dyn Mail<Message>>,
     waiters: RefCell<VecDeque<Waiter>>,
     replies: Rc<Replies<Answer>>,
@@ -198,7 +202,9 @@ impl CoreContext {
             waiters: RefCell::default(),
             replies: Replies::new(),
             asked: RefCell::default(),
-            load: Load::new(parts.load_max),
+            load: Load::within(parts.load_max, parts.shared.memory.clone()),
+            memory: parts.shared.memory,
+            freed_at_ns: Cell::new(0),
             stopped: RefCell::default(),
             on_stop: Signal::default(),
         }
@@ -482,6 +488,14 @@ impl CoreContext {
                 .route(parts, |core| self.send(core, Message::Settled));
             // Another core may settle them with a part that has no events.
             self.publish();
+        }
+    }
+
+    /// Has all watchers read an unsettled `revision` from history, which has only their own keys.
+    pub(crate) fn leave_to_history(&self, revision: i64) {
+        if self.watchers.omit(revision) {
+            self.all_cores()
+                .for_each(|core| self.send(core, Message::Settled));
         }
     }
 

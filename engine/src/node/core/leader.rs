@@ -30,6 +30,11 @@ pub trait LeaderCall {
     type Reply;
     type Failure: From<Error> + PartialEq;
 
+    /// The memory that it holds while it waits.
+    fn bytes(&self) -> usize {
+        0
+    }
+
     /// Runs the call on this node.
     fn run_here(&self) -> impl Future<Output = Result<Self::Reply, Self::Failure>>;
 
@@ -132,12 +137,12 @@ impl<E: Env> Leader<E> {
                 }
             }
             let leader = status.leader();
+            // The leader cannot tell this member's clients apart, so their shares apply here.
+            let _slot = match ConnectionId::current() {
+                Some(_) => self.context.hold(call.bytes())?,
+                None => None,
+            };
             if leader != 0 && leader != self.context.member {
-                // The leader cannot tell this member's clients apart, so their shares apply here.
-                let _slot = match ConnectionId::current() {
-                    Some(_) => self.context.hold(0)?,
-                    None => None,
-                };
                 let _waiting = Wait::Leader.begin();
                 match select(pin!(call.send(leader)), pin!(self.given_up(leader))).await {
                     // The target is no longer, or not yet, the leader.

@@ -12,7 +12,7 @@ use crate::env::Env;
 use crate::node::context::CoreContext;
 use crate::node::core::guests::Guests;
 use crate::node::message::{
-    Answer, LaneRequest, LaneSurvey, ReadFrame, ReleaseLog, Reply, Responder, Restate,
+    Answer, LaneRequest, LaneSurvey, ReleaseLog, Reply, Responder, Restate,
 };
 use crate::node::space::log::{LogSpace, Stage};
 use crate::node::space::shortage::SpaceShortage;
@@ -91,7 +91,6 @@ impl<E: Env> Log<E> {
     async fn answer(&self, request: LaneRequest) -> Answer {
         let lane = &self.lane;
         match request {
-            LaneRequest::Read(ReadFrame(place)) => lane.read(place).await.erase(),
             LaneRequest::Survey(_) => Reply::erase(LaneSurvey {
                 end: lane.end(),
                 next: lane.next(),

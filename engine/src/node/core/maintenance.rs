@@ -19,7 +19,7 @@ use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
 pub struct Status {
     /// The settled revision.
     pub revision: i64,
-    /// Bytes on disk or about to be written.
+    /// The live data, and what a defragmentation would free. Jobs go by the difference.
     pub db_size: i64,
     /// The part of `db_size` that is live data.
     pub db_size_in_use: i64,
@@ -68,7 +68,8 @@ impl<E: Env> Maintenance<E> {
     /// The node is stopping.
     pub async fn status(&self) -> Result<Status, Error> {
         let space = &self.context.space;
-        let (db_size, db_size_in_use) = (space.used_bytes() as i64, space.live_bytes() as i64);
+        let db_size_in_use = space.live_bytes() as i64;
+        let db_size = db_size_in_use + space.garbage_bytes() as i64;
         let group = self.context.ask_node(ReadGroupStatus).await?;
         // A leader may have been elected since core 0 replied.
         let leader = match group.leader {

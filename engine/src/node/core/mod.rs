@@ -32,11 +32,12 @@ use crate::group::DeliveryWatch;
 use crate::ids::ShardId;
 use crate::node::context::CoreContext;
 use crate::node::message::{
-    Ask, CoreRequest, DropVoid, EndLeadership, EnterEpoch, InterestBarrier, Message,
+    Ask, CoreRequest, DropVoid, EndLeadership, EnterEpoch, FreeMemory, InterestBarrier, Message,
     NoteCompaction, NoteLeader, PeerMessage, PublishCounts, ReleaseClaim, Reply, Responder,
     SkipVoid, UpdateMembers,
 };
 use crate::node::options::{About, Limits};
+use crate::node::pressure;
 use crate::node::read::{own, shares};
 use crate::node::services::Services;
 use crate::node::shard::Shard;
@@ -46,6 +47,7 @@ use crate::node::shared::vitals::REPORT_INTERVAL;
 use crate::node::write::here;
 use crate::node::write::participant::Participant;
 use crate::wal::Lane;
+use crate::watch::Hub;
 
 pub(crate) struct CoreParts<E: Env> {
     pub limits: Limits,
@@ -110,6 +112,7 @@ impl<E: Env> Core<E> {
             E::spawn(shard.clone().maintain());
             E::spawn(Reclaimer::run(shard.clone()));
             E::spawn(shard.clone().repair());
+            E::spawn(shard.clone().warm());
         }
         E::spawn(self.watches.clone().catch_up());
         E::spawn(self.watches.clone().notify_progress());
@@ -255,12 +258,29 @@ impl<E: Env> Core<E> {
             }
             is_log_waiting = self.log.as_ref().is_some_and(|log| log.poll());
             self.owned().for_each(|shard| shard.retry_upkeep());
-            self.services.iter().for_each(|it| it.report_memory());
+            self.services.iter().for_each(|it| it.poll_memory());
+            self.free_memory();
             // Raise the alarm again if it was disarmed too early.
             if context.space.is_full() && !context.alarms.no_space() {
                 context.raise_no_space();
             }
         }
+    }
+
+    /// Fits this core's caches and buffers to the ledger.
+    fn free_memory(&self) {
+        let (context, is_scarce) = (&self.context, self.context.memory.is_scarce());
+        context.freed_at_ns.set(context.clock.now_ns());
+        self.owned().for_each(|shard| shard.free_memory());
+        if is_scarce {
+            context.watching.with(Hub::forget_recent);
+            context.memory.release();
+        }
+    }
+
+    /// Has caches give way if memory is scarce. Call it where memory grows outside the engine.
+    pub fn relieve_memory(&self) {
+        pressure::relieve(&self.context);
     }
 
     /// Task that has this core's groups repeat what may have been lost, and notice stalls.
@@ -338,6 +358,7 @@ impl<E: Env> Core<E> {
                 return self.context.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::InterestBarrier(InterestBarrier) => {}
+            CoreRequest::FreeMemory(FreeMemory) => self.free_memory(),
             CoreRequest::Txn(txn) => return here::serve(self.shards.clone(), txn, responder),
             CoreRequest::Step(step) => {
                 let participant = self.participant.clone();

@@ -47,7 +47,11 @@ impl<E: Env> Reads<E> {
         check::range(request)?;
         counts::add(&self.context.counts.ranges, 1);
         if let (KeyRange::One(key), ReadStrategy::ByKey) = (&request.range, request.way()) {
-            return self.get(shard_of(key, self.context.shards), request).await;
+            match self.get(shard_of(key, self.context.shards), request).await {
+                // It waits as a large read does.
+                Err(Error::NoMemoryToRead) => {}
+                found => return found,
+            }
         }
         // Boxed, so that the future of a call that only reads a key stays small.
         Box::pin(self.list(request.clone())).await

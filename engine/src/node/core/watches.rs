@@ -14,6 +14,7 @@ use crate::mvcc::pages::HeldPages;
 use crate::node::context::CoreContext;
 use crate::node::counts;
 use crate::node::message::{History, InterestBarrier, PastEvents};
+use crate::node::pressure;
 use crate::node::shards::Shards;
 use crate::node::shared::watchers::Interest;
 use crate::node::task::yield_now;
@@ -81,6 +82,7 @@ impl<E: Env> Watches<E> {
                 CatchUp::Read(job) => self.read_history(job).await,
                 CatchUp::Again | CatchUp::Idle => {}
             }
+            pressure::relieve(&self.context);
             yield_now::<E>().await;
         }
     }
@@ -93,7 +95,12 @@ impl<E: Env> Watches<E> {
                     .watching
                     .with(|hub| hub.complete_job(id, events, through));
             }
-            Err(error @ (Error::Damaged(_) | Error::Io(_) | Error::Internal(_))) => {
+            Err(
+                error @ (Error::Damaged(_)
+                | Error::Io(_)
+                | Error::Internal(_)
+                | Error::NoMemoryFor(_)),
+            ) => {
                 tracing::error!(%error, "failed to read watch history");
                 let reason = error.to_string();
                 self.context.watching.with(|hub| hub.broken(id, &reason));

@@ -9,6 +9,7 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::WRITE_ATTEMPTS_MAX;
+use crate::memory::Charge;
 use crate::node::check;
 use crate::node::context::CoreContext;
 use crate::node::core::heavy::with_permit;
@@ -17,6 +18,7 @@ use crate::node::core::reads::Reads;
 use crate::node::cost::{ReadCost, may_be_large};
 use crate::node::counts;
 use crate::node::message::{Reply, RunTxn, WaitForRoom, Written, size};
+use crate::node::pressure;
 use crate::node::request::{
     DeleteReply, DeleteRequest, OpReply, PutReply, PutRequest, RangeRequest, TxnReply, TxnRequest,
 };
@@ -163,6 +165,7 @@ impl<E: Env> Writes<E> {
         // An estimate takes a visit to each shard. So a write first tries without one, and its
         // shards divide the budget.
         let mut lacks_estimate = plan.span_count > 0 && large_reads(plan).next().is_some();
+        let (mut estimate, mut reserved) = (ReadCost::default(), None);
         for _ in 0..WRITE_ATTEMPTS_MAX {
             let shards: ShardList = match is_outrun {
                 true => self.shards.all().collect(),
@@ -172,6 +175,7 @@ impl<E: Env> Writes<E> {
             let terms = Terms {
                 budget,
                 shard_budget: budget.divided(if lacks_estimate { shards.len() } else { 1 }),
+                reserved: reserved.as_ref().map_or(0, Charge::bytes),
                 yields,
                 defers_values: shards.len() > 1,
             };
@@ -183,7 +187,7 @@ impl<E: Env> Writes<E> {
             };
             let written = if cost.needs_permit() {
                 let own = self.participant.clone();
-                let work = async move || attempt(&own, txn).await;
+                let work = async move || attempt_large(&own, txn, estimate).await;
                 Box::pin(with_permit::<E, _>(&self.context, cost, bytes, work)).await?
             } else {
                 let _waiting = Wait::Commit.begin();
@@ -192,7 +196,8 @@ impl<E: Env> Writes<E> {
             match written {
                 Ok(reply) => return Ok(*reply),
                 Err(Halt::Heavy(least)) if lacks_estimate => {
-                    cost = least.max(Box::pin(self.cost_of(plan)).await?);
+                    estimate = Box::pin(self.cost_of(plan)).await?;
+                    cost = least.max(estimate);
                     lacks_estimate = false;
                 }
                 // Evaluation stopped early, so `least` is only a lower bound.
@@ -205,6 +210,11 @@ impl<E: Env> Writes<E> {
                     assert!(!is_outrun, "nothing escapes a write on all shards");
                     is_outrun = true;
                 }
+                Err(Halt::Failed(refusal @ Error::NoMemoryToDelete { bytes })) => {
+                    reserved.take();
+                    let room = pressure::reserve::<E>(&self.context, bytes, refusal);
+                    reserved = Some(Box::pin(room).await?);
+                }
                 Err(Halt::Failed(error)) => return Err(error),
                 Err(Halt::Missing) => unreachable!("a core loads its own pages"),
             }
@@ -216,6 +226,16 @@ impl<E: Env> Writes<E> {
 fn large_reads(plan: &TxnPlan) -> impl Iterator<Item = RangeRequest> {
     let reads = plan.ops.iter().filter_map(FlatOp::read);
     reads.filter(may_be_large)
+}
+
+async fn attempt_large<E: Env>(
+    own: &Participant<E>,
+    txn: RunTxn,
+    estimate: ReadCost,
+) -> Result<Written, Error> {
+    let context = &own.shards.context;
+    pressure::wait_for_room::<E>(context, estimate.bytes(), Error::NoMemoryToRead).await?;
+    attempt(own, txn).await
 }
 
 async fn attempt<E: Env>(own: &Participant<E>, txn: RunTxn) -> Result<Written, Error> {

@@ -18,6 +18,8 @@ pub(crate) enum FetchError {
     Foreign,
     #[error("checkpoint is not newer than the local data")]
     Known,
+    #[error("its index would not fit in this member's memory; add memory, or delete and compact")]
+    NoMemory,
     #[error(transparent)]
     Fault(#[from] Fault),
     #[error(transparent)]

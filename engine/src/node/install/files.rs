@@ -52,10 +52,11 @@ impl<D: Disk, S: Rewriter> IncomingFile<D, S> {
         })
     }
 
-    pub async fn push(&mut self, bytes: &[u8]) -> Result<(), Fault> {
+    /// Writes once about `buffer_bytes` have come.
+    pub async fn push(&mut self, bytes: &[u8], buffer_bytes: usize) -> Result<(), Fault> {
         self.received.extend_from_slice(bytes);
         self.signer.sign(&mut self.received, &mut self.file.out)?;
-        self.file.write_out().await
+        self.file.write_out_within(buffer_bytes).await
     }
 
     /// Fsyncs the complete records received so far and returns the file's length in bytes.

@@ -32,6 +32,7 @@ use crate::node::request::{PutReply, PutRequest};
 use crate::wal::WalError;
 use crate::watch::Part;
 
+pub use crate::node::store::LeaseSample;
 pub use checks::*;
 pub use confirmation::*;
 pub use to_lane::*;
@@ -124,6 +125,8 @@ requests! {
     ReadDump(ReadDump) -> Box<DumpBatch>,
     CloseDump(CloseDump) -> (),
     LeaseKeys(LeaseKeys) -> Vec<Bytes>,
+    SampleLease(SampleLease) -> LeaseSample,
+    ReadKeys(ReadKeys) -> Vec<Bytes>,
     WeighLease(WeighLease) -> ReadCost,
     AttachedLeases(AttachedLeases) -> Vec<i64>,
     Compact(CompactShard) -> (),
@@ -153,12 +156,12 @@ requests! {
     UpdateMembers(UpdateMembers) -> (),
     NoteCompaction(NoteCompaction) -> (),
     PublishCounts(PublishCounts) -> (),
+    FreeMemory(FreeMemory) -> (),
 }
 
 requests! {
     /// A request to the core that writes a WAL lane.
     LaneRequest:
-    Read(ReadFrame) -> Result<Bytes, WalError>,
     Survey(SurveyLane) -> LaneSurvey,
     Restate(Restate) -> Result<(), WalError>,
     Release(ReleaseLog) -> (),
@@ -214,9 +217,9 @@ replies! {
     HashOf(Option<HashKv>),
     Dump(Box<DumpBatch>),
     Keys(Vec<Bytes>),
+    Sample(LeaseSample),
     Checkpoint(Box<ShardPart>),
     LogNeed(LogNeed),
-    Frame(Result<Bytes, WalError>),
     Survey(LaneSurvey),
     Restated(Result<(), WalError>),
     Lease(Lease),
@@ -291,6 +294,8 @@ pub enum NodeEvent {
     Compacted(i64),
     /// This node must stop, so transfer leadership rather than wait for an election timeout.
     Abdicate,
+    /// The indexes have reached their limit.
+    MemoryFull,
 }
 
 /// What a shard's next entry waits for.

@@ -43,6 +43,7 @@ impl ShardRequest {
             | Self::WriteBarrier(_)
             | Self::Rejoin(_)
             | Self::AttachedLeases(_)
+            | Self::ReadKeys(_)
             | Self::Compact(_)
             | Self::Digest(_)
             | Self::Scrub(_)

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::format::manifest::LogEnd;
 use crate::group::lane_access::Place;
 use crate::ids::ShardId;
-use crate::wal::{FrameHead, FrameLocation, Lsn, WalError};
+use crate::wal::{FrameHead, Lsn, WalError};
 
 /// A frame of a shard on another core. It is answered with [`Appended`].
 #[derive(Debug)]
@@ -24,10 +24,6 @@ pub struct Appended {
     pub token: usize,
     pub place: Result<Place, WalError>,
 }
-
-/// Reads a frame's payload.
-#[derive(Clone, Debug)]
-pub struct ReadFrame(pub FrameLocation);
 
 /// Asks how far the lane has come.
 #[derive(Clone, Debug)]

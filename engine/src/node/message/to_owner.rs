@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::ids::ShardMask;
+use crate::memory::Charge;
 use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search};
 use crate::node::cost::ReadCost;
@@ -36,6 +37,7 @@ pub struct EncodePairs {
     pub access: Access,
     pub is_heavy: bool,
     pub held: Option<HeldPages>,
+    pub reserved: Option<Arc<Charge>>,
 }
 
 /// No more pairs than may be encoded without yielding.
@@ -109,3 +111,7 @@ pub type StepResult = Result<Vec<Evaluated>, Halt>;
 /// Ends such a write, whether or not it has taken a revision.
 #[derive(Clone, Debug)]
 pub struct ReleaseClaim(pub i64);
+
+/// Has a core give back what it holds beyond its share of the memory.
+#[derive(Clone, Debug)]
+pub struct FreeMemory;

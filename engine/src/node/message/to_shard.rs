@@ -166,6 +166,18 @@ pub struct CloseDump(pub u64);
 #[derive(Clone, Debug)]
 pub struct LeaseKeys(pub Vec<i64>);
 
+/// Asks what a revoke has to claim.
+#[derive(Clone, Debug)]
+pub struct SampleLease {
+    pub id: i64,
+    /// So many keys are not listed.
+    pub many: usize,
+}
+
+/// Reads the keys of these entries of the index, as far as they fit a batch.
+#[derive(Clone, Debug)]
+pub struct ReadKeys(pub Vec<u32>);
+
 /// Estimates the memory for listing the keys of a lease.
 #[derive(Clone, Debug)]
 pub struct WeighLease(pub i64);

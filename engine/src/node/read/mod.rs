@@ -12,6 +12,7 @@ mod sort;
 pub(crate) mod txn;
 
 use std::iter::Peekable;
+use std::sync::Arc;
 
 use futures::future::try_join_all;
 
@@ -19,10 +20,12 @@ use crate::env::Env;
 use crate::error::{Error, check_response_size};
 use crate::ids::{CoreId, ShardId};
 use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
+use crate::memory::Charge;
 use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search, Sort, share};
 use crate::node::cost::ReadCost;
 use crate::node::message::{EncodePairs, PickPairs, Picked, Turn, size};
+use crate::node::pressure;
 use crate::node::request::{RangeReply, RangeRequest, ReadStrategy, SortTarget};
 use crate::node::route::ShardList;
 use crate::node::shards::Shards;
@@ -118,20 +121,29 @@ impl<E: Env> RangeRead<'_, E> {
         );
         let mut sorter = resort.map(|sort| sort::Sorter::new(sort, request.limit()));
         let (mut runs, mut turns, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut reserved = None;
         while places.peek().is_some() {
             let turn = next_turn(&mut places, is_by_page);
             bytes += turn.iter().map(|place| u64::from(place.bytes)).sum::<u64>();
             turns.push(turn);
             if self.is_heavy {
                 context.steps.next::<E>().await;
-            } else if places.peek().is_some() {
+            } else if places.peek().is_some() || !context.memory.fits(2 * bytes) {
                 return self.cost().await.map(Err);
             }
             // Turns that may share pages are loaded together.
             if is_by_page || places.peek().is_none() {
-                self.admit(&picks, &turns, std::mem::take(&mut bytes))?;
+                let sorted = sorter.as_ref().map(sort::Sorter::bytes);
+                reserved.take();
+                reserved = self
+                    .reserve(&turns, std::mem::take(&mut bytes), sorted)
+                    .await?;
                 runs = self
-                    .encode(std::mem::take(&mut turns), std::mem::take(&mut encoded))
+                    .encode(
+                        std::mem::take(&mut turns),
+                        std::mem::take(&mut encoded),
+                        &reserved,
+                    )
                     .await?;
             }
             if let Some(sorter) = &mut sorter {
@@ -150,15 +162,22 @@ impl<E: Env> RangeRead<'_, E> {
         Ok(Ok(Pairs { runs, more, count }))
     }
 
-    /// Refuses to encode `turns`, whose keys and values have `bytes`, if they cannot fit.
-    fn admit(&self, picks: &Picks, turns: &[Vec<Place>], bytes: u64) -> Result<(), Error> {
+    /// Reserves the memory for `turns`, whose keys and values have `bytes`, and for sorting them
+    /// with the bytes that are `sorted` so far.
+    async fn reserve(
+        &self,
+        turns: &[Vec<Place>],
+        bytes: u64,
+        sorted: Option<u64>,
+    ) -> Result<Option<Arc<Charge>>, Error> {
         check_response_size(bytes)?;
         if !self.is_heavy {
-            return Ok(());
+            return Ok(None);
         }
-        let pairs: usize = turns.iter().map(Vec::len).sum();
-        let all = picks.memory_bytes() + bytes + PAIR_BYTES * pairs as u64;
-        self.shards.context.index_memory.admit_range(all)
+        let encoded = bytes + PAIR_BYTES * turns.iter().map(Vec::len).sum::<usize>() as u64;
+        let all = encoded + sorted.map_or(0, |sorted| 2 * (sorted + encoded));
+        let reserved = pressure::reserve::<E>(&self.shards.context, all, Error::NoMemoryToRead);
+        Ok(Some(Box::pin(reserved).await?.into()))
     }
 
     async fn cost(&self) -> Result<ReadCost, Error> {
@@ -231,6 +250,7 @@ impl<E: Env> RangeRead<'_, E> {
         &self,
         turns: Vec<Vec<Place>>,
         mut encoded: Encoded,
+        reserved: &Option<Arc<Charge>>,
     ) -> Result<Vec<Run>, Error> {
         let context = &self.shards.context;
         let is_get = !self.is_heavy && turns[0].len() <= GET_PAIRS_MAX;
@@ -245,6 +265,7 @@ impl<E: Env> RangeRead<'_, E> {
                 access: if is_get { Access::Get } else { Access::List },
                 is_heavy: self.is_heavy,
                 held: self.held.cloned(),
+                reserved: reserved.clone(),
             };
             let runs = match core == context.core {
                 true => own::encode(self.shards, &encode).await,

@@ -15,6 +15,7 @@ use crate::mvcc::read::{Picker, Picks, Place, Run};
 use crate::mvcc::{Index, Value, Version};
 use crate::node::counts;
 use crate::node::message::{EncodePairs, PickPairs, Picked, Turn};
+use crate::node::pressure;
 use crate::node::route::ShardList;
 use crate::node::shards::Shards;
 
@@ -43,11 +44,16 @@ pub(crate) async fn pick<E: Env>(
     let (mut budget, mut picks) = (turn, Picks::default());
     for id in &ask.shards {
         let (store, mut picker) = (&shards.own(*id).store, Picker::new(&ask.search, *id));
+        let mut reserved = None;
         while !picker.step(&store.borrow().index, &mut budget, &mut picks)? {
             if !ask.is_heavy {
                 return Ok(None);
             }
             shards.context.steps.next::<E>().await;
+            reserved.take();
+            let room =
+                pressure::reserve::<E>(&shards.context, picker.step_bytes(), Error::NoMemoryToRead);
+            reserved = Some(Box::pin(room).await?);
             budget = turn;
         }
     }
@@ -82,6 +88,9 @@ pub(crate) async fn encode<E: Env>(
             pairs = turn.places.len();
         }
         encoder.encode(turn)?;
+        if let (Some(reserved), Some(run)) = (&ask.reserved, encoder.runs.last()) {
+            reserved.spend(run.bytes.capacity() as u64);
+        }
     }
     while !encoder.lacking.is_empty() {
         Box::pin(encoder.fill(ask)).await?;
@@ -203,7 +212,6 @@ impl<'a, E: Env> Encoder<'a, E> {
         );
         let how = Reading {
             access: self.access,
-            is_bulk: ask.is_heavy,
             depth: CORE_READS_MAX.div_ceil(lacking.len()),
             held: ask.held.as_ref(),
         };

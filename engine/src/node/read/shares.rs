@@ -81,7 +81,8 @@ impl<E: Env> Finder<'_, E> {
                 .iter()
                 .map(|it| u64::from(it.bytes))
                 .sum::<u64>();
-        if !is_whole || bytes > self.ask.allowance.bytes() {
+        let fits = self.shards.context.memory.fits(2 * (self.bytes + bytes));
+        if !is_whole || bytes > self.ask.allowance.bytes() || !fits {
             self.places.clear();
             return Ok(Share::Large);
         }
@@ -124,6 +125,7 @@ impl Turns {
             access: if is_get { Access::Get } else { Access::List },
             is_heavy,
             held: Some(held.clone()),
+            reserved: None,
         }
     }
 }

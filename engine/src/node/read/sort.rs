@@ -18,6 +18,10 @@ impl Sorter {
         Self { sort, limit, run }
     }
 
+    pub fn bytes(&self) -> u64 {
+        self.run.bytes.len() as u64
+    }
+
     /// Adds pairs, and now and then drops those that cannot be within the limit.
     pub async fn add<E: Env>(&mut self, steps: &Steps, more: Vec<Run>) {
         for (turn, run) in more.into_iter().enumerate() {

@@ -16,6 +16,7 @@ use crate::node::counts;
 use crate::node::message::{GrantLease, Lease};
 use crate::node::reign::proposals::{InFlight, Proposal};
 use crate::node::reign::term::Term;
+use crate::node::shard::admission::admit_to_index;
 
 /// Poll interval while an expired lease waits for its revoke to begin.
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -37,6 +38,7 @@ impl<E: Env> Leases<E> {
     }
 
     pub(super) async fn grant(&self, grant: GrantLease) -> Result<Lease, Error> {
+        admit_to_index(&self.term.context)?;
         match self.term.context.alarms.no_space() {
             true => Err(Error::NoSpace),
             false => self.commit_grant(grant).await,

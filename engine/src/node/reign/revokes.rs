@@ -15,7 +15,7 @@ use crate::limits::STEP_KEYS;
 use crate::node::claims::{Access, Footprint, Resource};
 use crate::node::cost::ReadCost;
 use crate::node::counts;
-use crate::node::message::RevokeLease;
+use crate::node::message::{LeaseSample, RevokeLease};
 use crate::node::reign::leases::Leases;
 use crate::node::reign::proposals::Proposal;
 use crate::node::reign::term::Term;
@@ -23,6 +23,7 @@ use crate::node::route::ShardList;
 use crate::node::txn::job::Work;
 use crate::node::write::across::Claimed;
 use crate::node::write::commit::{Mandate, Parts};
+use crate::node::write::revoked;
 
 /// The pause between two rounds of revoking expired leases, as in etcd.
 const EXPIRE_EVERY: Duration = Duration::from_millis(500);
@@ -114,7 +115,8 @@ impl<E: Env> Revokes<E> {
         revoke: &RevokeLease,
         is_due: impl Fn() -> bool,
     ) -> Result<Proposed, Error> {
-        let keys = self.term.shards.lease_keys(revoke.id).await?;
+        let many = self.term.limits.large_lease_keys;
+        let keys = self.term.shards.sample_lease(revoke.id, many).await?;
         if let Some(proposed) = self.attempt(revoke, Some(&keys), &is_due).await? {
             return Ok(proposed);
         }
@@ -122,11 +124,11 @@ impl<E: Env> Revokes<E> {
         Ok(proposed.expect("nothing escapes a claim on all keys"))
     }
 
-    /// `None` if the lease has, or is about to get, a key that is not among the sorted `known`.
+    /// `None` if the lease has, or is about to get, a key outside the `known` ones.
     async fn attempt(
         &self,
         revoke: &RevokeLease,
-        known: Option<&[Bytes]>,
+        known: Option<&LeaseSample>,
         is_due: impl Fn() -> bool,
     ) -> Result<Option<Proposed>, Error> {
         let (context, id) = (&self.term.context, revoke.id);
@@ -137,44 +139,68 @@ impl<E: Env> Revokes<E> {
         let visited = known.map_or(ShardMask::ALL, |_| holders.shards(LeaseId(id)));
         let shards: ShardList = visited.among(context.shards).collect();
         let claimed = Claimed::new(&self.term.participant, &shards, footprint(id, known));
-        let mut plans = claimed.plan(Work::Revoke(id), ReadCost::TURN).await?;
+        let work = match known.is_some_and(|it| it.is_whole) {
+            true => Work::Revoke(id),
+            false => Work::RevokeMany(id),
+        };
+        let mut plans = claimed.plan(work, ReadCost::TURN).await?;
+        let (mut is_permitted, mut is_claimed) = (true, true);
+        let mut check = |key: &Bytes| {
+            let is_among = |keys: &[Bytes]| keys.binary_search(key).is_ok();
+            is_permitted &= revoke.keys.as_deref().is_none_or(is_among);
+            is_claimed &= known.is_none_or(|known| match span(known) {
+                Some((first, last)) => (first..=last).contains(&key),
+                None => is_among(&known.keys),
+            });
+        };
+        plans
+            .iter()
+            .flat_map(|plan| &plan.changes)
+            .for_each(|it| check(&it.change.key));
+        let many = revoked::number(&self.term.shards, &plans, &mut check).await?;
         mandate.check(context)?;
         if !is_due() || self.leases.is_in_flight(id) {
             return Err(Error::LeaseNotFound);
         }
-        let are_among = |keys: &[Bytes]| {
-            let mut planned = plans.iter().flat_map(|plan| &plan.changes);
-            planned.all(|it| keys.binary_search(&it.change.key).is_ok())
-        };
         // More keys may have been attached since the permission check.
-        if !revoke.keys.as_deref().is_none_or(are_among) {
+        if !is_permitted {
             return Err(AuthError::StalePermit.into());
         }
-        if !known.is_none_or(are_among) {
+        let Some(many) = many.filter(|_| is_claimed) else {
             return Ok(None);
-        }
+        };
         let mut parts = Parts::of(context, &mut plans)?;
+        many.into_iter()
+            .for_each(|(shard, revoked)| parts.push(context, shard, revoked));
         if !holders.revoke(LeaseId(id), visited) {
             return Ok(None);
         }
         // The removal enters log 0 ahead of a part of the revision, which is staged as the claims
         // drop. So the deletion of the keys cannot settle without it (rule 8).
-        parts.include_log_0();
+        parts.include_log_0(context);
         let revision = parts.send(context);
         counts::add(&context.counts.leases_revoked, 1);
         Ok(Some((revision, self.leases.propose_revoke(id, revision))))
     }
 }
 
-fn footprint(lease: i64, keys: Option<&[Bytes]>) -> Footprint {
+/// The first and the last key, if they are too many to claim one by one.
+fn span(known: &LeaseSample) -> Option<(&Bytes, &Bytes)> {
+    let ends = known.keys.first().zip(known.keys.last());
+    ends.filter(|_| !known.is_whole || known.keys.len() > STEP_KEYS)
+}
+
+fn footprint(lease: i64, known: Option<&LeaseSample>) -> Footprint {
     let mut resources = vec![Resource::Lease(lease)];
-    match keys {
+    match known.map(|it| (&it.keys, span(it))) {
         None => resources.push(Resource::Keys(KeyRange::From(Bytes::new()))),
-        Some(many @ [first, .., last]) if many.len() > STEP_KEYS => resources.extend([
+        Some((_, Some((first, last)))) if first < last => resources.extend([
             Resource::Keys(KeyRange::Span(first.clone(), last.clone())),
             Resource::Keys(KeyRange::One(last.clone())),
         ]),
-        Some(few) => resources.extend(few.iter().cloned().map(KeyRange::One).map(Resource::Keys)),
+        Some((few, _)) => {
+            resources.extend(few.iter().cloned().map(KeyRange::One).map(Resource::Keys))
+        }
     }
     Footprint(
         resources

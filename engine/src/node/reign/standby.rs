@@ -186,7 +186,8 @@ impl<E: Env> Standby<E> {
                 .leases
                 .remaining(LeaseId(id), 0)
                 .map(|it| it.granted_s);
-            if own == ttl_s || ttl_s.is_none() && !self.term.shards.lease_keys(id).await?.is_empty()
+            if own == ttl_s
+                || ttl_s.is_none() && !self.term.shards.sample_lease(id, 1).await?.keys.is_empty()
             {
                 continue;
             }

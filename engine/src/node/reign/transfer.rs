@@ -3,6 +3,7 @@
 //! neither.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
@@ -56,6 +57,16 @@ impl<E: Env> Transfer<E> {
             }
             this.is_leaving.set(false);
         });
+    }
+
+    /// Hands over to a member that is not `full`, as this one is.
+    pub fn leave_full_memory(self: &Rc<Self>, full: &BTreeSet<u64>) {
+        let (this, mut progress) = (self.clone(), self.term.group.progress());
+        progress.retain(|member, _| !full.contains(member));
+        if let Some(to) = self.term.successor_by(&progress) {
+            tracing::warn!("the index is at its memory limit; transferring leadership");
+            self.term.spawn(async move { drop(this.to(to).await) });
+        }
     }
 
     /// See [`Cluster::hand_over`](crate::node::core::cluster::Cluster::hand_over).

@@ -3,9 +3,10 @@
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::format::effects::change_bytes;
+use crate::format::effects::{Change, DELETE_BYTES, change_bytes};
 use crate::node::context::CoreContext;
 use crate::node::shard::Shard;
+use crate::node::shared::index_memory::COMPACTION_KEY;
 use crate::node::txn::effort::Stop;
 use crate::node::txn::program::{Planned, ShardPlan};
 
@@ -42,7 +43,26 @@ pub(crate) fn admit_to_node(context: &CoreContext, bytes: usize) -> Result<(), E
         context.raise_no_space();
         return Err(Error::NoSpace);
     }
-    context.index_memory.admit_puts()
+    Ok(())
+}
+
+/// Admits a put or a lease, for which all members need memory.
+pub(crate) fn admit_to_index(context: &CoreContext) -> Result<(), Error> {
+    let index = &context.index_memory;
+    let is_full = index.is_full();
+    if index.refuses_puts() || is_full && context.is_alone() {
+        return Err(context.memory.refuse(Error::NoMemory));
+    }
+    match is_full && index.is_overfull() {
+        // The caller waits for a transfer, or for the news that the others are full too.
+        true => Err(Error::NoLeader),
+        false => Ok(()),
+    }
+}
+
+/// Whether a full member has to do without `change`.
+pub(super) fn needs_memory(change: &Change) -> bool {
+    change.put.is_some() && change.key != COMPACTION_KEY
 }
 
 /// The error for a write on a full disk. Other members may have space, so `NoLeader` makes the
@@ -80,13 +100,16 @@ impl<E: Env> Shard<E> {
     /// Admits this shard's share of a planned write. Errors use operation index `usize::MAX`,
     /// so that all others take precedence.
     pub(crate) fn admit_plan(&self, plan: ShardPlan, yields: bool) -> Result<ShardPlan, Stop> {
-        if !plan.changes.is_empty() {
+        if !plan.changes.is_empty() || !plan.revoked.is_empty() {
             if yields && self.upkeep.has_backpressure() {
                 return Err(Stop::Behind);
             }
             self.admit_length(&plan)
                 .map_err(|error| Stop::Refused(usize::MAX, error))?;
-            let admitted = self.admit(planned_bytes(&plan));
+            let mut admitted = self.admit(planned_bytes(&plan));
+            if admitted.is_ok() && plan.changes.iter().any(|it| needs_memory(&it.change)) {
+                admitted = admit_to_index(&self.context);
+            }
             admitted.map_err(|error| Stop::Refused(usize::MAX, error))?;
         }
         Ok(plan)
@@ -95,7 +118,11 @@ impl<E: Env> Shard<E> {
     /// Rejects a plan that is too large for a log that cannot grow, where it would wait forever.
     fn admit_length(&self, plan: &ShardPlan) -> Result<(), Error> {
         let logged = |planned: &Planned| change_bytes(&planned.change) as u64;
-        let is_short = |left| plan.changes.iter().map(logged).sum::<u64>() > left / 2;
+        let is_short = |left| {
+            let each = DELETE_BYTES as u64 + self.store.borrow().index.mean_key_bytes();
+            plan.changes.iter().map(logged).sum::<u64>() + plan.revoked.len() as u64 * each
+                > left / 2
+        };
         if self.lane.room.left_bytes().is_some_and(is_short) {
             return Err(no_room(&self.context));
         }

@@ -2,6 +2,8 @@
 
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use crate::env::Env;
 use crate::error::Error;
 use crate::limits::STEP_KEYS;
@@ -13,7 +15,11 @@ use crate::node::message::{
     Answer, CompactShard, DefragmentShard, HashShard, ReadDump, Rejoin, ReleaseCheckpoint, Reply,
     RewindDump, ShardRequest, WriteBarrier,
 };
+use crate::node::pressure;
 use crate::node::shard::{Shard, read};
+
+/// What a hash takes for each version.
+const HASH_VERSION_BYTES: u64 = 64;
 
 impl<E: Env> Shard<E> {
     /// Handles the requests that [`Shard::submit`] cannot complete synchronously.
@@ -24,6 +30,7 @@ impl<E: Env> Shard<E> {
         Ok(match request {
             ShardRequest::History(wanted) => super::history::read(self, &wanted).await?.erase(),
             ShardRequest::HashShare(HashShard(ask)) => self.hash(ask).await?.erase(),
+            ShardRequest::LeaseKeys(leases) => self.wait_for_lease_keys(&leases.0).await?.erase(),
             ShardRequest::Digest(ask) => self.digest(ask).await?.erase(),
             ShardRequest::Scrub(scrub) => self.scrub(scrub).await?.erase(),
             ShardRequest::GatherDump(gather) => self.gather_dump(gather).await?.erase(),
@@ -63,8 +70,19 @@ impl<E: Env> Shard<E> {
         })
     }
 
+    async fn wait_for_lease_keys(&self, leases: &[i64]) -> Result<Vec<Bytes>, Error> {
+        let refusal = Error::NoMemoryFor("the keys of this lease");
+        if let Err(bytes) = read::lease_keys(self, leases) {
+            pressure::wait_for_room::<E>(&self.context, bytes, refusal.clone()).await?;
+        }
+        read::lease_keys(self, leases).or(Err(refusal))
+    }
+
     /// Collects this shard's records for a hash.
     async fn hash(&self, ask: HashParams) -> Result<Vec<HashRecord>, Error> {
+        let bytes = HASH_VERSION_BYTES * self.store.borrow().index.stats().versions;
+        let refusal = Error::NoMemoryFor("a hash");
+        let reserved = pressure::reserve::<E>(&self.context, bytes, refusal).await?;
         let mut walk = HashWalk::new(ask);
         let (pages, mut scan) = (self.store.borrow().pages.clone(), Scan::default());
         loop {
@@ -78,9 +96,11 @@ impl<E: Env> Shard<E> {
             match step {
                 Step::Done => return Ok(walk.finish()),
                 Step::More => {
+                    // One step gathers these keys, and another digests them.
+                    reserved.spend(HASH_VERSION_BYTES * STEP_KEYS as u64 / 2);
                     self.context.steps.next::<E>().await;
                 }
-                Step::Missing => scan.load(&pages, &missing).await?,
+                Step::Missing => scan.load_around(&pages, &missing).await?,
             }
         }
     }

@@ -28,18 +28,17 @@ impl Upkeep {
 }
 
 impl<E: Env> Shard<E> {
-    /// Whether staged data must be sealed before more is accepted.
+    /// Whether staged data must be sealed before more is accepted. False on a full disk, where
+    /// waiting would not help.
     pub(crate) fn is_over_staging_limit(&self) -> bool {
-        self.is_much(self.store.borrow().index.stats().staged_bytes)
-    }
-
-    /// False on a full disk, where waiting would not help.
-    fn is_much(&self, staged: u64) -> bool {
-        staged > self.upkeep.staged_bytes_max.get() && !self.context.space.is_full()
+        let index = &self.store.borrow().index;
+        let is_much = index.stats().staged_bytes > self.upkeep.staged_bytes_max.get()
+            || index.staged_memory_bytes() > self.memory_share();
+        is_much && !self.context.space.is_full()
     }
 
     /// Updates the backpressure state. Called whenever the staged size changes.
-    pub(crate) fn update_backpressure(&self, staged: u64) {
+    pub(crate) fn update_backpressure(&self) {
         let upkeep = &self.upkeep;
         let space = &self.context.space;
         // Puts would use up a reserve that cannot be put back, before the disk counts as full.
@@ -47,7 +46,7 @@ impl<E: Env> Shard<E> {
         // The reserve must hold all that is staged, and the log cannot grow while it is released.
         let is_stuck =
             (upkeep.shortage.is_noticed() || space.is_reserve_released()) && !space.is_full();
-        let behind = self.is_much(staged) || is_short || is_stuck;
+        let behind = self.is_over_staging_limit() || is_short || is_stuck;
         if upkeep.behind.replace(behind) != behind {
             if behind && is_short {
                 self.context.ask_checkpoint();
@@ -60,7 +59,7 @@ impl<E: Env> Shard<E> {
     /// Evaluates parked writes in FIFO order until the shard falls behind again. Works in
     /// bounded rounds so that a burst does not overload it.
     pub(crate) fn admit_parked(self: &Rc<Self>) {
-        let mut left = self.upkeep.staged_bytes_max.get() / PARTS;
+        let mut left = self.upkeep.staged_bytes_max.get().min(self.memory_share()) / PARTS;
         let mut changes = 0;
         while !self.upkeep.has_backpressure() {
             let Some((request, responder)) = self.parked.borrow_mut().pop_front() else {

@@ -10,10 +10,14 @@ use crate::format::effects::{BatchWriter, Change, Meta, Put, change_bytes, put_b
 use crate::ids::Revision;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, VALUE_PIECE_BYTES};
 use crate::node::message::{PendingMeta, Staged};
+use crate::node::shared::writes::SentPart;
 use crate::watch::Part;
 
 /// Upper bound on the encoding overhead of one piece of a large value, in bytes.
 const VALUE_PIECE_HEAD: usize = 64;
+
+/// A part of several changes ends at this size, so that a small follower can take it.
+const PART_BYTES: usize = BATCH_BYTES_MAX / 8;
 
 const _: () = assert!(VALUE_PIECE_BYTES + 2 * VALUE_PIECE_HEAD <= BATCH_BYTES_MAX);
 
@@ -21,9 +25,15 @@ const _: () = assert!(VALUE_PIECE_BYTES + 2 * VALUE_PIECE_HEAD <= BATCH_BYTES_MA
 pub struct Head {
     /// A batch takes no further record beyond this size.
     bytes_max: usize,
-    batches: VecDeque<BatchWriter>,
+    batches: VecDeque<Batch>,
     staged: VecDeque<Staged>,
     proposer: Option<Waker>,
+}
+
+pub(crate) enum Batch {
+    Encoded(BatchWriter),
+    /// A part of a large revoke, with its revision. It is encoded when its turn comes.
+    Revoke(i64, SentPart),
 }
 
 impl Head {
@@ -86,6 +96,14 @@ impl Head {
         self.wake();
     }
 
+    /// Adds one part of a large revoke.
+    pub(crate) fn revoke(&mut self, revision: i64, part: SentPart, events: Option<Part>) {
+        self.batches.push_back(Batch::Revoke(revision, part));
+        let revision = Revision::new(revision, 0);
+        self.staged.push_back(Staged::Part { revision, events });
+        self.wake();
+    }
+
     /// Adds a change without a revision. `done` is signaled once it is applied.
     pub fn meta(&mut self, after: i64, meta: Meta, done: Option<oneshot::Sender<()>>) {
         self.batch(meta.encoded_len()).meta(after, &meta);
@@ -99,15 +117,13 @@ impl Head {
         let full = |batch: &BatchWriter| {
             batch.len() + bytes > self.bytes_max || batch.records() >= BATCH_OPS_MAX
         };
-        if self
-            .batches
-            .back()
-            .is_none_or(|batch| !batch.is_empty() && full(batch))
-        {
-            self.batches.push_back(BatchWriter::new());
+        if !matches!(self.batches.back(), Some(Batch::Encoded(it)) if it.is_empty() || !full(it)) {
+            self.batches.push_back(Batch::Encoded(BatchWriter::new()));
         }
-        let last = self.batches.len() - 1;
-        &mut self.batches[last]
+        match self.batches.back_mut() {
+            Some(Batch::Encoded(last)) => last,
+            _ => unreachable!("one was just added"),
+        }
     }
 
     /// Ready once a batch exists. Yields true if it is the only one and so can still grow.
@@ -121,11 +137,10 @@ impl Head {
 
     /// The first revision of the next batch, if that can still grow and has one.
     pub fn growing(&self) -> Option<i64> {
-        let records = self
-            .batches
-            .front()
-            .filter(|_| self.batches.len() == 1)?
-            .records();
+        let records = match self.batches.front() {
+            Some(Batch::Encoded(only)) if self.batches.len() == 1 => only.records(),
+            _ => return None,
+        };
         self.staged
             .range(self.staged.len() - records..)
             .find_map(|staged| match staged {
@@ -135,7 +150,7 @@ impl Head {
     }
 
     /// The next batch to propose.
-    pub fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<BatchWriter> {
+    pub(crate) fn poll_batch(&mut self, cx: &mut Context<'_>) -> Poll<Batch> {
         match self.batches.pop_front() {
             Some(batch) => Poll::Ready(batch),
             None => {
@@ -202,7 +217,7 @@ pub fn cuts<'a>(changes: impl Iterator<Item = &'a Change>) -> Vec<Cut> {
     let (mut cut, mut bytes) = (NONE, 0);
     for change in changes {
         let more = change_bytes(change);
-        if cut.changes > 0 && (bytes + more > BATCH_BYTES_MAX || cut.changes >= BATCH_OPS_MAX) {
+        if cut.changes > 0 && (bytes + more > PART_BYTES || cut.changes >= BATCH_OPS_MAX) {
             cuts.push(cut);
             (cut, bytes) = (NONE, 0);
         }

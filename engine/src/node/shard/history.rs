@@ -9,11 +9,12 @@ use crate::env::{Disk, Env};
 use crate::error::Error;
 use crate::event::{Event, KeyValue, Previous};
 use crate::ids::Revision;
-use crate::limits::{PAGE_READS_MAX, READ_TURN_KEYS};
+use crate::limits::{PAGE_READS_MAX, READ_TURN_BYTES, READ_TURN_KEYS};
 use crate::mvcc::index::ChangeSearch;
 use crate::mvcc::pages::{Access, Fetch, Reading};
 use crate::mvcc::{Value, Version};
 use crate::node::message::{History, PastEvents};
+use crate::node::pressure;
 use crate::node::store::{Store, pair};
 
 /// Reads events in whole revisions, stopping after the revision that reaches a limit in `wanted`.
@@ -21,7 +22,6 @@ pub(super) async fn read<E: Env>(shard: &Shard<E>, wanted: &History) -> Result<P
     let pages = shard.store.borrow().pages.clone();
     let how = Reading {
         access: Access::Once,
-        is_bulk: false,
         depth: PAGE_READS_MAX,
         held: Some(&wanted.held),
     };
@@ -55,6 +55,7 @@ async fn find<E: Env>(shard: &Shard<E>, wanted: &History) -> Result<Past, Error>
         search_from(Revision::new(wanted.from, 0), limit),
     );
     loop {
+        let mut is_done = false;
         {
             let store = shard.store.borrow();
             if store.index.compacted() > wanted.from {
@@ -66,12 +67,37 @@ async fn find<E: Env>(shard: &Shard<E>, wanted: &History) -> Result<Past, Error>
                     .all(|(key, it)| past.add(&store, wanted, &key, &it));
                 match search.rest().filter(|_| has_room) {
                     Some(from) => search = search_from(from, READ_TURN_KEYS),
-                    None => return Ok(past),
+                    None => is_done = true,
                 }
             }
         }
+        wait_for_room(shard, wanted, &past).await?;
+        if is_done {
+            return Ok(past);
+        }
         shard.context.steps.next::<E>().await;
     }
+}
+
+/// A revision comes whole, so it can be far larger than what is wanted.
+async fn wait_for_room<E: Env>(
+    shard: &Shard<E>,
+    wanted: &History,
+    past: &Past,
+) -> Result<(), Error> {
+    let bytes = past.bytes + past.events.len() * size_of::<Event>();
+    // If they are many, the other shards have about as much. All of it is copied twice.
+    let shards = match past.events.len() {
+        ..16 => 1,
+        _ => usize::from(shard.context.shards),
+    };
+    let all = (3 * bytes * shards) as u64;
+    let refusal = match bytes.saturating_sub(wanted.bytes_max) * shards > READ_TURN_BYTES {
+        true => Error::NoMemoryFor("the events of one revision"),
+        // The watcher tries again, with a smaller step.
+        false => Error::Timeout,
+    };
+    pressure::wait_for_room::<E>(&shard.context, all, refusal).await
 }
 
 /// The number of an event, and whether its previous value is meant.

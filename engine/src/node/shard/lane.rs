@@ -5,8 +5,6 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures::future::LocalBoxFuture;
 use slab::Slab;
 
 use crate::env::Disk;
@@ -14,8 +12,8 @@ use crate::group::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use crate::group::outgoing::Outgoing;
 use crate::ids::{LaneId, ShardId};
 use crate::node::context::CoreContext;
-use crate::node::message::{Append, Appended, Message, ReadFrame};
-use crate::wal::{Done, FrameHead, FrameLocation, Lane, LaneOptions, Room, WalError};
+use crate::node::message::{Append, Appended, Message};
+use crate::wal::{Done, FrameHead, Lane, LaneOptions, Room, WalError};
 
 pub(crate) struct ShardLane {
     pub id: LaneId,
@@ -120,12 +118,5 @@ impl LaneAccess for RemoteLane {
     fn has_room(&self) -> bool {
         let (sent, room) = (self.sent_bytes.get(), self.context.space.room_in(self.id()));
         sent <= self.sent_bytes_max && room.left_bytes().is_none_or(|left| sent as u64 <= left)
-    }
-
-    fn read(&self, place: FrameLocation) -> LocalBoxFuture<'_, Result<Bytes, WalError>> {
-        Box::pin(async move {
-            let read = self.context.ask_lane(self.id(), ReadFrame(place)).await;
-            read.unwrap_or(Err(WalError::Stopped))
-        })
     }
 }

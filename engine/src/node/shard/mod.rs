@@ -20,12 +20,13 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use crate::env::Env;
-use crate::error::Error;
+use crate::error::{Error, Limit};
 use crate::event::KeyValue;
 use crate::format::effects::{Change, Put};
 use crate::format::identity::Identity;
 use crate::group::Group;
 use crate::ids::ShardId;
+use crate::limits::PAGE_BYTES;
 use crate::mvcc::PageId;
 use crate::mvcc::hash::keeps_any;
 use crate::mvcc::pages::{Access, Pinned};
@@ -43,6 +44,7 @@ use crate::node::shard::lane::ShardLane;
 use crate::node::shard::large::LargePut;
 use crate::node::shard::lead::Lead;
 use crate::node::shard::upkeep::state::Upkeep;
+use crate::node::shared::index_memory::COMPACTION_KEY;
 use crate::node::shared::watchers::Interest;
 use crate::node::shared::writes::SentPart;
 use crate::node::store::{Store, Wanted, pair};
@@ -50,6 +52,9 @@ use crate::node::txn::effort::Stop;
 use crate::node::txn::range_reply::PENDING;
 use crate::wal::Lsn;
 use crate::watch::{EventBatch, Part};
+
+/// What an event takes on its way to a watcher, beside its key and values.
+const EVENT_BYTES: usize = 600;
 
 /// When to respond after an attempt.
 enum Outcome {
@@ -216,9 +221,12 @@ impl<E: Env> Shard<E> {
                 Outcome::now(costs.sum::<ReadCost>())
             }
             ShardRequest::LeaseKeys(LeaseKeys(leases)) => {
-                let keys = |lease: &i64| self.store.borrow().index.attached_keys(*lease);
-                Outcome::now(Vec::from_iter(leases.iter().flat_map(keys)))
+                read::lease_keys(self, leases).map_or(Outcome::Background, Outcome::now)
             }
+            ShardRequest::SampleLease(it) => {
+                Outcome::now(self.store.borrow().sample_lease(it.id, it.many))
+            }
+            ShardRequest::ReadKeys(it) => Outcome::now(self.store.borrow().keys_of(&it.0)),
             ShardRequest::WeighLease(lease) => {
                 Outcome::now(ReadCost::of_lease(&self.store.borrow(), lease.0))
             }
@@ -319,6 +327,12 @@ impl<E: Env> Shard<E> {
         }
         self.admit(request.key.len() + request.value.len())
             .map_err(refuse)?;
+        if request.key != COMPACTION_KEY {
+            admission::admit_to_index(&self.context).map_err(refuse)?;
+        }
+        if wants && value.len() > PAGE_BYTES && value.len() as u64 > self.context.memory.room() {
+            return Err(refuse(self.context.memory.refuse(Limit::Memory).into()));
+        }
         let prev = match before {
             Some(version) if request.prev_kv => {
                 Some(pair(request.key.clone(), version, value.clone()))
@@ -346,7 +360,14 @@ impl<E: Env> Shard<E> {
     }
 
     pub(crate) fn stage_part(&self, revision: i64, mut sent: SentPart) {
-        self.stage(revision, sent.part, sent.parts, &mut sent.changes);
+        if sent.revoked.is_empty() {
+            return self.stage(revision, sent.part, sent.parts, &mut sent.changes);
+        }
+        let deletes = self.store.borrow().deletes(&sent.revoked);
+        let events = self.add_to_store(revision, sent.parts, &deletes);
+        self.head.borrow_mut().revoke(revision, sent, events);
+        // All parts are staged in one turn, so the cache cannot wait to be asked.
+        self.store.borrow().pages.shrink_cache();
     }
 
     fn stage(&self, revision: i64, part: u32, parts: u32, changes: &mut [Change]) {
@@ -359,21 +380,31 @@ impl<E: Env> Shard<E> {
         if part == 0 && parts > 1 {
             counts::add(&self.context.counts.multi_part, 1);
         }
-        let events = self.add_to_store(revision, changes);
+        let events = self.add_to_store(revision, parts, changes);
         self.head
             .borrow_mut()
             .part(revision, part, parts, changes, events);
     }
 
     /// Stages the changes of one part, and returns their events if anybody watches.
-    fn add_to_store(&self, revision: i64, changes: &[Change]) -> Option<Part> {
+    fn add_to_store(&self, revision: i64, parts: u32, changes: &[Change]) -> Option<Part> {
         self.context.counts.changes(changes);
-        let (mut store, wanted) = (self.store.borrow_mut(), self.wanted_events());
+        let (mut store, mut wanted) = (self.store.borrow_mut(), self.wanted_events());
+        if wanted.is_some() && parts > 1 && !self.has_room_for_events(parts, changes) {
+            self.context.leave_to_history(revision);
+            wanted = None;
+        }
         let events: Vec<_> = changes
             .iter()
             .filter_map(|change| store.stage(revision, change, wanted))
             .collect();
         (!events.is_empty()).then(|| EventBatch::new(events).into())
+    }
+
+    /// Whether there is memory for the events of so many `parts` like this one.
+    fn has_room_for_events(&self, parts: u32, changes: &[Change]) -> bool {
+        let bytes = changes.iter().map(|it| EVENT_BYTES + 2 * it.key.len());
+        parts as usize * bytes.sum::<usize>() <= self.context.memory.share()
     }
 
     /// The level of event detail that watchers on any core need.

@@ -1,5 +1,7 @@
 //! What one shard reads by itself: single keys, and estimates of ranges.
 
+use bytes::Bytes;
+
 use crate::env::{Disk, Env};
 use crate::error::{Class, Error};
 use crate::ids::ShardMask;
@@ -7,6 +9,7 @@ use crate::limits::READ_TURN_KEYS;
 use crate::mvcc::pages::{Access, Pages, Pinned};
 use crate::mvcc::read::{ENTRY_BYTES, Extent, Run, Sort, share};
 use crate::mvcc::{PageId, Value};
+use crate::node::cost::ReadCost;
 use crate::node::message::{MeasureReads, ShardRun};
 use crate::node::request::RangeRequest;
 use crate::node::shard::Shard;
@@ -15,7 +18,7 @@ use crate::node::txn::effort::Stop;
 /// Reads the one key of `request` at revision `at`.
 ///
 /// # Errors
-/// The revision is compacted, or the value's page has to be loaded.
+/// The revision is compacted, the value's page has to be loaded, or its copy has to wait.
 pub(crate) fn get<E: Env>(
     shard: &Shard<E>,
     request: &RangeRequest,
@@ -30,6 +33,9 @@ pub(crate) fn get<E: Env>(
         .as_ref()
         .filter(|it| !request.count_only && request.filter().admits(it))
     {
+        if !request.keys_only && !shard.context.memory.fits(version.value_len() as u64) {
+            return Err(Stop::Refused(0, Error::NoMemoryToRead));
+        }
         let view = store.pages.view(Access::Get);
         let value = match &version.value {
             _ if request.keys_only => None,
@@ -46,6 +52,21 @@ pub(crate) fn get<E: Env>(
     }
     let count = i64::from(version.is_some());
     Ok(ShardRun { run, count })
+}
+
+/// The keys of `leases`, or else the memory that they and their response lack.
+pub(crate) fn lease_keys<E: Env>(shard: &Shard<E>, leases: &[i64]) -> Result<Vec<Bytes>, u64> {
+    let (context, index) = (&shard.context, &shard.store.borrow().index);
+    let lengths = leases.iter().flat_map(|id| index.attached_key_lengths(*id));
+    let own: ReadCost = lengths.map(|len| ReadCost::of_pair(len as u64, 0)).sum();
+    // The other shards have about as many.
+    match 2 * own.bytes() * u64::from(context.shards) {
+        bytes if !context.memory.fits(bytes) => Err(bytes),
+        _ => Ok(leases
+            .iter()
+            .flat_map(|id| index.attached_keys(*id))
+            .collect()),
+    }
 }
 
 /// Estimates what each read returns, all within one turn's budget.

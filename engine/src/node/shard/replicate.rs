@@ -11,7 +11,7 @@ use futures::channel::oneshot;
 use crate::env::Env;
 use crate::env::raft_runtime::within;
 use crate::error::Error;
-use crate::format::effects::{BatchReader, Broken, Meta, Record};
+use crate::format::effects::{BatchReader, BatchWriter, Broken, Meta, Record};
 use crate::group::Owner;
 use crate::group::message::LogMessage;
 use crate::group::types::LogId;
@@ -19,6 +19,8 @@ use crate::ids::{CoreId, ShardId};
 use crate::node::counts;
 use crate::node::message::{Message, NodeEvent, PeerMessage, PendingMeta, ShardWait, Staged};
 use crate::node::shard::Shard;
+use crate::node::shard::admission::needs_memory;
+use crate::node::shard::head::Batch;
 use crate::watch::Part;
 
 /// After a batch of at least this many operations, the next waits `batch_delay` for more.
@@ -74,6 +76,19 @@ impl<E: Env> Owner for GroupOwner<E> {
         shard.is_some_and(|shard| shard.context.writes.rounds.has_far_member())
     }
 
+    fn memory_share(&self) -> usize {
+        let shard = self
+            .0
+            .upgrade()
+            .filter(|it| !it.context.memory.is_overdrawn());
+        shard.map_or(0, |shard| shard.memory_share() as usize)
+    }
+
+    fn is_quorum_full(&self) -> bool {
+        let shard = self.0.upgrade();
+        shard.is_some_and(|shard| shard.context.index_memory.refuses_puts())
+    }
+
     fn fail(&self, error: Error) {
         let Some(shard) = self.0.upgrade() else {
             return;
@@ -111,7 +126,15 @@ impl<E: Env> Shard<E> {
                 E::sleep(self.context.batch_delay).await;
             }
             self.wait_for_round().await;
-            let mut batch = poll_fn(|cx| self.head.borrow_mut().poll_batch(cx)).await;
+            let mut batch = match poll_fn(|cx| self.head.borrow_mut().poll_batch(cx)).await {
+                Batch::Encoded(batch) => batch,
+                Batch::Revoke(revision, sent) => {
+                    let (mut batch, store) = (BatchWriter::new(), self.store.borrow());
+                    let deletes = store.deletes(&sent.revoked);
+                    batch.changes(revision, sent.part, sent.parts, deletes.iter());
+                    batch
+                }
+            };
             was_large = batch.records() >= GROUP_COMMIT_MIN_OPS;
             counts::add(&self.context.counts.batches, 1);
             counts::add(&self.context.counts.batched, batch.records() as u64);
@@ -282,7 +305,7 @@ impl<E: Env> Shard<E> {
             // Skip records that are in the checkpoint or void (protocol.md, rule 10).
             if revision > floor && reader.epoch() >= epoch {
                 last = last.max(Some(revision));
-                events.extend(self.add_to_store(revision, &changes));
+                events.extend(self.add_to_store(revision, count, &changes));
                 parts.push((revision, count));
             }
         }
@@ -295,16 +318,29 @@ impl<E: Env> Shard<E> {
 
     /// Whether the batch can be applied now. If not, schedules a retry.
     fn has_room(self: &Rc<Self>, records: &[Record]) -> bool {
-        if self.is_over_staging_limit() && !self.upkeep.takes_one.take() {
+        let (context, order) = (&self.context, &self.context.order);
+        if context.index_memory.is_exhausted()
+            && (!self.leads() || context.memory.is_overdrawn())
+            && records.iter().any(has_puts)
+        {
+            // This member falls behind, and looks again at each poll.
+            self.upkeep.entries_wait.set(true);
+            return false;
+        }
+        let is_over = self.is_over_staging_limit();
+        if is_over && !self.upkeep.takes_one.take() {
             self.upkeep.entries_wait.set(true);
             self.upkeep.wake();
             return false;
         }
-        let last = records.iter().rev().find_map(revision_of);
-        let Some(last) = last.filter(|last| !self.context.order.is_near(*last)) else {
-            return true;
+        let first = records.iter().find_map(revision_of);
+        let revision = match (first, records.iter().rev().find_map(revision_of)) {
+            // What it has staged cannot be sealed until other shards have caught up.
+            (Some(first), _) if is_over && first > order.settled() + 1 => first - 1,
+            (_, Some(last)) if !order.is_near(last) => last - order.window() + 1,
+            _ => return true,
         };
-        let (epoch, revision) = (self.epoch.get(), last - self.context.order.window() + 1);
+        let epoch = self.epoch.get();
         if self.report_wait(ShardWait::Revision { epoch, revision }) {
             let shard = self.clone();
             E::spawn(async move {
@@ -333,7 +369,7 @@ impl<E: Env> Shard<E> {
     }
 
     /// Resumes applying entries once enough has been sealed. If sealing made no progress, applies
-    /// one batch anyway: the staged changes may need later entries to settle or become void.
+    /// one batch anyway, if the next revision to settle may need it.
     pub(crate) fn apply_waiting(&self, has_worked: bool) {
         if (!self.is_over_staging_limit() || !has_worked) && self.upkeep.entries_wait.take() {
             self.upkeep.takes_one.set(true);
@@ -371,6 +407,18 @@ impl<E: Env> Shard<E> {
         self.floor.update(|(_, from)| (settled, from));
         self.lead.enter_epoch();
         self.apply();
+    }
+}
+
+fn has_puts(record: &Record) -> bool {
+    match record {
+        Record::Changes { changes, .. } => changes.iter().any(needs_memory),
+        Record::Large { .. }
+        | Record::Meta {
+            meta: Meta::Grant { .. },
+            ..
+        } => true,
+        _ => false,
     }
 }
 

@@ -1,123 +1,155 @@
-//! The memory that the indexes take, and its limit. Nothing else grows with the number of versions
-//! and cannot be evicted.
+//! The memory that the indexes and leases take, and its limit. Nothing else grows with the store
+//! and cannot be evicted. `node/full_members.rs` decides what a full member means for the cluster.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use crate::error::Error;
-use crate::limits::INDEX_PERCENT;
-use crate::mvcc::Index;
+use crate::memory::Ledger;
 
-/// A peer's report holds for this many polls. It repeats it at each of its own.
-const REPORT_POLLS: u8 = 3;
-/// What a key takes, beside three copies of itself, while it is being deleted.
-const DELETE_BYTES: u64 = 400;
-/// How far deletes may go, in percent of the limit.
-const DELETES_PERCENT: u64 = 175;
-/// All the memory that there is for indexes and requests, in percent of the limit.
-const ALL_PERCENT: u64 = 100 * 100 / INDEX_PERCENT;
+/// kube-apiserver puts this key before each compaction, so that is never refused.
+pub(crate) const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 
-/// What `index` counts toward the limit. A lease's end cannot be refused, so that includes the room
-/// to delete the keys of the largest.
-pub(crate) fn charged_bytes(index: &Index) -> u64 {
-    let revoke = delete_bytes(index.largest_lease(), index.mean_key_bytes());
-    index.memory_bytes() + revoke * 100 / DELETES_PERCENT
+/// What the process takes without data.
+const OWN_BYTES: u64 = 32 << 20;
+/// Of the rest, the indexes may take this much with their spare bytes.
+const PERCENT_MAX: u64 = 70;
+/// They may always take this much.
+const PERCENT_MIN: u64 = 40;
+
+/// The size of one index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct IndexSize {
+    pub bytes: u64,
+    /// See [`crate::mvcc::Index::spare_bytes`].
+    pub spare_bytes: u64,
 }
 
-fn delete_bytes(keys: u64, key_bytes: u64) -> u64 {
-    keys * (DELETE_BYTES + 3 * key_bytes)
-}
-
-#[derive(Debug, Default)]
+#[derive(Debug)]
 #[repr(align(128))]
 pub struct IndexMemory {
+    ledger: Arc<Ledger>,
     bytes: AtomicU64,
-    /// 0 for none.
-    limit: AtomicU64,
-    was_full: AtomicBool,
-    peer_polls: AtomicU8,
+    spare_bytes: AtomicU64,
+    /// Their size when the ledger ran out, until it has room again. What a compaction frees may
+    /// stay resident, but the indexes can use it again.
+    ceiling: AtomicU64,
+    refuses_puts: AtomicBool,
 }
 
 impl IndexMemory {
+    pub(crate) fn new(ledger: Arc<Ledger>) -> Self {
+        Self {
+            ledger,
+            bytes: 0.into(),
+            spare_bytes: 0.into(),
+            ceiling: u64::MAX.into(),
+            refuses_puts: false.into(),
+        }
+    }
+
     pub fn bytes(&self) -> u64 {
         self.bytes.load(Relaxed)
     }
 
     pub fn limit(&self) -> u64 {
-        self.limit.load(Relaxed)
+        let spare = self.spare_bytes.load(Relaxed);
+        let most = self.part(PERCENT_MAX).saturating_sub(spare);
+        most.min(self.ceiling.load(Relaxed))
+            .max(self.part(PERCENT_MIN))
     }
 
-    pub(crate) fn set_limit(&self, bytes: u64) {
-        self.limit.store(bytes, Relaxed);
+    fn part(&self, percent: u64) -> u64 {
+        let all = self.ledger.limit();
+        (all - OWN_BYTES.min(all / 2)) / 100 * percent
     }
 
-    /// Publishes that the size of one index has changed.
-    pub(crate) fn publish(&self, before: u64, now: u64) {
-        self.bytes.fetch_add(now.wrapping_sub(before), Relaxed);
-    }
-
-    pub(crate) fn is_full(&self) -> bool {
-        self.percent(0) >= 100
-    }
-
-    /// # Errors
-    /// This member or another is at its limit.
-    pub(crate) fn admit_puts(&self) -> Result<(), Error> {
-        let has_room = !self.is_full() && self.peer_polls.load(Relaxed) == 0;
-        has_room.then_some(()).ok_or(Error::NoMemory)
-    }
-
-    /// Deletes add tombstones before a compaction frees anything, so they may pass the limit.
-    ///
-    /// # Errors
-    /// Deleting `keys` keys of `key_bytes` each at once could exhaust the memory.
-    pub(crate) fn admit_deletes(&self, keys: u64, key_bytes: u64) -> Result<(), Error> {
-        let has_room = self.percent(delete_bytes(keys, key_bytes)) < DELETES_PERCENT;
-        has_room.then_some(()).ok_or(Error::NoMemoryToDelete)
-    }
-
-    /// # Errors
-    /// A range that takes `bytes` cannot fit beside the indexes.
-    pub(crate) fn admit_range(&self, bytes: u64) -> Result<(), Error> {
-        let has_room = self.percent(bytes) < ALL_PERCENT;
-        has_room.then_some(()).ok_or(Error::NoMemoryToRead)
-    }
-
-    /// How much of their size the page caches may use. They give way from half of the limit on.
-    pub(crate) fn cache_percent(&self) -> usize {
-        (2 * 100_u64.saturating_sub(self.percent(0))).clamp(10, 100) as usize
-    }
-
-    pub(crate) fn note_full_peer(&self, member: u64) {
-        if self.peer_polls.swap(REPORT_POLLS, Relaxed) == 0 && !self.is_full() {
-            let member = format!("{member:x}");
-            tracing::warn!(
-                member,
-                "puts are refused: a member's index is at its memory limit"
-            );
-        }
-    }
-
-    /// To be called periodically, by one core.
-    pub(crate) fn poll(&self) {
-        self.peer_polls
-            .store(self.peer_polls.load(Relaxed).saturating_sub(1), Relaxed);
-        let is_full = self.is_full();
-        match (self.was_full.swap(is_full, Relaxed), is_full) {
-            (false, true) => tracing::error!(
-                limit_bytes = self.limit(),
-                effect = "puts are refused",
-                remedy = "delete keys and compact, or restart with more memory",
-                "the index is at its memory limit"
-            ),
-            (true, false) => tracing::info!("the index is below its memory limit again"),
+    /// Publishes that one size has changed. Returns whether the member has become full by it.
+    pub(crate) fn publish(&self, before: IndexSize, now: IndexSize) -> bool {
+        let was_full = self.is_full();
+        self.bytes
+            .fetch_add(now.bytes.wrapping_sub(before.bytes), Relaxed);
+        self.spare_bytes
+            .fetch_add(now.spare_bytes.wrapping_sub(before.spare_bytes), Relaxed);
+        let is_large = self.bytes() >= self.part(PERCENT_MIN);
+        match self.ceiling.load(Relaxed) {
+            u64::MAX if is_large && self.ledger.room() < self.ledger.limit() / 32 => {
+                self.ceiling.store(self.bytes(), Relaxed);
+            }
+            ..u64::MAX if self.ledger.room() > self.ledger.limit() / 8 => {
+                self.ceiling.store(u64::MAX, Relaxed);
+            }
             _ => {}
         }
+        !was_full && self.is_full()
     }
 
-    fn percent(&self, more: u64) -> u64 {
-        (100 * (self.bytes() + more))
-            .checked_div(self.limit())
-            .unwrap_or(0)
+    /// Whether they have reached so much of their limit.
+    pub(crate) fn has_reached(&self, percent: u64) -> bool {
+        self.bytes() >= self.limit() / 100 * percent
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.bytes() >= self.limit()
+    }
+
+    /// A leader goes a little further, so that followers of its own size are full before it stops.
+    pub(crate) fn is_overfull(&self) -> bool {
+        self.has_reached(103) || self.is_exhausted()
+    }
+
+    /// A follower goes on while it can, since a compaction may come next in its log.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        // Well past its limit, it keeps the room to take entries and to copy a checkpoint.
+        let kept = || {
+            if self.has_reached(105) {
+                self.ledger.limit() / 6
+            } else {
+                0
+            }
+        };
+        self.is_full() && self.ledger.room() <= kept()
+    }
+
+    /// Whether a start could load indexes of `bytes`, and would be better off for it.
+    pub(crate) fn could_load(&self, bytes: u64) -> bool {
+        bytes <= self.part(PERCENT_MAX + 5) && !(self.is_exhausted() && bytes >= self.limit())
+    }
+
+    /// Whether the members that have room make no quorum.
+    pub(crate) fn refuses_puts(&self) -> bool {
+        self.refuses_puts.load(Relaxed)
+    }
+
+    /// Returns the former value.
+    pub(crate) fn set_refuses_puts(&self, refuses: bool) -> bool {
+        self.refuses_puts.swap(refuses, Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::memory::tests::{MIB, small};
+
+    #[test]
+    fn freed_index_takes_puts_although_its_memory_stays_resident() {
+        let (ledger, allocated) = small();
+        let index = IndexMemory::new(ledger.clone());
+        let size = |mib| IndexSize {
+            bytes: mib * MIB,
+            spare_bytes: 0,
+        };
+        allocated.store(220 * MIB, Relaxed);
+        assert!(
+            !index.publish(size(0), size(10)),
+            "requests do not make it full"
+        );
+        assert!(index.publish(size(10), size(120)));
+        index.publish(size(120), size(110));
+        assert!(!index.is_full());
+        assert!(index.publish(size(110), size(120)));
+        ledger.set_limit(512 * MIB, 0);
+        assert!(!index.is_full());
     }
 }

@@ -22,6 +22,7 @@ use self::watchers::Watchers;
 use crate::auth::SharedAuth;
 use crate::lease::Deadlines;
 use crate::limits::UNSETTLED_MAX;
+use crate::memory::Ledger;
 use crate::mvcc::directories::Directories;
 use crate::node::budget::Timetable;
 use crate::node::order::Order;
@@ -34,6 +35,7 @@ pub struct Shared {
     pub order: Arc<Order>,
     pub status: Arc<MemberStatus>,
     pub space: Arc<DiskSpace>,
+    pub memory: Arc<Ledger>,
     pub index_memory: Arc<IndexMemory>,
     pub timetable: Arc<Timetable>,
     pub alarms: Arc<ActiveAlarms>,
@@ -48,17 +50,18 @@ pub struct Shared {
 
 impl Shared {
     /// The state of a node with `cores` cores. `quota_bytes` is 0 for no quota.
-    pub fn new(cores: u16, quota_bytes: u64) -> Self {
-        Self::with_window(cores, quota_bytes, UNSETTLED_MAX)
+    pub fn new(cores: u16, quota_bytes: u64, memory: Arc<Ledger>) -> Self {
+        Self::with_window(cores, quota_bytes, memory, UNSETTLED_MAX)
     }
 
     /// As [`Shared::new`], with `window` as in [`Order::with_window`].
-    pub fn with_window(cores: u16, quota_bytes: u64, window: u64) -> Self {
+    pub fn with_window(cores: u16, quota_bytes: u64, memory: Arc<Ledger>, window: u64) -> Self {
         Self {
             order: Arc::new(Order::with_window(cores, window)),
             status: Arc::default(),
             space: Arc::new(DiskSpace::new(cores, quota_bytes)),
-            index_memory: Arc::default(),
+            index_memory: Arc::new(IndexMemory::new(memory.clone())),
+            memory,
             timetable: Arc::default(),
             alarms: Arc::default(),
             data_level: Arc::default(),

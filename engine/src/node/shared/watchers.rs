@@ -1,6 +1,6 @@
 //! What each core publishes about its watchers: the events they need and the memory they hold.
 
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicI64, AtomicU8, AtomicUsize, Ordering::SeqCst};
 
 use crate::ids::CoreId;
 use crate::node::order::Padded;
@@ -26,6 +26,7 @@ pub struct Watchers {
     /// How many cores need at least events, and how many previous values too. Every put reads them.
     interested: Padded<[AtomicUsize; 2]>,
     held_bytes: Box<[Padded<AtomicUsize>]>,
+    omitted: AtomicI64,
 }
 
 impl Watchers {
@@ -39,6 +40,7 @@ impl Watchers {
             interest: zeros(cores),
             interested: Padded(Default::default()),
             held_bytes: zeros(cores),
+            omitted: AtomicI64::new(0),
             router,
         }
     }
@@ -74,6 +76,16 @@ impl Watchers {
         }
         let number = interest as u8;
         self.interest[core.0 as usize].0.store(number, SeqCst);
+    }
+
+    /// Notes that `revision` lacks events. Returns whether it is the newest that does.
+    pub(crate) fn omit(&self, revision: i64) -> bool {
+        self.omitted.fetch_max(revision, SeqCst) < revision
+    }
+
+    /// The newest revision for whose events there was no memory.
+    pub(crate) fn omitted(&self) -> i64 {
+        self.omitted.load(SeqCst)
     }
 
     /// Publishes the bytes held by the watchers of `core`.

@@ -25,7 +25,12 @@ pub(crate) struct SentPart {
     pub part: u32,
     pub parts: u32,
     pub changes: Vec<Change>,
+    /// In the place of `changes`.
+    pub revoked: Revoked,
 }
+
+/// Deletes without copies of their keys: the id of each entry, and its sub-revision.
+pub(crate) type Revoked = Vec<(u32, u32)>;
 
 impl SharedWrites {
     pub(crate) fn new(cores: u16) -> Self {

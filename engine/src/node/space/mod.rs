@@ -44,6 +44,8 @@ pub(crate) struct Sizes {
     pub unwritten: u64,
     /// Bytes of page files that the next checkpoint will delete.
     pub obsolete: u64,
+    /// Bytes that a defragmentation would free.
+    pub garbage: u64,
 }
 
 /// What one core has published.
@@ -53,6 +55,7 @@ struct CoreSizes {
     used: AtomicU64,
     unwritten: AtomicU64,
     obsolete: AtomicU64,
+    garbage: AtomicU64,
     log: AtomicU64,
 }
 
@@ -99,6 +102,7 @@ impl DiskSpace {
             (&self.live.0, before.live, now.live),
             (&core.unwritten, before.unwritten, now.unwritten),
             (&core.obsolete, before.obsolete, now.obsolete),
+            (&core.garbage, before.garbage, now.garbage),
         ] {
             sum.fetch_add(now.wrapping_sub(before), SeqCst);
         }
@@ -131,6 +135,11 @@ impl DiskSpace {
     /// Bytes of page files that the next checkpoint will delete.
     pub fn obsolete_bytes(&self) -> u64 {
         self.sum(|core| &core.obsolete)
+    }
+
+    /// Bytes that a defragmentation would free.
+    pub fn garbage_bytes(&self) -> u64 {
+        self.sum(|core| &core.garbage)
     }
 
     /// Bytes logged since the last checkpoint.

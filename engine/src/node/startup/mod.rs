@@ -15,7 +15,6 @@ pub mod restore;
 mod stored_index;
 pub mod upgrade;
 
-use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -23,10 +22,11 @@ use thiserror::Error as ThisError;
 
 use crate::env::{Clock, Disk, Entropy, Env, Mail, Peers};
 use crate::error::Error;
+use crate::format::effects;
 use crate::format::fault::{Fault, join};
 use crate::format::manifest::Manifest;
 use crate::format::superblock::{self, Superblock};
-use crate::group::codec::position;
+use crate::group::codec::{self, position};
 use crate::group::recovered::GroupLog;
 use crate::group::types::LogId;
 use crate::ids::{CoreId, GroupId, LaneId, ShardId};
@@ -38,7 +38,7 @@ use crate::node::shared::Shared;
 use crate::node::space::capacity::DiskCapacity;
 use crate::node::startup::cluster::Cluster;
 use crate::node::{install, markers, route};
-use crate::wal::{self, LaneImage, LaneTail};
+use crate::wal::{self, FrameHead, LaneImage, LaneTail};
 
 /// Why a node did not start.
 #[derive(Clone, Debug, ThisError, PartialEq, Eq)]
@@ -75,6 +75,8 @@ pub enum BootError {
     /// The data needs a newer release.
     #[error("{0}")]
     Outdated(Error),
+    #[error("the index does not fit in {0} MiB of memory; give this member more")]
+    NoMemory(u64),
     /// `--shards` differs from what the data directory was made with.
     #[error("the data directory has {found} shards, which cannot change; --shards says {wanted}")]
     ShardCount {
@@ -156,7 +158,8 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
         .await?
         .map(Arc::new);
     check_wal_is_there(disk).await?;
-    let images = wal::recover(disk, WAL_DIR, identity).await?;
+    let mut keep = kept_bytes(manifest.clone(), options.limits.replay_bytes);
+    let images = wal::recover_keeping(disk, WAL_DIR, identity, &mut keep).await?;
     if let (Some(manifest), true) = (&manifest, images.is_empty()) {
         // Every start creates a segment before it can write a checkpoint.
         let what = format!(
@@ -203,6 +206,23 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
         era,
         capacity,
     })
+}
+
+/// Keeps the batches that will be replayed while they have `room`, and the header of any other.
+fn kept_bytes(
+    manifest: Option<Arc<Manifest>>,
+    mut room: u64,
+) -> impl FnMut(&FrameHead, usize) -> usize {
+    move |head, len| {
+        let is_covered = head.index < LogId::len(covered(manifest.as_deref(), head.group.0.into()));
+        if !is_covered {
+            room = room.saturating_sub(len as u64);
+        }
+        match head.kind == codec::NORMAL && (is_covered || room == 0) {
+            true => effects::HEADER_BYTES,
+            false => len,
+        }
+    }
 }
 
 /// Creates an empty log for each group. In a multi-member cluster the logs retain entries from
@@ -291,20 +311,16 @@ pub(crate) async fn put_superblock<D: Disk>(
 /// Feeds each frame to its group in write order. Sorting by era and LSN suffices because a group
 /// writes to only one lane per era.
 fn gather(images: Vec<LaneImage>, logs: &mut [GroupLog]) -> Result<(), BootError> {
-    let mut frames: VecDeque<_> = images
-        .into_iter()
-        .flat_map(|image| {
-            image
-                .frames
-                .into_iter()
-                .map(move |frame| (image.lane, frame))
-        })
-        .collect();
-    frames
-        .make_contiguous()
-        .sort_by_key(|(lane, frame)| (frame.era, *lane, frame.lsn));
-    for (lane, frame) in frames {
-        let place = format!("lane {lane}, segment {}", frame.place.segment);
+    let lanes = images.into_iter().map(|image| image.frames);
+    let all = lanes.reduce(|mut all, more| {
+        all.extend(more);
+        all
+    });
+    let mut frames = all.unwrap_or_default();
+    frames.sort_unstable_by_key(|frame| (frame.era, frame.place.lane, frame.lsn));
+    for frame in frames {
+        let lane = frame.place.lane;
+        let place = format_args!("lane {lane}, segment {}", frame.place.segment);
         let group = frame.head.group;
         let Some(log) = logs.get_mut(group.0 as usize) else {
             let what = format!(
@@ -313,7 +329,7 @@ fn gather(images: Vec<LaneImage>, logs: &mut [GroupLog]) -> Result<(), BootError
             );
             return Err(BootError::Broken(what));
         };
-        log.lanes.insert(lane);
+        log.note_place(&frame.head, frame.place);
         if !log.take(&frame.head, frame.payload) {
             let what = format!(
                 "{place}: frame {} of group {group} is malformed",

@@ -14,7 +14,7 @@ use crate::group::recovered::GroupLog;
 use crate::group::types::{LogId, Members, Peer};
 use crate::group::{Group, Start};
 use crate::ids::{CoreId, LaneId, ShardId};
-use crate::limits::buffer_bytes;
+use crate::limits::LOG_CACHE_BYTES;
 use crate::mvcc::directories::Listing;
 use crate::mvcc::pages::PageOptions;
 use crate::node::checkpoints::CheckpointState;
@@ -36,7 +36,7 @@ use crate::node::state::NodeState;
 use crate::node::store::Store;
 use crate::node::task::yield_now;
 use crate::node::write::participant::Participant;
-use crate::wal::{Lane, LaneTail, sync_lane};
+use crate::wal::{FrameReader, Lane, LaneTail, sync_lane};
 
 /// Opens this core's lane, if it has one, and its shards with their groups.
 ///
@@ -201,10 +201,7 @@ fn context<E: Env>(
             .order
             .set_epoch(manifest.map_or(0, |m| m.epoch));
         outside.shared.data_level.raise(cluster.level);
-        outside
-            .shared
-            .index_memory
-            .set_limit(options.limits.index_bytes_max);
+
         if !cluster.is_joining {
             outside.shared.status.set_recovered();
         }
@@ -259,12 +256,21 @@ async fn load<E: Env>(
     let mut page_options = PageOptions::new(id, identity);
     let share = options.page_cache_bytes / u64::from(superblock.shards.max(1));
     page_options.cache_bytes = usize::try_from(share).unwrap_or(usize::MAX);
-    let unread = page_options.unread_bytes / usize::from(superblock.shards.max(1));
-    page_options.unread_bytes = unread.max(buffer_bytes(superblock.shards));
+    page_options.memory = (context.memory.clone(), superblock.shards);
     page_options.file_bytes = options.limits.page_file_bytes;
     let handles = options.limits.page_handles_max / usize::from(superblock.shards.max(1));
     page_options.handles_max = handles;
-    let pause = async || yield_now::<E>().await;
+    let pause = async || {
+        yield_now::<E>().await;
+        let memory = &context.memory;
+        if memory.is_scarce() {
+            memory.release();
+        }
+        match memory.is_overdrawn() {
+            true => Err(BootError::NoMemory(memory.limit() >> 20)),
+            false => Ok(()),
+        }
+    };
     let (index, pages) = stored_index::load(disk, page_options, manifest, pause).await?;
     Ok(Store::new(index, pages, context.writes.clone()))
 }
@@ -292,12 +298,13 @@ async fn open_group<E: Env>(
         member: shard.identity.member.0,
         timing: options.timing,
         lane: shard.lane.access.clone(),
+        reader: FrameReader::new(shard.disk.clone(), WAL_DIR),
         log,
         covered: base.applied,
         members,
         decreed,
         unapplied_bytes_max: staged_max,
-        cache_bytes: buffer_bytes(shard.context.shards),
+        cache_bytes: LOG_CACHE_BYTES / usize::from(shard.context.shards),
         apply_step_bytes: options.limits.apply_step_bytes,
         seed: shard.context.entropy.next_u64(),
         owner: Rc::new(GroupOwner(Rc::downgrade(shard))),

@@ -382,7 +382,7 @@ pub async fn is_unused_and_alone<D: Disk>(disk: &D) -> Result<bool, BootError> {
     if !is_alone || !groups.all(|group| group.last.is_some_and(|last| last.term == 0)) {
         return Ok(false);
     }
-    let lanes = wal::recover(disk, WAL_DIR, identity).await?;
+    let lanes = wal::recover_keeping(disk, WAL_DIR, identity, &mut |_, _| 0).await?;
     let mut frames = lanes.iter().flat_map(|lane| &lane.frames);
     Ok(!frames.any(|frame| codec::is_entry(frame.head.kind)))
 }

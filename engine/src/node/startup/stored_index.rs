@@ -2,7 +2,7 @@
 
 use crate::env::Disk;
 use crate::format::manifest::Manifest;
-use crate::limits::READ_TURN_KEYS;
+use crate::limits::{READ_TURN_KEYS, key_weight};
 use crate::mvcc::checkpoint::{CheckpointError, IndexReader};
 use crate::mvcc::pages::{PageOptions, Pages, Referenced};
 use crate::mvcc::{Builder, Index};
@@ -13,7 +13,7 @@ pub(super) async fn load<D: Disk>(
     disk: &D,
     options: PageOptions,
     manifest: Option<&Manifest>,
-    pause: impl AsyncFn(),
+    pause: impl AsyncFn() -> Result<(), BootError>,
 ) -> Result<(Index, Pages<D>), BootError> {
     let image = manifest.and_then(|it| it.shards.get(usize::from(options.shard.0)));
     let (Some(manifest), Some(image)) = (manifest, image) else {
@@ -25,9 +25,10 @@ pub(super) async fn load<D: Disk>(
     let (mut referenced, mut keys) = (Referenced::default(), 0_usize);
     while let Some((key, versions)) = reader.next().await? {
         builder.push(key, versions, |slot| referenced.add(slot))?;
-        keys += 1;
-        if keys.is_multiple_of(READ_TURN_KEYS) {
-            pause().await;
+        keys += key_weight(key);
+        if keys >= READ_TURN_KEYS {
+            keys = 0;
+            pause().await?;
         }
     }
     if let Some(file) = referenced.any_besides(reader.files()) {

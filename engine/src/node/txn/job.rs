@@ -30,6 +30,8 @@ pub enum Work {
     Values(Vec<(ShardId, Bytes, i64)>),
     /// Plans the deletion of a lease's keys.
     Revoke(i64),
+    /// Finds the entries of a lease whose keys are too many to copy.
+    RevokeMany(i64),
 }
 
 impl Work {
@@ -48,7 +50,7 @@ impl Work {
     pub fn ops(&self) -> impl Iterator<Item = (usize, &FlatOp)> + Clone {
         let (chosen, ops) = match self {
             Self::Plan { txn, chosen, .. } => (&chosen[..], &txn.ops[..]),
-            Self::Values(_) | Self::Revoke(_) => Default::default(),
+            Self::Values(_) | Self::Revoke(_) | Self::RevokeMany(_) => Default::default(),
         };
         chosen.iter().map(move |number| (*number, &ops[*number]))
     }
@@ -61,6 +63,8 @@ pub struct Terms {
     pub budget: ReadCost,
     /// Memory for each shard.
     pub shard_budget: ReadCost,
+    /// Memory that is reserved for its deletes.
+    pub reserved: u64,
     /// Whether it waits while a shard applies backpressure. Revokes and range deletes free space,
     /// and do not.
     pub yields: bool,

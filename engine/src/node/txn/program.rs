@@ -70,6 +70,8 @@ pub struct ShardPlan {
     pub unread: Vec<(usize, usize)>,
     /// Such values, in a later plan.
     pub values: Vec<Bytes>,
+    /// The entries to delete for a large lease, ordered by key.
+    pub revoked: Vec<u32>,
 }
 
 impl ShardPlan {

@@ -7,7 +7,7 @@ use crate::node::context::CoreContext;
 use crate::node::shard::admission::{admit_to_node, planned_bytes};
 use crate::node::shard::head;
 use crate::node::shards::Shards;
-use crate::node::shared::writes::SentPart;
+use crate::node::shared::writes::{Revoked, SentPart};
 use crate::node::txn::program::{self, ShardPlan};
 
 /// Under which leadership and accounts a write began. Its plans are good under no others.
@@ -60,6 +60,7 @@ impl Parts {
                     part: count,
                     parts: 0,
                     changes,
+                    revoked: Vec::new(),
                 };
                 parts.push((context.layout.owner(plan.shard), part));
                 count += cut.parts;
@@ -69,17 +70,23 @@ impl Parts {
         Ok(Self { parts, count })
     }
 
+    /// Adds a part that deletes these entries.
+    pub fn push(&mut self, context: &CoreContext, shard: ShardId, revoked: Revoked) {
+        let part = SentPart {
+            shard,
+            part: self.count,
+            parts: 0,
+            changes: Vec::new(),
+            revoked,
+        };
+        self.parts.push((context.layout.owner(shard), part));
+        self.count += 1;
+    }
+
     /// Makes the revision, if there is one, wait for log 0: with an empty part if need be.
-    pub fn include_log_0(&mut self) {
+    pub fn include_log_0(&mut self, context: &CoreContext) {
         if self.count > 0 && self.parts.iter().all(|(_, it)| it.shard != ShardId(0)) {
-            let part = SentPart {
-                shard: ShardId(0),
-                part: self.count,
-                parts: 0,
-                changes: Vec::new(),
-            };
-            self.parts.push((CoreId(0), part));
-            self.count += 1;
+            self.push(context, ShardId(0), Vec::new());
         }
     }
 

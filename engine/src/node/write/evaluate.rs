@@ -11,19 +11,25 @@ use crate::ids::{ShardId, ShardMask};
 use crate::keys::KeyRange;
 use crate::mvcc::PageId;
 use crate::node::counts;
+use crate::node::pressure;
 use crate::node::shard::Shard;
 use crate::node::shards::Shards;
 use crate::node::shared::watchers::Interest;
 use crate::node::txn::effort::{Attempts, Stop};
 use crate::node::txn::evaluate::{Evaluation, HEAD, Verdict};
 use crate::node::txn::job::{Evaluated, Halt, Job, Work};
-use crate::node::txn::program::FlatOp;
+use crate::node::txn::program::{FlatOp, ShardPlan};
+
+/// What a key takes, beside two copies of itself, while a range of them is deleted.
+const DELETE_BYTES: u64 = 400;
 
 pub(super) struct Evaluator<'a, E: Env> {
     shards: &'a Shards<E>,
     ids: &'a [ShardId],
     /// Whether the keys that the write may put are in the directories already.
     is_listed: bool,
+    /// Whether the last job had a permit.
+    is_heavy: bool,
     /// Of the shards that have lacked pages.
     attempts: BTreeMap<ShardId, Attempts>,
     missing: Vec<(ShardId, Vec<PageId>)>,
@@ -35,6 +41,7 @@ impl<'a, E: Env> Evaluator<'a, E> {
             shards,
             ids,
             is_listed,
+            is_heavy: false,
             attempts: BTreeMap::new(),
             missing: Vec::new(),
         }
@@ -43,6 +50,7 @@ impl<'a, E: Env> Evaluator<'a, E> {
     /// After [`Halt::Missing`], call [`Evaluator::load`] and try again.
     pub fn run(&mut self, job: &Job) -> Result<Vec<Evaluated>, Halt> {
         let (mut all, mut heavy) = (Vec::with_capacity(self.ids.len()), None);
+        self.is_heavy = job.terms.budget.needs_permit();
         let holders = Holders::of(self.shards, &job.work, self.is_listed);
         for id in self.ids {
             let mut fresh = Attempts::default();
@@ -67,6 +75,15 @@ impl<'a, E: Env> Evaluator<'a, E> {
 
     pub async fn load(&mut self) -> Result<(), Error> {
         let missing = std::mem::take(&mut self.missing);
+        if self.is_heavy {
+            let bytes = |(id, pages): &(ShardId, Vec<PageId>)| {
+                self.shards.own(*id).store.borrow().pages.bytes_of(pages)
+            };
+            let (context, bytes) = (&self.shards.context, missing.iter().map(bytes).sum::<u64>());
+            // Other cores may load as much.
+            let all = bytes * u64::from(context.cores.min(context.shards));
+            pressure::wait_for_room::<E>(context, all, Error::NoMemoryToRead).await?;
+        }
         let loads = missing
             .iter()
             .map(|(id, pages)| self.shards.own(*id).load(pages));
@@ -153,10 +170,16 @@ fn evaluate<E: Env>(
                 .filter(|op| concerns(owners, masks, op.0))
                 .collect();
             let evaluation = evaluation().deferring_values(terms.defers_values);
-            admit_deletes(shard, &own).and_then(|()| evaluation.plan(own.iter().copied()))
+            admit_deletes(shard, &own, terms.reserved)
+                .and_then(|()| evaluation.plan(own.iter().copied()))
         }
         Work::Values(pairs) => evaluation().values(pairs),
         Work::Revoke(lease) => evaluation().plan_revoke(*lease),
+        Work::RevokeMany(lease) => Ok(ShardPlan {
+            shard: shard.id,
+            revoked: store.index.attached_ids(*lease),
+            ..ShardPlan::default()
+        }),
     };
     let plan = match plan.and_then(|plan| shard.admit_plan(plan, terms.yields)) {
         Ok(plan) => {
@@ -170,15 +193,19 @@ fn evaluate<E: Env>(
     Ok(Evaluated { verdicts, plan })
 }
 
-/// Refuses deletes that could exhaust the memory, before their plan does.
-fn admit_deletes<E: Env>(shard: &Shard<E>, ops: &[(usize, &FlatOp)]) -> Result<(), Stop> {
+/// Stops large deletes before they are planned, unless their memory is `reserved`.
+fn admit_deletes<E: Env>(
+    shard: &Shard<E>,
+    ops: &[(usize, &FlatOp)],
+    reserved: u64,
+) -> Result<(), Stop> {
     let (context, index, mut keys) = (&shard.context, &shard.store.borrow().index, 0);
     let admit = |keys: u64| {
         // The other shards have about as many.
         let all = keys.saturating_sub(1) * u64::from(context.shards);
-        context
-            .index_memory
-            .admit_deletes(all, index.mean_key_bytes())
+        let bytes = all * (DELETE_BYTES + 2 * index.mean_key_bytes());
+        let fits = bytes <= reserved + reserved / 8 || context.memory.fits(4 * bytes);
+        fits.then_some(()).ok_or(Error::NoMemoryToDelete { bytes })
     };
     for (number, op) in ops {
         let FlatOp::Delete(delete) = op else { continue };

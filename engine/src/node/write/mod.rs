@@ -8,4 +8,5 @@ pub(crate) mod commit;
 mod evaluate;
 pub(crate) mod here;
 pub(crate) mod participant;
+pub(crate) mod revoked;
 pub(crate) mod steps;

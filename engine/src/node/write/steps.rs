@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::env::Env;
 use crate::error::{Error, check_response_size};
 use crate::ids::{ShardId, ShardMask};
+use crate::limits::PAGE_BYTES;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
 use crate::node::message::{Reply, Responder, RunTxn, Written};
@@ -62,7 +63,7 @@ impl Prepared {
             }
             plans => plans?,
         };
-        check_cost(plans.iter(), terms.budget)?;
+        check_cost(context, plans.iter(), terms.budget)?;
         let wanted = unread::choose(&plan.ops, &mut plans);
         if !wanted.is_empty() {
             let values = plans_of(
@@ -70,7 +71,7 @@ impl Prepared {
                 &job.work,
                 step(&job_of(Work::Values(wanted))).await?,
             )?;
-            check_cost(plans.iter().chain(&values), terms.budget)?;
+            check_cost(context, plans.iter().chain(&values), terms.budget)?;
             unread::fill(&mut plans, values);
         }
         Ok(Self { failed, plans })
@@ -158,6 +159,7 @@ pub(super) fn plans_of(
 }
 
 fn check_cost<'a>(
+    context: &CoreContext,
     plans: impl Iterator<Item = &'a ShardPlan>,
     budget: ReadCost,
 ) -> Result<(), Halt> {
@@ -165,6 +167,9 @@ fn check_cost<'a>(
     check_response_size(cost.bytes())?;
     match cost > budget {
         true => Err(Halt::Heavy(cost)),
+        false if cost.bytes() > PAGE_BYTES as u64 && cost.bytes() > context.memory.room() => {
+            Err(context.memory.refuse(Error::NoMemoryToRead).into())
+        }
         false => Ok(()),
     }
 }

@@ -15,6 +15,7 @@ use crate::env::memory::{MemoryDisk, OpKind};
 use crate::env::{Disk, OpenMode};
 use crate::error::Class;
 use crate::ids::{ClusterId, GroupId, LaneId, MemberId};
+use crate::wal::FrameReader;
 
 mod full_disk;
 
@@ -109,21 +110,15 @@ fn frames_are_durable_in_order_and_read_back() {
             places.push(place);
         }
         assert_eq!((lane.durable(), lane.next()), (Lsn(0), Lsn(301)));
-        for (index, place) in (1..).zip(&places) {
-            let read = lane.read(*place).await.unwrap();
-            assert_eq!(
-                read,
-                payload(index, index as usize * 3),
-                "frame {index} from memory"
-            );
-        }
         during(&lane, async {
-            let last = lane.read(places[299]).await.unwrap();
-            assert_eq!(last, payload(300, 900));
             lane.flush().await.unwrap();
             assert_eq!(lane.durable(), Lsn(300));
-            for (index, place) in (1..).zip(&places) {
-                let read = lane.read(*place).await.unwrap();
+            let all = FrameReader::new(disk.clone(), "wal")
+                .read(places.clone())
+                .await
+                .unwrap();
+            assert_eq!(all.len(), 300);
+            for (index, read) in (1..).zip(all) {
                 assert_eq!(read, payload(index, index as usize * 3), "frame {index}");
             }
         })
@@ -164,6 +159,7 @@ fn segments_rotate_and_are_recycled() {
     settle(&disk, &lane);
     assert_eq!((lane.stats().filled, lane.stats().ready), (3, 2));
     let mut last = FrameLocation {
+        seed: 0,
         lane: LANE,
         segment: 0,
         offset: 0,
@@ -185,12 +181,10 @@ fn segments_rotate_and_are_recycled() {
     }
     assert!(last.segment > 25, "{last:?}");
     assert!(lane.stats().recycled > 20, "{:?}", lane.stats());
-    assert_eq!(
-        disk.run(lane.read(first)).unwrap(),
-        Err(WalError::Released(1))
-    );
-    let read = disk.run(lane.read(last)).unwrap().unwrap();
-    assert_eq!(read, payload(199, 3000));
+    let reader = FrameReader::new(disk.clone(), "wal");
+    assert!(disk.run(reader.read(vec![first])).unwrap().is_err());
+    let read = disk.run(reader.read(vec![last])).unwrap().unwrap();
+    assert_eq!(read, [payload(199, 3000)]);
     let files = disk.contents().len();
     assert!(files <= 9, "{files} files");
 }
@@ -355,16 +349,14 @@ fn read_errors_report_location() {
         during(&lane, lane.flush()).await.unwrap();
         let path = "wal/lane-00003/00000000000000000001.seg";
         disk.flip_bit(path, u64::from(place.offset) + 2, 5);
-        let error = lane.read(place).await.unwrap_err();
+        let error = FrameReader::new(disk, "wal")
+            .read(vec![place])
+            .await
+            .unwrap_err();
         assert_eq!(
             error.to_string(),
             format!("{path}: offset 4096: the frame is damaged")
         );
-        let nowhere = FrameLocation {
-            offset: 6 * 4096,
-            ..place
-        };
-        assert_eq!(lane.read(nowhere).await.unwrap_err().class(), Class::Caller);
     });
 }
 
@@ -408,16 +400,5 @@ fn invalid_options_and_eras_are_rejected() {
         ));
         make(2, tail, small(8)).await.unwrap();
         assert!(disk.open("wal/lane-00003/x", OpenMode::READ).await.is_err());
-    });
-}
-
-#[test]
-fn reading_a_frame_whose_write_failed_returns_the_error() {
-    test(2, async |disk| {
-        let (lane, _) = open(&disk, small(16)).await.unwrap();
-        let (_, location) = lane.append(head(1), &[b"x"], None).unwrap();
-        disk.fail_next("wal/lane-00003/00000000000000000001.seg", OpKind::Write);
-        let error = lane.run().await.unwrap_err();
-        assert_eq!(lane.read(location).await, Err(error));
     });
 }

@@ -6,9 +6,11 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use engine::memory::{Charge, Ledger};
 use http::HeaderMap;
 use http2::poll_send;
 use http2::{Block, Code as H2Code, Config, Connection, Fields, Handler, Role};
@@ -28,6 +30,9 @@ const PIPE_BYTES: usize = 64 << 10;
 
 const READ_BYTES: usize = 16 << 10;
 
+/// A response takes so many times its size until it is sent as JSON.
+const JSON_TIMES: u64 = 4;
+
 /// gRPC metadata that clients may pass with the `Grpc-Metadata-` prefix.
 const METADATA: [&str; 4] = ["token", "authorization", "hasleader", "client-api-version"];
 
@@ -46,10 +51,29 @@ struct ResponseState {
     decoder: Decoder,
     messages: VecDeque<Bytes>,
     owed: usize,
+    memory: Arc<Ledger>,
+    /// For the last large message.
+    reserved: Option<Charge>,
     end: Option<Result<(), Status>>,
 }
 
 impl ResponseState {
+    /// Ends the call if the message that is arriving could not be translated.
+    fn reserve(&mut self) {
+        let bytes = JSON_TIMES * self.decoder.expected().unwrap_or(0) as u64;
+        if bytes > self.reserved.as_ref().map_or(0, Charge::bytes) {
+            self.reserved = None;
+            self.reserved = self.memory.try_reserve(bytes);
+            if self.reserved.is_none() {
+                let text = "the call was executed, but there is not enough memory for its response \
+                            in JSON: read it in parts, or use gRPC";
+                self.finish(Err(self
+                    .memory
+                    .refuse(Status::new(Code::ResourceExhausted, text))));
+            }
+        }
+    }
+
     fn finish(&mut self, result: Result<(), Status>) {
         self.end.get_or_insert(result);
     }
@@ -75,7 +99,7 @@ impl Handler for ResponseState {
         while !rest.is_empty() {
             match self.decoder.push(&mut rest) {
                 Ok(Some(message)) => self.messages.push_back(message),
-                Ok(None) => {}
+                Ok(None) => self.reserve(),
                 Err(status) => {
                     self.finish(Err(status));
                     break;
@@ -137,6 +161,8 @@ impl Call {
                 decoder: Decoder::new(usize::MAX),
                 messages: VecDeque::new(),
                 owed: 0,
+                memory: node.limits.memory.clone(),
+                reserved: None,
                 end: None,
             },
         })
@@ -198,6 +224,9 @@ impl Call {
                 self.serve = None;
             }
             if !self.poll_receive(cx) {
+                self.response
+                    .reserved
+                    .take_if(|_| self.response.decoder.at_boundary());
                 return Poll::Pending;
             }
         }

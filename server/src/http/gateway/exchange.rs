@@ -174,7 +174,13 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
     /// Charges `bytes` of an incomplete message to the core's budget. Returns true if it must be
     /// rejected.
     pub fn exceeds_budget(&mut self, bytes: usize) -> bool {
-        let (small, most) = (SMALL_BODY_BYTES, BODIES_BYTES_MAX);
+        let share = self
+            .node
+            .limits
+            .memory
+            .share()
+            .max(2 * self.node.limits.message_bytes_max);
+        let (small, most) = (SMALL_BODY_BYTES, BODIES_BYTES_MAX.min(share));
         self.kept.is_too_much(bytes, small, most)
     }
 

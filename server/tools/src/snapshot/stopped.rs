@@ -145,7 +145,7 @@ async fn start(disk: DirectDisk) -> Result<Rc<Core>, BootError> {
     let (outbox, mut inbox) = Mailboxes::new(1).remove(0).open();
     let outside = CoreEnv {
         disk,
-        shared: Shared::new(1, 0),
+        shared: Shared::new(1, 0, Default::default()),
         mail: Rc::new(outbox),
         peers: Rc::new(NoPeers),
         clock: Rc::new(StoppedClock),

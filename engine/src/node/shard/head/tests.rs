@@ -28,14 +28,14 @@ fn cut(values: &[usize]) -> Vec<usize> {
 fn parts_are_split_by_op_count() {
     assert_eq!(cut(&[]), [0usize; 0]);
     assert_eq!(cut(&[10]), [1]);
-    assert_eq!(cut(&[10; BATCH_OPS_MAX]), [BATCH_OPS_MAX]);
-    assert_eq!(cut(&[10; BATCH_OPS_MAX + 1]), [BATCH_OPS_MAX, 1]);
+    assert_eq!(cut(&[0; BATCH_OPS_MAX]), [BATCH_OPS_MAX]);
+    assert_eq!(cut(&[0; BATCH_OPS_MAX + 1]), [BATCH_OPS_MAX, 1]);
 }
 
 #[test]
 fn parts_are_split_by_batch_bytes() {
     let own = change_bytes(&change(0));
-    let half = BATCH_BYTES_MAX / 2 - own;
+    let half = PART_BYTES / 2 - own;
     assert_eq!(cut(&[half, half, half]), [2, 1]);
     assert_eq!(cut(&[half, half + 1, half]), [1, 1, 1]);
     assert_eq!(cut(&[half, half - 1, 0]), [2, 1]);
@@ -58,7 +58,7 @@ fn oversized_value_is_split_into_pieces() {
         head.part(5, 0, cut.parts, &[large.clone()], None);
         let (mut records, mut found) = (0, Vec::new());
         let mut put = LargePut::default();
-        while let Some(batch) = head.batches.pop_front() {
+        while let Some(Batch::Encoded(batch)) = head.batches.pop_front() {
             assert!(batch.len() <= BATCH_BYTES_MAX);
             let mut reader = BatchReader::new(batch.finish(1)).unwrap();
             while let Some(record) = reader.next_record().unwrap() {

@@ -90,7 +90,9 @@ impl<E: Env> Shard<E> {
             let mut writer = IndexWriter::begin(&self.disk, head, before).await?;
             let mut pacer = Pacer::new(&self.context);
             while writer.push_step(&mut saver, &self.store.borrow().index)? {
-                writer.write_out().await?;
+                writer
+                    .write_out_within(self.memory_share() as usize / 4)
+                    .await?;
                 let is_late = self.context.space.log_bytes() >= write.urgent_log_bytes;
                 pacer
                     .rest::<E>(is_late || self.upkeep.reclaimer.is_urgent(self))

@@ -12,10 +12,11 @@ use crate::env::Env;
 use crate::error::{Error, Limit};
 use crate::limits::{DUMPS_MAX, STEP_KEYS};
 use crate::mvcc::Key;
-use crate::mvcc::dump::{DumpBatch, DumpWalk};
+use crate::mvcc::dump::{DUMP_BYTES, DumpBatch, DumpWalk};
 use crate::mvcc::pages::Scan;
 use crate::node::message::{GatherDump, OpenDump};
 use crate::node::pacer::Pacer;
+use crate::node::pressure;
 use crate::node::shard::Shard;
 
 impl<E: Env> Shard<E> {
@@ -54,6 +55,8 @@ impl<E: Env> Shard<E> {
         let mut walk = DumpWalk::new(gather.at, gather.compacted);
         let (mut after, mut pacer) = (None::<Key>, Pacer::new(&self.context));
         loop {
+            let refusal = Error::NoMemoryFor("a snapshot");
+            pressure::wait_for_room::<E>(&self.context, 4 * DUMP_BYTES as u64, refusal).await?;
             let open = self.dump_walk(gather.id)?;
             after = walk.gather(&self.store.borrow().index, after.as_deref(), STEP_KEYS);
             if after.is_none() {
@@ -86,7 +89,7 @@ impl<E: Env> Shard<E> {
             let batch = walk.step(&self.store.borrow().index, values, &mut fetch, &mut missing)?;
             match batch {
                 Some(batch) => return Ok(batch),
-                None => scan.load(&pages, &missing).await?,
+                None => scan.load_around(&pages, &missing).await?,
             }
         }
     }

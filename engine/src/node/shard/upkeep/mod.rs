@@ -14,9 +14,13 @@ use std::rc::Rc;
 
 use crate::env::Env;
 use crate::error::{Class, Error};
-use crate::mvcc::pages::PageError;
+use crate::ids::CoreId;
+use crate::mvcc::pages::{PageError, warm};
+use crate::node::message::{Message, NodeEvent};
+use crate::node::pacer::Pacer;
+use crate::node::pressure;
 use crate::node::shard::Shard;
-use crate::node::shared::index_memory::charged_bytes;
+use crate::node::shared::index_memory::IndexSize;
 use crate::node::space::Sizes;
 use crate::node::task::yield_now;
 
@@ -30,20 +34,38 @@ impl<E: Env> Shard<E> {
     /// Wakes the background task if enough is staged to seal. Called after staging.
     pub(crate) fn note_staged(&self) {
         let staged = self.store.borrow().index.staged_memory_bytes();
-        if staged > self.upkeep.seal_bytes.get() {
+        if staged > self.seal_bytes() {
             self.upkeep.wake();
         }
         self.account();
+        pressure::relieve(&self.context);
+    }
+
+    /// Sealing starts well before writes have to wait.
+    fn seal_bytes(&self) -> u64 {
+        self.upkeep.seal_bytes.get().min(self.memory_share() / 4)
+    }
+
+    /// This shard's part of what a queue may hold now.
+    pub(crate) fn memory_share(&self) -> u64 {
+        self.context.memory.spare_share() as u64 / u64::from(self.context.shards)
+    }
+
+    /// Gives back what this shard holds beyond its share.
+    pub(crate) fn free_memory(&self) {
+        self.store.borrow().pages.shrink_cache();
+        self.group().inspect(|group| group.shrink_cache());
+        let staged = self.store.borrow().index.staged_memory_bytes();
+        if staged > self.seal_bytes() || self.upkeep.entries_wait.get() {
+            self.upkeep.wake();
+        }
     }
 
     /// Retries what ran out of space. Also wakes a shard under backpressure: its staged data may
-    /// have settled, and nothing else signals that. Fits the cache beside the indexes.
+    /// have settled, and nothing else signals that.
     pub(crate) fn retry_upkeep(&self) {
         let upkeep = &self.upkeep;
-        self.store
-            .borrow()
-            .pages
-            .poll_cache(self.context.index_memory.cache_percent());
+
         if upkeep.shortage.is_noticed() || upkeep.has_backpressure() {
             upkeep.wake();
         }
@@ -57,7 +79,7 @@ impl<E: Env> Shard<E> {
         let store = self.store.borrow();
         let pages = store.pages.stats();
         let index = store.index.stats();
-        self.update_backpressure(index.staged_bytes);
+        self.update_backpressure();
         // Count staged values and the index as pending writes, and never report zero.
         let extra_bytes = if self.id.0 == 0 { EMPTY_BYTES } else { 0 };
         let index_bytes = index.stored_bytes + extra_bytes;
@@ -67,13 +89,22 @@ impl<E: Env> Shard<E> {
             live: index.quota_bytes + extra_bytes,
             unwritten: index.staged_bytes.min(SEALED_SOON_BYTES) + index_bytes,
             obsolete: pages.retired_bytes,
+            garbage: pages.garbage_bytes,
         };
         let before = self.upkeep.sizes.replace(size);
         self.context.space.publish(self.context.core, before, size);
-        let memory = charged_bytes(&store.index);
-        self.context
+        let size = IndexSize {
+            bytes: store.index.memory_bytes(),
+            spare_bytes: store.index.spare_bytes(),
+        };
+        if self
+            .context
             .index_memory
-            .publish(self.upkeep.index_memory.replace(memory), memory);
+            .publish(self.upkeep.index_size.replace(size), size)
+        {
+            self.context
+                .send(CoreId(0), Message::Node(NodeEvent::MemoryFull));
+        }
     }
 
     /// Background task that seals on demand. Returns if the disk fails.
@@ -89,6 +120,19 @@ impl<E: Env> Shard<E> {
                 self.upkeep.wanted.notified().await;
             }
         }
+    }
+
+    /// Task that fills the cache after a start.
+    pub async fn warm(self: Rc<Self>) {
+        let (pages, mut pacer) = (self.store.borrow().pages.clone(), Pacer::new(&self.context));
+        // The log and the election need the disk first.
+        while !self.context.status.is_ready() {
+            E::sleep(self.context.timing.heartbeat()).await;
+            if self.context.stopped().is_some() {
+                return;
+            }
+        }
+        warm(&pages, async || pacer.rest::<E>(false).await).await;
     }
 
     /// Stops the node after a fatal disk error.
@@ -107,7 +151,7 @@ impl<E: Env> Shard<E> {
             &self.upkeep.shortage,
         );
         // Writes wait until a shortage ends or counts as a full disk, however little is staged.
-        if staged > self.upkeep.seal_bytes.get() || shortage.is_undecided() {
+        if staged > self.seal_bytes() || shortage.is_undecided() {
             worked |= match self.seal_some(self.context.order.settled()).await {
                 Err(error) if error.class() != Class::Fatal => {
                     self.record_space_check(false);

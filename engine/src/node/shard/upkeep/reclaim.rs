@@ -118,7 +118,7 @@ impl Reclaimer {
         let is_short = space.is_near_quota()
             || space.reserve_shortfall() > 0
             || space.is_full()
-            || shard.context.index_memory.is_full();
+            || shard.context.index_memory.has_reached(80);
         is_awaited || is_short || self.is_late.get()
     }
 

@@ -99,7 +99,7 @@ impl<E: Env> Shard<E> {
             store: &self.store,
             upto,
             taken: Vec::new(),
-            left: SEAL_STEP_BYTES,
+            left: SEAL_STEP_BYTES.min(self.memory_share() as usize),
         };
         let began_ns = self.context.clock.now_ns();
         let slots = pages

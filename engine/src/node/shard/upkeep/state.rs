@@ -15,6 +15,7 @@ use crate::mvcc::pages::Scan;
 use crate::node::connection::ConnectionId;
 use crate::node::message::Values;
 use crate::node::shard::upkeep::reclaim::Reclaimer;
+use crate::node::shared::index_memory::IndexSize;
 use crate::node::space::Sizes;
 use crate::node::space::shortage::SpaceShortage;
 use crate::wal::Lsn;
@@ -27,7 +28,7 @@ pub(crate) type Dumps = RefCell<BTreeMap<u64, (Option<ConnectionId>, Rc<Mutex<(D
 pub struct Upkeep {
     /// As last published.
     pub(super) sizes: Cell<Sizes>,
-    pub(super) index_memory: Cell<u64>,
+    pub(super) index_size: Cell<IndexSize>,
     /// Entries applied since the last checkpoint, the epoch then, and the last revision in each.
     logged: RefCell<VecDeque<(LogId, u64, Option<i64>)>>,
     /// The newest entry that a checkpoint may cover.

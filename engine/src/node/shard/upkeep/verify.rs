@@ -16,6 +16,7 @@ use crate::mvcc::{PageId, Value, Version, hash};
 use crate::node::counts;
 use crate::node::message::{Digest, DigestShard, ScrubShard};
 use crate::node::pacer::Pacer;
+use crate::node::pressure;
 use crate::node::shard::Shard;
 
 /// Bytes per second of a paced digest.
@@ -64,6 +65,8 @@ impl<E: Env> Shard<E> {
         let (mut versions, pacer) = (ByPage::default(), &mut Pacer::new(&self.context));
         while versions.gather(&self.store.borrow().index, STEP_KEYS, wants) {
             self.rest(pacer, PAGE_BYTES, rate).await?;
+            let refusal = Error::NoMemoryFor("a hash");
+            pressure::wait_for_room::<E>(&self.context, PAGE_RUN_BYTES as u64, refusal).await?;
         }
         let (pages, mut scan) = (self.store.borrow().pages.clone(), Scan::default());
         let (mut keys, mut history, mut bytes, mut scratch) = (0_u64, 0_u64, 0, Vec::new());

@@ -146,7 +146,7 @@ async fn write_checkpoint<D: Disk>(
     let mut parts = Vec::new();
     for shard in (0..superblock.shards).map(ShardId) {
         let options = PageOptions::new(shard, superblock.identity());
-        let (index, pages) = stored_index::load(disk, options, old, async || {}).await?;
+        let (index, pages) = stored_index::load(disk, options, old, async || Ok(())).await?;
         parts.push(Part::new(index, pages));
     }
     check_space(disk, old, &replayed).await?;

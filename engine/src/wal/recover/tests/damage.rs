@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::*;
 use crate::format::sector;
-use crate::wal::batch::head_offset;
 
 /// Flips one bit in every `step`th byte of `file` from `from` on, one at a time. Returns how many
 /// flips recovery reported. The others must not change the recovered frames.
@@ -43,7 +42,7 @@ fn bit_flip_in_any_frame_is_reported() {
         for frame in &frames {
             let place = frame.place;
             let path = path(place.segment);
-            let start = head_offset(place).unwrap();
+            let start = head_offset(place.offset);
             let last = sector::offset_of(4096 + frame.payload.len() - 1 + 64) as u64;
             let last = start + last - sector::offset_of(4096) as u64;
             for byte in [start, start + 24, u64::from(place.offset), last] {
@@ -83,7 +82,7 @@ fn bit_flip_near_tail_is_reported_or_harmless() {
             .frames
             .iter()
             .find(|frame| frame.place.segment == last);
-        let from = head_offset(first.unwrap().place).unwrap();
+        let from = head_offset(first.unwrap().place.offset);
         let named = flipped(&disk, &path(last), from, 3, &whole);
         assert!(named > 1000, "{named} of many");
     }
@@ -262,4 +261,8 @@ fn crash_during_spare_removal_is_recoverable() {
         assert_eq!(frames, Ok(whole), "seed {seed}");
     }
     assert!(cut_short > 50, "only {cut_short} crashes met the opening");
+}
+
+fn head_offset(payload: u32) -> u64 {
+    sector::offset_of(sector::data_before(payload as usize) - 64) as u64
 }

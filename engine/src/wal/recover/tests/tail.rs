@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::wal::FrameReader;
 
 #[test]
 fn empty_directory_recovers_nothing() {
@@ -26,17 +27,19 @@ fn empty_directory_recovers_nothing() {
 #[test]
 fn appended_frames_are_recovered_with_locations() {
     test(1, async |disk| {
-        let lane = era(&disk, 1, 40).await;
+        era(&disk, 1, 40).await;
         let image = found(&disk).await.unwrap();
         assert_eq!(indexes(&image), (1..=40).collect::<Vec<_>>());
         assert!(image.tail.segments.len() > 2);
         for (lsn, frame) in (1..).zip(&image.frames) {
             assert_eq!((frame.lsn, frame.era, frame.head), (Lsn(lsn), 1, head(lsn)));
-            assert_eq!(lane.read(frame.place).await.unwrap(), frame.payload);
         }
         let (next, _) = open(&disk, small(8)).await.unwrap();
         for frame in &image.frames {
-            assert_eq!(next.read(frame.place).await.unwrap(), frame.payload);
+            let read = FrameReader::new(disk.clone(), "wal")
+                .read(vec![frame.place])
+                .await;
+            assert_eq!(read.unwrap()[0], frame.payload);
         }
         assert_eq!((next.next(), next.durable()), (Lsn(42), Lsn(41)));
         assert!(next.bytes_since(Lsn(1)) > 40 * 1600);

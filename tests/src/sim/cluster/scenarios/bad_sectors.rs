@@ -15,8 +15,9 @@ fn spoil(member: &Member, offset: usize) {
     assert!(member.disk.borrow().make_unreadable(FILE, offset));
 }
 
+/// Without a cache, whose warming would find the damage first.
 fn unscrubbed(nodes: u64) -> Cluster {
-    scripted(nodes, 0, |_| ())
+    scripted(nodes, 0, |it| it.page_cache_bytes = 0)
 }
 
 impl Cluster {
@@ -67,6 +68,15 @@ fn a_member_starts_and_its_readers_report_damage() {
         assert!(matches!(read, Err(Error::Damaged(_))), "{reader}: {read:?}");
         cluster.assert_repaired(hit);
     }
+}
+
+#[test]
+fn warming_the_cache_finds_damage_before_any_client() {
+    let cluster = scripted(3, 0, |it| it.page_cache_bytes = 64 << 20);
+    let [_, hit, _] = cluster.with_page();
+    spoil(hit, 0);
+    cluster.restart(hit);
+    cluster.assert_repaired(hit);
 }
 
 #[test]

@@ -127,3 +127,30 @@ fn log_is_retained_while_receiver_catches_up() {
         assert_eq!(cluster.summary.borrow().replaced, 1);
     });
 }
+
+#[test]
+fn copy_without_progress_gives_way_to_the_log_of_a_new_leader() {
+    scenario(3, |cluster| {
+        let [leader, behind, third] = cluster.started();
+        cluster.withhold(&[(behind, 1)]);
+        cluster.put_and_purge(leader);
+        // The source still answers that each part is on its way.
+        cluster.drop_if(|_, it| matches!(it, PeerMessage::CheckpointPart { .. }));
+        let is_copying = || {
+            cluster.net.serving(behind.id).unwrap()[0]
+                .context()
+                .counts
+                .is_installing
+                .get()
+        };
+        cluster.wait(5);
+        assert!(is_copying());
+        let moved = cluster.drive("the transfer", cluster.transfer(leader, third));
+        moved.unwrap().unwrap();
+        cluster.wait(10);
+        assert!(!is_copying(), "it waits for the former leader");
+        cluster.net.drops.take();
+        cluster.crash(leader, true);
+        assert!(cluster.put(1).is_some(), "{}", cluster.describe());
+    });
+}

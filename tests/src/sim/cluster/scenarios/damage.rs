@@ -30,6 +30,11 @@ impl Cluster {
     }
 }
 
+/// Only the script's own reads load pages.
+fn uncached(script: impl Fn(&Cluster)) {
+    (0..4).for_each(|seed| run_script(3, seed, |it| it.page_cache_bytes = 0, &script));
+}
+
 /// Changes the member's page file, and returns its path.
 fn alter(member: &Member, change: impl Fn(&mut [u8])) -> String {
     let disk = member.disk.borrow();
@@ -72,7 +77,7 @@ fn the_scrubber_finds_damage_to_a_cached_page() {
 
 #[test]
 fn two_damaged_members_are_repaired_when_the_third_returns() {
-    scenario(3, |cluster| {
+    uncached(|cluster| {
         let [sound, one, other] = cluster.with_page();
         for member in [one, other] {
             alter(member, |page| page[200] ^= 1);
@@ -92,7 +97,7 @@ fn two_damaged_members_are_repaired_when_the_third_returns() {
 
 #[test]
 fn a_value_that_the_peers_disagree_on_is_not_taken() {
-    scenario(3, |cluster| {
+    uncached(|cluster| {
         let [_, diverged, damaged] = cluster.with_page();
         alter(diverged, |page| forge(page, 200));
         alter(damaged, |page| page[200] ^= 1);
@@ -117,7 +122,7 @@ fn a_repair_survives_a_power_cut_at_any_step() {
         run_script(
             3,
             step,
-            |_| (),
+            |it| it.page_cache_bytes = 0,
             |cluster| {
                 let [_, hit, _] = cluster.with_page();
                 let path = alter(hit, |page| page[200] ^= 1);

@@ -1,0 +1,69 @@
+//! Tests of the order in which memory is given up.
+
+use super::*;
+
+pub const MIB: u64 = 1 << 20;
+
+/// A heap that holds 8 MiB more than is allocated.
+impl Heap for Arc<AtomicU64> {
+    fn allocated(&self) -> u64 {
+        self.load(Relaxed)
+    }
+
+    fn resident(&self) -> u64 {
+        self.allocated() + 8 * MIB
+    }
+
+    fn release(&self) {}
+}
+
+/// A ledger of 256 MiB, and its allocated bytes.
+pub fn small() -> (Arc<Ledger>, Arc<AtomicU64>) {
+    let allocated = Arc::<AtomicU64>::default();
+    let ledger = Ledger::new(Some(Box::new(allocated.clone())));
+    ledger.set_limit(256 * MIB, 64 * MIB);
+    ledger.measure();
+    (ledger.into(), allocated)
+}
+
+#[test]
+fn cache_gives_way_to_large_work() {
+    let (ledger, allocated) = small();
+    let cache = ledger.charge(Purpose::Cache, 64 * MIB);
+    allocated.store(94 * MIB, Relaxed);
+    assert_eq!(ledger.used(), 102 * MIB);
+    assert_eq!(ledger.cache_bytes_max(), 64 * MIB);
+    assert!(ledger.try_reserve(130 * MIB).is_none());
+    let _wanted = ledger.charge(Purpose::Wanted, 130 * MIB);
+    assert!(ledger.is_scarce());
+    cache.set(ledger.cache_bytes_max());
+    allocated.store(30 * MIB + cache.bytes(), Relaxed);
+    assert!(ledger.try_reserve(130 * MIB).is_some());
+}
+
+#[test]
+fn reserved_bytes_count_once() {
+    let (ledger, allocated) = small();
+    let reserved = ledger.try_reserve(150 * MIB).expect("it fits");
+    assert!(ledger.try_reserve(150 * MIB).is_none() && !ledger.fits(u64::MAX));
+    let free = ledger.free();
+    allocated.store(100 * MIB, Relaxed);
+    reserved.spend(100 * MIB);
+    assert_eq!(ledger.free(), free);
+    reserved.spend(100 * MIB);
+    drop(reserved);
+    assert_eq!(ledger.balance(Purpose::Reserved), 0);
+}
+
+#[test]
+fn many_full_queues_leave_room() {
+    let (ledger, allocated) = small();
+    let mut queues = [0; 64];
+    for turn in 0..64_000 {
+        if queues[turn % 64] < ledger.share() {
+            queues[turn % 64] += 1 << 16;
+            allocated.fetch_add(1 << 16, Relaxed);
+        }
+    }
+    assert!(ledger.fits(MIB) && queues[0] > 3 << 20);
+}

@@ -1,0 +1,74 @@
+//! Fills a cache that has room by extents: all pages that begin in one MiB of a file, in one read.
+//! Disks ration reads more than bytes, and with direct I/O no kernel reads ahead.
+
+use std::collections::BTreeSet;
+
+use super::read::Reader;
+use super::{Access, Inner, Pages};
+use crate::env::Disk;
+use crate::limits::{BLOCK_BYTES, PAGE_BYTES};
+use crate::mvcc::version::PageId;
+
+const EXTENT_BYTES: usize = 1 << 20;
+const EXTENT_BLOCKS: u32 = (EXTENT_BYTES / BLOCK_BYTES) as u32;
+
+/// The number of a file, and of an extent in it.
+type Extent = (u32, u32);
+
+/// Loads the newest files while they fit. Calls `pause` after each read.
+pub async fn warm<D: Disk>(pages: &Pages<D>, mut pause: impl AsyncFnMut()) {
+    for file in pages.files().iter().rev().filter(|file| file.live > 0) {
+        for number in 0..file.blocks.div_ceil(EXTENT_BLOCKS) {
+            if !Warmer(&pages.inner).load((file.number, number)).await {
+                return;
+            }
+            pause().await;
+        }
+    }
+}
+
+pub(super) struct Warmer<'a, D: Disk>(pub &'a Inner<D>);
+
+impl<D: Disk> Warmer<'_, D> {
+    /// Loads the extents of those `pages` that are not cached, while they fit.
+    pub async fn load_around(&self, pages: &[PageId]) {
+        let lacking = pages.iter().filter(|id| self.lacks(**id));
+        for extent in BTreeSet::from_iter(lacking.map(|id| (id.file, id.block / EXTENT_BLOCKS))) {
+            if !self.load(extent).await {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether there was room. A damaged page is noted for repair, and left out.
+    async fn load(&self, (file, number): Extent) -> bool {
+        // Readers that come at once find what the first has loaded.
+        let _turn = self.0.warming.lock().await;
+        if self.0.cache.borrow().room() < EXTENT_BYTES + PAGE_BYTES {
+            return false;
+        }
+        let is_wanted = |id: &PageId| {
+            let files = self.0.files.borrow();
+            files.get(&file).is_some_and(|it| it.starts.has(id.block)) && self.lacks(*id)
+        };
+        let blocks = number * EXTENT_BLOCKS..(number + 1) * EXTENT_BLOCKS;
+        let ids = Vec::from_iter(blocks.map(|block| PageId { file, block }).filter(is_wanted));
+        if ids.is_empty() {
+            return true;
+        }
+        self.0.reads.update(|reads| reads + ids.len() as u64);
+        for (id, page) in Reader(self.0).read_run(&ids).await {
+            if let (Ok(page), true) = (page, self.0.files.borrow().contains_key(&file)) {
+                self.0
+                    .cache
+                    .borrow_mut()
+                    .insert(id, page.detached(), Access::Once);
+            }
+        }
+        true
+    }
+
+    fn lacks(&self, id: PageId) -> bool {
+        self.0.cache.borrow().peek(id).is_none()
+    }
+}

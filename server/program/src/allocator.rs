@@ -1,0 +1,105 @@
+//! mimalloc, with a count of the bytes that are allocated. An executor counts in a credit of its
+//! own, so that requests write to no shared cache line.
+
+use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
+use std::sync::atomic::AtomicIsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use mimalloc::MiMalloc;
+
+/// How far a thread's count may be from what it has reported.
+const CREDIT_BYTES: isize = 128 << 10;
+/// The balance of a thread that reports everything at once, since it may end at any time.
+const NO_CREDIT: isize = isize::MIN / 2;
+
+#[repr(align(128))]
+struct Total(AtomicIsize);
+
+static TOTAL: Total = Total(AtomicIsize::new(0));
+
+thread_local! {
+    static BALANCE: Cell<isize> = const { Cell::new(NO_CREDIT) };
+}
+
+/// Gives this thread a credit. It must live as long as the process.
+pub fn open_credit() {
+    if BALANCE.get() == NO_CREDIT {
+        BALANCE.set(0);
+    }
+}
+
+/// Bytes that are allocated and not freed; 0 unless [`Counting`] is the global allocator.
+pub fn allocated() -> u64 {
+    TOTAL.0.load(Relaxed).max(0).unsigned_abs() as u64
+}
+
+#[inline]
+fn count(bytes: isize) {
+    let balance = BALANCE.get().wrapping_add(bytes);
+    match (-CREDIT_BYTES..CREDIT_BYTES).contains(&balance) {
+        true => BALANCE.set(balance),
+        false => report(bytes),
+    }
+}
+
+#[cold]
+fn report(bytes: isize) {
+    let owed = match BALANCE.get() {
+        NO_CREDIT => 0,
+        _ => BALANCE.replace(0),
+    };
+    TOTAL.0.fetch_add(owed.wrapping_add(bytes), Relaxed);
+}
+
+/// An allocation that fails counts too, but ends the process.
+pub struct Counting;
+
+// SAFETY: every call goes to mimalloc unchanged, and counting neither allocates nor panics.
+unsafe impl GlobalAlloc for Counting {
+    // SAFETY: as in the trait.
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        count(layout.size() as isize);
+        // SAFETY: the caller's duties are the same.
+        unsafe { MiMalloc.alloc(layout) }
+    }
+
+    // SAFETY: as in the trait.
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        count(layout.size() as isize);
+        // SAFETY: the caller's duties are the same.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    // SAFETY: as in the trait.
+    unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
+        count(-(layout.size() as isize));
+        // SAFETY: the caller's duties are the same.
+        unsafe { MiMalloc.dealloc(start, layout) }
+    }
+
+    // SAFETY: as in the trait.
+    unsafe fn realloc(&self, start: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        count(size as isize - layout.size() as isize);
+        // SAFETY: the caller's duties are the same.
+        unsafe { MiMalloc.realloc(start, layout, size) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn total_lags_by_at_most_the_credit() {
+        count(1000);
+        assert_eq!(allocated(), 1000);
+        open_credit();
+        count(1000);
+        assert_eq!(allocated(), 1000);
+        count(CREDIT_BYTES);
+        assert_eq!(allocated(), 2000 + CREDIT_BYTES as u64);
+        count(-2000 - CREDIT_BYTES);
+        assert_eq!(allocated(), 0);
+    }
+}

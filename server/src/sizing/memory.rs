@@ -1,0 +1,110 @@
+//! Determines the usable memory from physical RAM and cgroup limits.
+
+use std::fs;
+use std::path::Path;
+
+const GROUPS: &str = "/sys/fs/cgroup";
+
+pub fn usable() -> u64 {
+    try_usable().unwrap_or_else(machine)
+}
+
+/// `None` if the cgroups cannot be read, as when descriptors have run out.
+pub fn try_usable() -> Option<u64> {
+    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    Some(machine().min(limit(&groups, Path::new(GROUPS))))
+}
+
+fn machine() -> u64 {
+    let info = rustix::system::sysinfo();
+    info.totalram.saturating_mul(u64::from(info.mem_unit))
+}
+
+/// The lowest limit among the cgroups in `/proc/self/cgroup` and their ancestors, or `u64::MAX`. In
+/// a container the listed path is often the host's and does not exist; the mounted root then holds
+/// the container's limit.
+fn limit(groups: &str, root: &Path) -> u64 {
+    let lowest = groups.lines().filter_map(|line| {
+        let mut fields = line.splitn(3, ':').skip(1);
+        let (controllers, path) = (fields.next()?, fields.next()?);
+        // The unified hierarchy has no list of controllers.
+        let (mount, files) = match controllers {
+            // Above `memory.high` the kernel throttles the process almost to a halt.
+            "" => (root.to_path_buf(), &["memory.max", "memory.high"][..]),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                (root.join("memory"), &["memory.limit_in_bytes"][..])
+            }
+            _ => return None,
+        };
+        let group = mount.join(path.trim_start_matches('/'));
+        let above = group.ancestors().take_while(|dir| dir.starts_with(&mount));
+        let limits = above.flat_map(|dir| files.iter().map(|file| dir.join(file)));
+        limits.filter_map(|file| number(&file)).min()
+    });
+    lowest.min().unwrap_or(u64::MAX)
+}
+
+/// Reads a number from a file. `None` if the file contains `max` or does not exist.
+fn number(file: &Path) -> Option<u64> {
+    fs::read_to_string(file).ok()?.trim().parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use super::*;
+
+    fn made(files: &[(&str, &str)]) -> tempfile::TempDir {
+        let root = tempfile::tempdir().unwrap();
+        for (path, text) in files {
+            let path = root.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        root
+    }
+
+    #[test]
+    fn lowest_cgroup_limit_applies() {
+        let root = made(&[
+            ("system.slice/memory.max", "4000\n"),
+            ("system.slice/stoa.service/memory.max", "max\n"),
+            ("memory/a/memory.limit_in_bytes", "9223372036854771712\n"),
+            ("memory/memory.limit_in_bytes", "5000\n"),
+        ]);
+        let of = |groups: &str| limit(groups, root.path());
+        assert_eq!(of("0::/system.slice/stoa.service\n"), 4000);
+        assert_eq!(of("4:cpu:/x\n3:memory:/a\n"), 5000);
+        assert_eq!(of("3:memory,cpu:/a\n0::/system.slice/stoa.service\n"), 4000);
+        assert_eq!(of("0::/other.slice\n"), u64::MAX);
+        assert_eq!(of("nonsense"), u64::MAX);
+    }
+
+    #[test]
+    fn memory_high_is_a_limit() {
+        let root = made(&[
+            ("a/memory.high", "2000\n"),
+            ("a/b/memory.max", "3000\n"),
+            ("a/b/memory.high", "max\n"),
+        ]);
+        assert_eq!(limit("0::/a/b\n", root.path()), 2000);
+    }
+
+    #[test]
+    fn parent_limit_applies_without_controller() {
+        let root = made(&[("a/memory.max", "2000\n"), ("a/b/cgroup.procs", "")]);
+        assert_eq!(limit("0::/a/b\n", root.path()), 2000);
+    }
+
+    #[test]
+    fn container_limit_is_read_at_cgroup_root() {
+        let root = made(&[("memory.max", "3000\n")]);
+        assert_eq!(limit("0::/docker/abc\n", root.path()), 3000);
+    }
+
+    #[test]
+    fn usable_memory_is_nonzero() {
+        assert!(usable() > 1 << 20);
+    }
+}

@@ -1,0 +1,128 @@
+//! What strikes the cluster in a round of the campaign. Each event removes the keys that it adds,
+//! or uses the same ones every time.
+
+use std::fs::File;
+
+use testkit::client::Client;
+use testkit::node;
+use testkit::random::Random;
+use tests::snapshots::{restore_command, said};
+
+use super::writer::{Writer, assert_kept};
+use crate::memory_limit::cluster::{At, CORES, Cluster, SHARDS};
+use crate::memory_limit::keys::{Keys, LARGE, WIDE};
+use crate::memory_limit::streams::save_snapshot;
+use crate::memory_limit::{SMALL_MIB, steps};
+
+#[derive(Clone, Copy, Debug)]
+pub enum Event {
+    LeaderRestart,
+    CatchUpByLog,
+    CatchUpByCheckpoint,
+    LargeLease,
+    LongHistory,
+    FullIndex,
+    Restore,
+}
+
+impl Event {
+    pub const ALL: [Self; 7] = [
+        Self::LeaderRestart,
+        Self::CatchUpByLog,
+        Self::CatchUpByCheckpoint,
+        Self::LargeLease,
+        Self::LongHistory,
+        Self::FullIndex,
+        Self::Restore,
+    ];
+
+    pub const QUICK: [Self; 4] = [
+        Self::LeaderRestart,
+        Self::CatchUpByCheckpoint,
+        Self::LargeLease,
+        Self::Restore,
+    ];
+
+    pub async fn strike(self, cluster: &mut Cluster, writer: &Writer, random: &mut Random) {
+        let chosen = random.index(cluster.members.len());
+        match self {
+            Self::LeaderRestart => {
+                steps::write(cluster, LARGE, 0..LARGE.count_in(random.between(1, 24))).await;
+                let leader = cluster.leader().await;
+                cluster.restart(leader);
+            }
+            Self::CatchUpByLog => {
+                cluster.kill(chosen);
+                steps::write(cluster, LARGE, 0..LARGE.count_in(random.between(1, 4))).await;
+                catch_up_under_writes(cluster, chosen).await;
+            }
+            Self::CatchUpByCheckpoint => {
+                cluster.kill(chosen);
+                steps::outrun(cluster, chosen).await;
+                catch_up_under_writes(cluster, chosen).await;
+            }
+            Self::LargeLease => {
+                let keys = Keys {
+                    shared_bytes: random.pick(&[0, 980]),
+                    ..Keys::new(b'l', 1000, 1)
+                };
+                let keys = steps::leased(cluster, keys, random.between(1, 1 << 60) as i64).await;
+                steps::write(cluster, keys, 0..random.between(10_000, 30_000)).await;
+                steps::revoke(cluster, keys).await;
+            }
+            Self::LongHistory => {
+                for _ in 0..random.between(100, 300) {
+                    steps::write(cluster, Keys::new(b'h', 60, 200), 0..200).await;
+                }
+            }
+            Self::FullIndex => {
+                let keys = steps::fill(cluster, WIDE).await;
+                // A member that has fallen behind serves only once it has caught up.
+                let has_all = steps::count(cluster, At::Member(chosen), WIDE).await >= keys;
+                if random.one_in(2) && has_all {
+                    cluster.restart(chosen);
+                }
+                // The refused batch may have been written by an attempt that timed out.
+                steps::free(cluster, WIDE, 0..keys + 1000).await;
+            }
+            Self::Restore => restore(cluster, writer, chosen).await,
+        }
+    }
+}
+
+async fn catch_up_under_writes(cluster: &mut Cluster, at: usize) {
+    cluster.restart(at);
+    steps::write(cluster, LARGE, 0..LARGE.count_in(8)).await;
+    steps::until_caught_up(cluster, at).await;
+}
+
+/// Restores a member's snapshot into a small member beside the cluster.
+async fn restore(cluster: &Cluster, writer: &Writer, from: usize) {
+    let acknowledged = writer.acknowledged();
+    steps::until_caught_up(cluster, from).await;
+    let copy = Cluster::prepare(&[SMALL_MIB], SHARDS, &[CORES]);
+    let file = copy.targets[0].home().join("snapshot.db");
+    let wait = cluster.wait_for("room for a snapshot");
+    loop {
+        let save = async |it: &Client| save_snapshot(it, File::create(&file).unwrap()).await;
+        if cluster
+            .call(At::Member(from), "a snapshot", save)
+            .await
+            .is_ok()
+        {
+            break;
+        }
+        wait.pause().await;
+    }
+    let (program, shards) = (node::stoa().unwrap(), format!("--shards={SHARDS}"));
+    said(restore_command(
+        &copy.targets[0],
+        &program,
+        &file,
+        &[shards.as_str()],
+    ))
+    .unwrap();
+    let copy = copy.started();
+    assert_kept(&copy, &acknowledged).await;
+    steps::write(&copy, LARGE, 0..1).await;
+}
