@@ -112,6 +112,19 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is full."
 
+      - alert: StoaIndexNearlyFull
+        expr: stoa_index_bytes{job="stoa"} / (stoa_index_limit_bytes{job="stoa"} > 0) > 0.8
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The index of {{ $labels.instance }} uses over 80% of its memory limit."
+
+      - alert: StoaMemoryFull
+        expr: stoa_memory_full{job="stoa"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The memory of {{ $labels.instance }} is full."
+
       - alert: StoaCorruptAlarm
         expr: etcd_debugging_server_alarms{job="stoa", alarm_type="CORRUPT"} == 1
         labels: {severity: critical}

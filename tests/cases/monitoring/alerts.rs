@@ -4,7 +4,8 @@ use std::os::unix::fs::FileExt;
 use std::process::Command;
 
 use serde_json::Value;
-use testkit::client::{pb, run};
+use testkit::cgroup::Cgroup;
+use testkit::client::{pair, pb, put_op, run, txn};
 use testkit::page::samples;
 use testkit::process::{Process, done, free_port};
 use testkit::target::{Kind, Target, disk_dir};
@@ -215,9 +216,36 @@ fn alerts_follow_a_disk_that_fills() {
 
 #[test]
 #[ignore = "tests/run compat"]
+fn alerts_follow_memory_that_fills() {
+    let limit = Cgroup::new(256).unwrap();
+    let mut targets = [Target::prepare(Kind::Stoa(1), &[]).unwrap()];
+    targets[0].confine(limit.dir());
+    targets[0].restart().unwrap();
+    let prometheus = scrape(&targets, "VolumeNearlyFull");
+    prometheus.is_quiet();
+    // Keys that share little, so that the index grows fast.
+    let long = |n: u64| put_op(pair(format!("{n:08}{}", "x".repeat(900)), "v"));
+    let mut puts = (0..).map(long);
+    let mut grow = || {
+        let request = txn(puts.by_ref().take(100).collect());
+        on(&targets[0], async |it| it.txn(&request).await).is_ok()
+    };
+    while grow() {}
+    let possible = "NoSpaceAlarm RequestsRefused SlowDisk";
+    prometheus.fires("IndexNearlyFull MemoryFull", possible, || {
+        grow();
+    });
+}
+
+#[test]
+#[ignore = "tests/run compat"]
 fn alerts_follow_a_damaged_page() {
     const VALUE: &str = "the value that was put";
-    let mut targets = [Target::start(Kind::Stoa(1), &["--scrub-interval=1s"]).unwrap()];
+    let mut targets = [Target::start(
+        Kind::Stoa(1),
+        &["--scrub-interval=1s", "--page-cache-bytes=0"],
+    )
+    .unwrap()];
     put(&targets[0], "k", VALUE);
     on(&targets[0], async |it| {
         it.defragment(&pb::DefragmentRequest {}).await

@@ -130,6 +130,30 @@ tests:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples: [{labels: '{alertname="StoaRequestsFail", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'stoa_index_bytes{job="stoa", instance="ill"}'
+        values: 81x10
+      - series: 'stoa_index_bytes{job="stoa", instance="well"}'
+        values: 79x8 81x1
+      - series: 'stoa_index_limit_bytes{job="stoa", instance="ill"}'
+        values: 100x10
+      - series: 'stoa_index_limit_bytes{job="stoa", instance="well"}'
+        values: 100x10
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing", severity="warning"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StoaIndexNearlyFull", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - series: 'stoa_memory_full{job="stoa", instance="ill"}'
+        values: 0x9 1
+      - series: 'stoa_memory_full{job="stoa", instance="well"}'
+        values: 1x9 0
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StoaMemoryFull", instance="ill"}', value: 1}]
   # Everything is down, and then no longer discovered.
   - interval: 1m
     input_series:
