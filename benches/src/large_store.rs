@@ -14,7 +14,7 @@ use testkit::target::{Kind, Launch, Target};
 
 use self::loads::Keys;
 use crate::side_by_side::results::Spread;
-use crate::{Failure, disk_bytes, markdown};
+use crate::{Failure, cache_bytes, disk_bytes, markdown};
 
 /// Measures memory, disk, restarts and uncached reads of a large store, and prints Markdown.
 #[derive(clap::Args)]
@@ -44,6 +44,7 @@ enum Figure {
     EmptyDisk,
     Disk,
     Memory,
+    Cache,
     EmptyPuts,
     Puts,
     Restart,
@@ -58,6 +59,7 @@ impl Figure {
             Self::EmptyDisk => "disk when empty, MB",
             Self::Disk => "disk when filled, MB",
             Self::Memory => "resident memory when filled, MB",
+            Self::Cache => "of it cache, MB",
             Self::EmptyPuts => "puts a second when empty",
             Self::Puts => "puts a second when filled",
             Self::Restart => "restart, ms",
@@ -70,32 +72,48 @@ impl Figure {
 
 type Round = BTreeMap<Figure, f64>;
 
+/// What one round measured, with labels.
+pub type Figures = Vec<(String, f64)>;
+
 pub fn run(args: &Args) -> Result<(), Failure> {
+    compare(args.rounds, args.stoa_only, |kind| {
+        let round = measure(args, kind.clone())?.into_iter();
+        Ok(round.map(|it| (it.0.label().to_owned(), it.1)).collect())
+    })
+}
+
+/// Measures Stoa and etcd in turns, `count` times each, and prints the table.
+pub fn compare(
+    count: u32,
+    stoa_only: bool,
+    measure: impl Fn(&Kind) -> Result<Figures, Failure>,
+) -> Result<(), Failure> {
     let mut sides = vec![("stoa".to_owned(), Kind::StoaByDefault, Vec::new())];
-    if !args.stoa_only {
+    if !stoa_only {
         let etcd = crate::find_etcd()?;
         let name = format!("etcd {}", etcd.version);
         sides.push((name, Kind::EtcdAt(etcd.path), Vec::new()));
     }
-    for round in 1..=args.rounds {
+    for round in 1..=count {
         for (name, kind, rounds) in &mut sides {
-            eprintln!("round {round} of {}: {name}", args.rounds);
-            rounds.push(measure(args, kind.clone())?);
+            eprintln!("round {round} of {count}: {name}");
+            rounds.push(measure(kind)?);
         }
     }
-    let row = |figure: &Figure| {
-        let of = |side: usize| sides[side].2.iter().map(|round| round[figure]);
+    let first = &sides[0].2[0];
+    let row = |at: usize| {
+        let of = |side: usize| sides[side].2.iter().map(move |round| round[at].1);
         let mut spreads: Vec<_> = (0..sides.len()).map(|side| Spread::of(of(side))).collect();
-        if !args.stoa_only {
+        if !stoa_only {
             spreads.push(Spread::of(of(0).zip(of(1)).map(|(own, etcd)| own / etcd)));
         }
         let cells = spreads.into_iter().map(markdown::spread);
-        [vec![figure.label().to_owned()], cells.collect()].concat()
+        [vec![first[at].0.clone()], cells.collect()].concat()
     };
     let names = sides.iter().map(|side| side.0.as_str());
-    let ratio = (!args.stoa_only).then_some("ratio");
+    let ratio = (!stoa_only).then_some("ratio");
     let columns = std::iter::once("figure").chain(names).chain(ratio);
-    let table = Table::new("", columns, sides[0].2[0].keys().map(row));
+    let table = Table::new("", columns, (0..first.len()).map(row));
     print!("{}", markdown::table(&table));
     Ok(())
 }
@@ -125,6 +143,7 @@ fn measure(args: &Args, kind: Kind) -> Result<Round, Failure> {
     round.insert(Figure::Disk, disk_mb(&target)?);
     let rss_bytes = target.process().usage()?.rss_bytes;
     round.insert(Figure::Memory, rss_bytes as f64 / 1e6);
+    round.insert(Figure::Cache, cache_bytes(&target)? as f64 / 1e6);
     target.stop()?;
     let began = Instant::now();
     target.restart()?;

@@ -10,6 +10,7 @@ mod markdown;
 mod migration;
 mod performance;
 mod played;
+mod rationed;
 mod repeat;
 mod requests;
 mod safeguards;
@@ -28,6 +29,8 @@ use loadgen::client::{Channel, Options, Status};
 use testkit::peer::{self, Tool};
 use testkit::target::Target;
 
+const NO_QUOTA: &str = "--quota-backend-bytes=1099511627776";
+
 /// Errors are only printed, so they need no type.
 type Failure = Box<dyn std::error::Error>;
 
@@ -42,6 +45,7 @@ enum Command {
     Migration(migration::Args),
     Performance(performance::Args),
     Played(played::Args),
+    Rationed(rationed::Args),
     Safeguards(safeguards::Args),
     Scaling(scaling::Args),
     Soak(soak::Args),
@@ -58,6 +62,7 @@ fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
         Command::Migration(args) => ("migration", migration::run(&args)),
         Command::Performance(args) => ("performance", performance::run(&args)),
         Command::Played(args) => ("played", played::run(&args)),
+        Command::Rationed(args) => ("rationed", rationed::run(&args)),
         Command::Safeguards(args) => ("safeguards", safeguards::run(&args)),
         Command::Scaling(args) => ("scaling", scaling::run(&args)),
         Command::Soak(args) => ("soak", soak::run(&args)),
@@ -101,6 +106,14 @@ fn wait<T>(work: impl Future<Output = T>) -> T {
 fn cpu_ns(members: &[Target]) -> std::io::Result<u64> {
     let each = members.iter().map(|it| Ok(it.process().activity()?.cpu_ns));
     each.sum()
+}
+
+/// The part of `member`'s resident memory that is cache.
+fn cache_bytes(member: &Target) -> Result<u64, Failure> {
+    let mut options = options(&[member.addr()]);
+    options.dial_timeout = testkit::limit::WAIT_TIMEOUT.as_millis() as u64;
+    let bytes = loadgen::server_process::cache_bytes(&options, 0, member.process().pid());
+    Ok(wait(bytes).ok_or("a member did not report its cache")?)
 }
 
 /// The newest etcd that is installed.

@@ -12,10 +12,11 @@ use testkit::node;
 use testkit::process::{Process, done};
 use testkit::target::{Kind, Launch, Target};
 
-use crate::played::{NO_QUOTA, player};
-use crate::{Failure, disk_bytes, markdown, wait};
+use crate::NO_QUOTA;
+use crate::played::player;
+use crate::{Failure, cache_bytes, disk_bytes, markdown, wait};
 
-const FIGURES: [&str; 3] = ["resident memory, MB", "disk, MB", "descriptors"];
+const FIGURES: [&str; 3] = ["memory without cache, MB", "disk, MB", "descriptors"];
 /// The peak of the last third may be this many times that of the second.
 const GROWTH_MAX: f64 = 1.2;
 /// The player's exit code for missed objectives, as they are while a leader dies.
@@ -102,7 +103,12 @@ fn sample(members: &[Target], end: Instant, peak: &mut [u64; 3]) -> Result<(), F
         for member in members {
             let process = member.process();
             let files = std::fs::read_dir(format!("/proc/{}/fd", process.pid()))?.count();
-            let (memory, disk) = (process.usage()?.rss_bytes, disk_bytes(&member.data_dir())?);
+            // The cache may take longer than the run to fill.
+            let memory = process
+                .usage()?
+                .rss_bytes
+                .saturating_sub(cache_bytes(member)?);
+            let disk = disk_bytes(&member.data_dir())?;
             let now = [memory / 1_000_000, disk / 1_000_000, files as u64];
             all = std::array::from_fn(|at| all[at] + now[at]);
         }

@@ -14,7 +14,9 @@ fn large_store_bench_measures_both_servers() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
     let shown = String::from_utf8_lossy(&output.stdout).replace(',', "");
-    let rows = shown.trim().lines().skip(2);
+    assert!(shown.contains("of it cache"), "{shown}");
+    // So small a store may have no pages yet.
+    let rows = shown.lines().filter(|row| !row.contains("cache"));
     let figures = rows.flat_map(|row| row.split('|').filter_map(|it| it.trim().parse().ok()));
     let positive = figures.filter(|figure: &f64| *figure > 0.0);
     assert_eq!(positive.count(), 9 * 3, "{shown}");

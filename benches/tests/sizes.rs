@@ -38,3 +38,14 @@ fn growth_bench_measures_both_sizes() {
         assert!(figure.parse::<f64>().unwrap().is_finite(), "{rows:?}");
     }
 }
+
+#[test]
+#[ignore = "tests/run release"]
+fn rationed_bench_restarts_both_servers_cold() {
+    let rows = table("rationed --keys 500 --iops 3000 --rounds 1");
+    assert_eq!(rows.len(), 6, "{rows:?}");
+    assert!(rows[3][0].ends_with("restart and list device reads"));
+    for reads in &rows[3][1..3] {
+        assert!(reads.parse::<f64>().unwrap() > 0.0, "{rows:?}");
+    }
+}

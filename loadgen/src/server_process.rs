@@ -2,13 +2,15 @@
 //! `/proc`.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use procfs::FromRead;
 use procfs::net::{self, TcpState};
 use procfs::process::{FDTarget, Process, Stat, all_processes};
 
-use crate::client::Endpoint;
+use crate::client::{Endpoint, Options, metrics};
 
 /// Interval between searches for a server that has exited. Each search scans all processes.
 const FIND_EVERY: Duration = Duration::from_secs(1);
@@ -18,6 +20,8 @@ pub struct Usage {
     /// User plus system time since the process started.
     pub cpu_us: u64,
     pub rss_bytes: u64,
+    /// The part of the resident memory that was cache when the load ended, if known.
+    pub cache_bytes: Option<u64>,
 }
 
 /// Reads the usage of a process. `who` is `self` or a PID.
@@ -26,7 +30,19 @@ pub fn usage(who: &str) -> Option<Usage> {
     Some(Usage {
         cpu_us: (stat.utime + stat.stime) * 1_000_000 / procfs::ticks_per_second(),
         rss_bytes: stat.rss * procfs::page_size(),
+        cache_bytes: None,
     })
+}
+
+/// The part of a server's resident memory that is cache: Stoa's page cache, or etcd's mapped files.
+/// `pid` serves the endpoint that `number` selects.
+pub async fn cache_bytes(options: &Options, number: usize, pid: u32) -> Option<u64> {
+    let page = metrics::page(options, number).await?;
+    let is_etcd = page.contains("etcd_server_go_version") && !page.contains("stoa_build_info");
+    if !is_etcd {
+        return metrics::cache_bytes(&page).map(|bytes| bytes as u64);
+    }
+    Some(Process::new(pid as i32).ok()?.status().ok()?.rssfile? << 10)
 }
 
 /// The PID listening on a local `port`, if this user may inspect that process.
@@ -45,6 +61,8 @@ pub fn find(port: u16) -> Option<u32> {
 }
 
 struct Local {
+    /// Its place among the endpoints.
+    number: usize,
     port: u16,
     pid: Option<u32>,
     last: Usage,
@@ -58,6 +76,7 @@ pub struct Watcher {
     local: RefCell<Vec<Local>>,
     cpu_us: Cell<u64>,
     rss_max: Cell<u64>,
+    cache_bytes: Cell<Option<u64>>,
     own: Cell<Option<Usage>>,
     own_us: Cell<u64>,
 }
@@ -90,11 +109,11 @@ impl Watcher {
         };
         let local = endpoints
             .iter()
-            .filter(|e| e.path.is_none() && is_local(&e.host));
-        let mut ports: Vec<u16> = local.map(|e| e.port).collect();
-        ports.sort_unstable();
-        ports.dedup();
-        let local = ports.into_iter().map(|port| Local {
+            .enumerate()
+            .filter(|(_, e)| e.path.is_none() && is_local(&e.host));
+        let ports = BTreeMap::from_iter(local.map(|(number, e)| (e.port, number)));
+        let local = ports.into_iter().map(|(port, number)| Local {
+            number,
             port,
             pid: find(port),
             last: Usage::default(),
@@ -104,6 +123,7 @@ impl Watcher {
             local: RefCell::new(local.collect()),
             cpu_us: Cell::default(),
             rss_max: Cell::default(),
+            cache_bytes: Cell::default(),
             own: Cell::new(usage("self")),
             own_us: Cell::default(),
         };
@@ -115,6 +135,7 @@ impl Watcher {
         self.look();
         self.cpu_us.set(0);
         self.rss_max.set(0);
+        self.cache_bytes.set(None);
         self.own_us.set(0);
         self.look();
     }
@@ -136,6 +157,17 @@ impl Watcher {
         }
     }
 
+    /// Notes how much of the memory is cache. A scrape costs the servers CPU, so it follows a load.
+    pub async fn look_at_caches(&self, options: &Options) {
+        let found = |it: &Local| Some((it.number, it.pid?));
+        let found = Vec::from_iter(self.local.borrow().iter().filter_map(found));
+        let each = found
+            .into_iter()
+            .map(|(number, pid)| cache_bytes(options, number, pid));
+        let sum: Option<u64> = join_all(each).await.into_iter().sum();
+        self.cache_bytes.set(sum);
+    }
+
     /// Total CPU time and peak memory of the local servers. `None` if none is currently found.
     pub fn servers(&self) -> Option<Usage> {
         let is_known = self
@@ -146,6 +178,7 @@ impl Watcher {
         is_known.then(|| Usage {
             cpu_us: self.cpu_us.get(),
             rss_bytes: self.rss_max.get(),
+            cache_bytes: self.cache_bytes.get(),
         })
     }
 
@@ -172,6 +205,7 @@ mod tests {
     #[test]
     fn lookup_of_exited_server_is_rate_limited() {
         let local = |pid, find_at| Local {
+            number: 0,
             port: 1,
             pid,
             last: Usage::default(),

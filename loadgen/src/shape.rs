@@ -32,7 +32,7 @@ pub struct Shape {
 }
 
 /// The labels and value of each sample of the metric `name` on a `/metrics` page.
-fn samples<'a>(page: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
+pub fn samples<'a>(page: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
     page.lines().filter_map(move |line| {
         let (labels, value) = line.strip_prefix(name)?.rsplit_once(' ')?;
         (labels.is_empty() || labels.starts_with('{')).then_some((labels, value.parse().ok()?))

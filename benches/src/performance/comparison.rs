@@ -105,11 +105,22 @@ fn table(measured: &[Measured<'_>], more: &[Column]) -> Table {
         let mut row = vec![name(load)];
         row.extend(OWN.map(own).map(Option::unwrap_or_default));
         row.extend(compared().map(|it| markdown::spread(load.ratio(it.1, (STOA, ETCD)))));
+        row.push([STOA, ETCD].map(|side| cache_share(load, side)).join(", "));
         row
     };
     let figures = OWN.iter().chain(compared()).map(|it| it.0);
-    let columns = ["load"].into_iter().chain(figures);
+    let columns = ["load"]
+        .into_iter()
+        .chain(figures)
+        .chain(["cache in memory: Stoa, etcd"]);
     Table::new("", columns, measured.iter().map(row))
+}
+
+fn cache_share(load: &Measured<'_>, side: usize) -> String {
+    match [Figure::Cache, Figure::Memory].map(|figure| load.side(side, figure)) {
+        [Some(cache), Some(all)] => format!("{:.0}%", 100.0 * cache.median / all.median),
+        _ => "–".to_owned(),
+    }
 }
 
 fn latency(plan: &Plan, measured: &[Measured<'_>]) -> Table {

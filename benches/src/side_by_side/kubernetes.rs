@@ -29,6 +29,7 @@ struct Report {
     server_cpu_us_per_operation: Option<f64>,
     client_cpu_us_per_operation: f64,
     server_rss_bytes: Option<u64>,
+    server_cache_bytes: Option<u64>,
 }
 
 pub fn play(options: &Options, nodes: u32, duration: Duration) -> Result<Sample, Failure> {
@@ -63,5 +64,6 @@ pub fn play(options: &Options, nodes: u32, duration: Duration) -> Result<Sample,
         server_cpu_us_per_operation: report.server_cpu_us_per_operation,
         client_cpu_us_per_operation: report.client_cpu_us_per_operation,
         server_rss_bytes: report.server_rss_bytes,
+        server_cache_bytes: report.server_cache_bytes,
     })
 }

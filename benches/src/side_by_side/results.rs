@@ -145,6 +145,7 @@ pub struct Sample {
     pub server_cpu_us_per_operation: Option<f64>,
     pub client_cpu_us_per_operation: f64,
     pub server_rss_bytes: Option<u64>,
+    pub server_cache_bytes: Option<u64>,
 }
 
 impl Sample {
@@ -159,6 +160,7 @@ impl Sample {
             server_cpu_us_per_operation: server.map(|s| each(s.cpu_us)),
             client_cpu_us_per_operation: each(outcome.client_cpu_us),
             server_rss_bytes: server.map(|s| s.rss_bytes),
+            server_cache_bytes: server.and_then(|s| s.cache_bytes),
         }
     }
 }
@@ -172,6 +174,7 @@ impl Figure {
             Figure::ServerCpu => sample.server_cpu_us_per_operation,
             Figure::ClientCpu => Some(sample.client_cpu_us_per_operation),
             Figure::Memory => sample.server_rss_bytes.map(|bytes| bytes as f64 / 1e6),
+            Figure::Cache => sample.server_cache_bytes.map(|bytes| bytes as f64 / 1e6),
         }
     }
 }

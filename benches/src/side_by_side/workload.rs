@@ -60,16 +60,18 @@ pub enum Figure {
     ServerCpu,
     ClientCpu,
     Memory,
+    Cache,
 }
 
 impl Figure {
-    pub const ALL: [Figure; 6] = [
+    pub const ALL: [Figure; 7] = [
         Figure::Throughput,
         Figure::P50,
         Figure::P99,
         Figure::ServerCpu,
         Figure::ClientCpu,
         Figure::Memory,
+        Figure::Cache,
     ];
 
     /// The JSON key, the display name and the label with unit.
@@ -89,6 +91,7 @@ impl Figure {
                 "client CPU each, us",
             ],
             Figure::Memory => ["server_rss_mb", "server memory", "server RSS, MB"],
+            Figure::Cache => ["server_cache_mb", "server cache", "of it cache, MB"],
         }
     }
 

@@ -227,17 +227,19 @@ fn costs(outcome: &Outcome) -> Table {
         "load generator".to_owned(),
         us(outcome.results.each(outcome.client_cpu_us)),
         "–".to_owned(),
+        "–".to_owned(),
     ]];
     if let Some(server) = &outcome.server {
         rows.push(vec![
             "server".to_owned(),
             us(outcome.results.each(server.cpu_us)),
             number::bytes(server.rss_bytes),
+            server.cache_bytes.map_or("–".to_owned(), number::bytes),
         ]);
     }
     Table::new(
         "CPU time and memory",
-        ["process", "CPU per operation", "peak memory"],
+        ["process", "CPU per operation", "peak memory", "of it cache"],
         rows,
     )
 }
@@ -289,6 +291,7 @@ fn json(run: &Run, verdict: &Verdict) -> Value {
     if let Some(server) = &outcome.server {
         all["server_cpu_us_per_operation"] = json!(results.each(server.cpu_us));
         all["server_rss_bytes"] = json!(server.rss_bytes);
+        all["server_cache_bytes"] = json!(server.cache_bytes);
     }
     if let Some(check) = &run.check {
         all["check"] = json!(check);

@@ -64,6 +64,7 @@ impl Growth {
 /// A member's resident memory, and the size of the store at that time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Memory {
+    /// Without Stoa's page cache, which fills with history that no plan needs room for.
     pub resident_bytes: u64,
     pub store_bytes: u64,
 }
@@ -71,7 +72,11 @@ pub struct Memory {
 impl Memory {
     /// That of the largest member among the endpoints.
     pub async fn read(options: &Options, sample: Sample) -> Option<Memory> {
-        let read = |n| metrics::gauge(options, n, "process_resident_memory_bytes");
+        let read = |n| async move {
+            let page = metrics::page(options, n).await?;
+            let resident = metrics::value(&page, "process_resident_memory_bytes")?;
+            Some(resident - metrics::cache_bytes(&page).unwrap_or(0.0))
+        };
         let all = join_all((0..options.endpoints.len()).map(read)).await;
         Some(Memory {
             resident_bytes: all.into_iter().flatten().reduce(f64::max)? as u64,

@@ -107,15 +107,19 @@ impl Sizing {
             .footprint
             .memory
             .ok_or("no member reported its memory")?;
-        let (data, what) = match product {
-            Product::Stoa => (self.demand.live_bytes, "to cache the current values"),
-            Product::Etcd => (store, "of mapped database"),
-        };
         // The part of the planned store that the measured memory does not include.
         let rest = (1.0 - seen.store_bytes as f64 / store).max(0.0);
-        let (index, data) = (self.index_bytes(product) * rest, data * rest);
+        let index = self.index_bytes(product) * rest;
+        let (but, data, what) = match product {
+            Product::Stoa => (
+                ", not counting the cache",
+                self.demand.live_bytes,
+                "to cache the current values",
+            ),
+            Product::Etcd => ("", store * rest, "of mapped database"),
+        };
         let from = format!(
-            "{} resident in this run with a store of {}, plus {} of index and {} {what}, all \
+            "{} resident in this run with a store of {}{but}, plus {} of index and {} {what}, all \
              doubled for bursts and catching up; large lists and more watchers need more",
             number::bytes(seen.resident_bytes),
             number::bytes(seen.store_bytes),

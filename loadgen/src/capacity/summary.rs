@@ -215,6 +215,7 @@ fn all(args: &Args, found: &AllFound, verdict: &Verdict) -> Value {
             "client_cpu_seconds": outcomes().map(|it| it.client_cpu_us).sum::<u64>() as f64 / 1e6,
             "server_cpu_seconds": servers().map(|it| it.cpu_us as f64 / 1e6).reduce(|a, b| a + b),
             "server_rss_bytes": servers().map(|it| it.rss_bytes).max(),
+            "server_cache_bytes": servers().filter_map(|it| it.cache_bytes).max(),
             "plan": plan_json(&one.sizing),
             "steps": searched.steps.iter().map(step_json).collect::<Value>(),
         })

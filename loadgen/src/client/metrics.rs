@@ -10,7 +10,18 @@ const PAGE_BYTES_MAX: u64 = 16 << 20;
 
 /// The gauge `name` of the endpoint that `number` selects, or `None` if it cannot be read.
 pub async fn gauge(options: &Options, number: usize, name: &str) -> Option<f64> {
-    let page = page(options, number).await?;
+    value(&page(options, number).await?, name)
+}
+
+/// The page cache's part of a Stoa's resident memory. `None` for the page of another server.
+pub fn cache_bytes(page: &str) -> Option<f64> {
+    // Older releases have only a gauge for each core.
+    let of_cores = crate::shape::samples(page, "stoa_core_page_cache_bytes").map(|it| it.1);
+    value(page, "stoa_memory_cache_bytes").or(of_cores.reduce(|a, b| a + b))
+}
+
+/// The metric `name` of `page`, if it has no labels.
+pub fn value(page: &str, name: &str) -> Option<f64> {
     let mut samples = page.lines().filter_map(|line| line.split_once(' '));
     samples
         .find(|(found, _)| *found == name)?
@@ -37,4 +48,19 @@ pub async fn page(options: &Options, number: usize) -> Option<String> {
     };
     let read = tokio::time::timeout(options.dial_limit(), read).await;
     read.ok().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::cache_bytes;
+
+    #[test]
+    fn cache_is_read_from_new_and_old_releases() {
+        let old = "stoa_core_page_cache_bytes{core=\"0\"} 1\n\
+                   stoa_core_page_cache_bytes{core=\"1\"} 2\n";
+        let new = format!("{old}stoa_memory_cache_bytes 4\n");
+        assert_eq!(cache_bytes(old), Some(3.0));
+        assert_eq!(cache_bytes(&new), Some(4.0));
+        assert_eq!(cache_bytes("process_resident_memory_bytes 5\n"), None);
+    }
 }

@@ -117,6 +117,10 @@ impl Figures {
         let cpu = &json["server_cpu_us_per_operation"];
         self.add("server CPU per operation", Unit::Microseconds, cpu);
         self.add("server memory", Unit::Bytes, &json["server_rss_bytes"]);
+        // The cache itself is no figure, since more of it is not worse.
+        let [all, cache] = ["server_rss_bytes", "server_cache_bytes"].map(|key| json[key].as_u64());
+        let rest = all.zip(cache).map(|(all, cache)| all.saturating_sub(cache));
+        self.add("server memory without cache", Unit::Bytes, &rest.into());
     }
 
     fn bench(&mut self, json: &Value) {

@@ -102,5 +102,6 @@ fn step(args: &Args, step: &Outcome) -> Value {
         "client_cpu_us_per_operation": step.per_operation(step.own_us),
         "server_cpu_us_per_operation": step.server.map(|s| step.per_operation(s.cpu_us)),
         "server_rss_bytes": step.server.map(|s| s.rss_bytes),
+        "server_cache_bytes": step.server.and_then(|s| s.cache_bytes),
     })
 }

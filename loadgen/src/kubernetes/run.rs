@@ -187,10 +187,13 @@ impl Run<'_> {
         self.watcher.look();
         step.was_held_back = self.guard.take_held_back();
         step.usage_seconds = driver.seconds();
-        (step.server, step.own_us) = (self.watcher.servers(), self.watcher.own_us());
         step.own_rss_bytes = crate::server_process::usage("self").map_or(0, |own| own.rss_bytes);
         // Once the threads have answered this, they have also dropped a load that was cut short.
         step.saturation = driver.saturation().await;
+        if !step.is_cut {
+            self.watcher.look_at_caches(&self.guard.options).await;
+        }
+        (step.server, step.own_us) = (self.watcher.servers(), self.watcher.own_us());
     }
 
     /// `events` were in the store when the load began.

@@ -319,14 +319,30 @@ fn errors(step: &Outcome) -> Table {
 }
 
 fn cost(step: &Outcome) -> Table {
-    let row = |name: &str, cpu_us: u64, rss_bytes| {
+    let row = |name: &str, cpu_us: u64, rss_bytes, cache_bytes: Option<u64>| {
         let cores = format!("{:.2}", cpu_us as f64 / 1e6 / step.usage_seconds);
         let each = number::latency_of(step.per_operation(cpu_us) * 1e3);
-        [name.to_owned(), cores, each, number::bytes(rss_bytes)]
+        let cache = cache_bytes.map_or("–".to_owned(), number::bytes);
+        [
+            name.to_owned(),
+            cores,
+            each,
+            number::bytes(rss_bytes),
+            cache,
+        ]
     };
-    let mut rows = vec![row("load generator", step.own_us, step.own_rss_bytes)];
-    rows.extend(step.server.map(|of| row("server", of.cpu_us, of.rss_bytes)));
-    let columns = ["process", "cores", "CPU per operation", "memory"];
+    let mut rows = vec![row("load generator", step.own_us, step.own_rss_bytes, None)];
+    rows.extend(
+        step.server
+            .map(|of| row("server", of.cpu_us, of.rss_bytes, of.cache_bytes)),
+    );
+    let columns = [
+        "process",
+        "cores",
+        "CPU per operation",
+        "memory",
+        "of it cache",
+    ];
     Table::new("CPU and memory", columns, rows)
 }
 

@@ -45,6 +45,7 @@ pub struct Session<S> {
     source: Arc<S>,
     workers: Threads<Worker>,
     processes: Watcher,
+    options: Options,
 }
 
 impl<S: Source> Session<S> {
@@ -60,12 +61,13 @@ impl<S: Source> Session<S> {
     ) -> Result<Session<S>, Status> {
         let endpoints = options.parsed_endpoints();
         let endpoints = endpoints.map_err(|why| Status::new(Status::INVALID_ARGUMENT, why))?;
-        let options = options.clone();
-        let open = async move |share| Worker::open(options, conns, share).await;
+        let own = options.clone();
+        let open = async move |share| Worker::open(own, conns, share).await;
         Ok(Session {
             source,
             workers: Threads::start(threads.min(conns), open).await?,
             processes: Watcher::new(&endpoints),
+            options: options.clone(),
         })
     }
 
@@ -139,6 +141,9 @@ impl<S: Source> Session<S> {
         let driven = tokio::join!(drive, monitor).0?;
         settle.await;
         let results = self.workers.each(async |worker| worker.record.take()).await;
+        if !stop.is_set() {
+            self.processes.look_at_caches(&self.options).await;
+        }
         let of_thread = |(results, (clients, effort))| Outcome {
             results,
             clients,

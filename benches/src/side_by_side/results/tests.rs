@@ -19,6 +19,7 @@ fn sample(throughput: f64, server_us: f64) -> Sample {
         server_cpu_us_per_operation: Some(server_us),
         client_cpu_us_per_operation: 5.0,
         server_rss_bytes: None,
+        server_cache_bytes: None,
     }
 }
 
