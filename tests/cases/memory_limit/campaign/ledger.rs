@@ -5,15 +5,18 @@ use std::fmt;
 use crate::memory_limit::member::Member;
 
 const MIB: f64 = 1024.0 * 1024.0;
+/// The ledger learns only at its next poll that the allocator has given memory back. So many
+/// samples span two polls.
+const LASTING_SAMPLES: usize = 10;
 
 #[derive(Default)]
 pub struct Ledger {
     samples: u64,
     resident_bytes_max: f64,
     deviation_max: f64,
-    /// The kernel and the ledger cannot be read at one instant, so only what lasts counts.
+    /// The greatest that all of `last` had.
     lasting_max: f64,
-    last: f64,
+    last: [f64; LASTING_SAMPLES],
     /// The figures behind `deviation_max`.
     worst: String,
     /// The least and the most live heap, as a share of the resident memory.
@@ -29,8 +32,10 @@ impl Ledger {
         self.resident_bytes_max = self.resident_bytes_max.max(high);
         // A buffer is resident only once it is written.
         let deviation = (used / used.clamp(low, high.max(allocated)) - 1.0).abs();
-        self.lasting_max = self.lasting_max.max(self.last.min(deviation));
-        self.last = deviation;
+        self.last[self.samples as usize % LASTING_SAMPLES] = deviation;
+        self.lasting_max = self
+            .lasting_max
+            .max(self.last.into_iter().fold(deviation, f64::min));
         if deviation >= self.deviation_max {
             self.deviation_max = deviation;
             let [used, low, high] = [used, low, high].map(|bytes| bytes / MIB);
