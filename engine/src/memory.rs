@@ -222,6 +222,35 @@ impl Ledger {
     }
 }
 
+/// One shard's equal part of what the ledger has left.
+#[derive(Clone, Debug)]
+pub struct ShardShare {
+    pub ledger: Arc<Ledger>,
+    shards: u64,
+}
+
+impl ShardShare {
+    pub fn new(ledger: Arc<Ledger>, shards: u16) -> Self {
+        assert!(shards > 0, "a member has a shard");
+        let shards = shards.into();
+        Self { ledger, shards }
+    }
+
+    pub fn unlimited() -> Self {
+        Self::new(Arc::default(), 1)
+    }
+
+    /// What one of its queues may hold now.
+    pub fn queue_bytes(&self) -> u64 {
+        self.ledger.spare_share() as u64 / self.shards
+    }
+
+    /// What its page cache may hold now.
+    pub fn cache_bytes(&self) -> u64 {
+        self.ledger.cache_bytes_max() / self.shards
+    }
+}
+
 /// Bytes on one account of the ledger, until it is dropped.
 #[derive(Debug)]
 pub struct Charge {

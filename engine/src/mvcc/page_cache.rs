@@ -10,11 +10,10 @@
 use std::cell::Cell;
 use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
-use std::sync::Arc;
 
 use super::version::PageId;
 use crate::format::page::Page;
-use crate::memory::{Charge, Ledger, Purpose};
+use crate::memory::{Charge, Purpose, ShardShare};
 
 /// A lower queue may keep 1/N of the cache from the higher ones.
 const KEPT_PARTS: usize = 8;
@@ -34,9 +33,7 @@ pub enum Access {
 
 pub(crate) struct PageCache {
     bytes_max: usize,
-    memory: Arc<Ledger>,
-    /// How many caches share it.
-    shards: u16,
+    memory: ShardShare,
     charge: Charge,
     bytes: usize,
     entries: ByPage<Entry>,
@@ -62,12 +59,11 @@ struct Entry {
 }
 
 impl PageCache {
-    pub(crate) fn new(bytes_max: usize, (memory, shards): (Arc<Ledger>, u16)) -> Self {
+    pub(crate) fn new(bytes_max: usize, memory: ShardShare) -> Self {
         Self {
             bytes_max,
-            charge: memory.charge(Purpose::Cache, 0),
+            charge: memory.ledger.charge(Purpose::Cache, 0),
             memory,
-            shards,
             bytes: 0,
             entries: ByPage::default(),
             queues: Default::default(),
@@ -85,8 +81,7 @@ impl PageCache {
 
     /// What it may hold now.
     fn limit(&self) -> usize {
-        let share = self.memory.cache_bytes_max() / u64::from(self.shards);
-        self.bytes_max.min(share as usize)
+        self.bytes_max.min(self.memory.cache_bytes() as usize)
     }
 
     /// What it can take without evicting anything.

@@ -48,7 +48,7 @@ fn fill(cache: &mut PageCache, blocks: std::ops::Range<u32>, access: Access) {
 
 #[test]
 fn lists_and_writes_leave_the_pages_of_gets() {
-    let mut cache = PageCache::new(80 * BLOCK_BYTES, (Arc::default(), 1));
+    let mut cache = PageCache::new(80 * BLOCK_BYTES, ShardShare::unlimited());
     fill(&mut cache, 0..30, Access::Get);
     fill(&mut cache, 30..60, Access::Once);
     (30..60).for_each(|block| assert!(cache.get(id(block), Access::Get).is_some()));
@@ -60,7 +60,7 @@ fn lists_and_writes_leave_the_pages_of_gets() {
 #[test]
 fn page_in_use_outlasts_others_of_its_kind() {
     for access in [Access::List, Access::Get] {
-        let mut cache = PageCache::new(4 * BLOCK_BYTES, (Arc::default(), 1));
+        let mut cache = PageCache::new(4 * BLOCK_BYTES, ShardShare::unlimited());
         for block in 0..100 {
             fill(&mut cache, block..block + 1, access);
             assert!(
@@ -73,7 +73,7 @@ fn page_in_use_outlasts_others_of_its_kind() {
 
 #[test]
 fn pinned_pages_stay_and_evict_nothing() {
-    let mut cache = PageCache::new(2 * BLOCK_BYTES, (Arc::default(), 1));
+    let mut cache = PageCache::new(2 * BLOCK_BYTES, ShardShare::unlimited());
     fill(&mut cache, 6..8, Access::Get);
     (0..6)
         .chain([0])
@@ -87,7 +87,7 @@ fn pinned_pages_stay_and_evict_nothing() {
 
 #[test]
 fn removed_pages_leave_nothing_behind() {
-    let mut cache = PageCache::new(100 * BLOCK_BYTES, (Arc::default(), 1));
+    let mut cache = PageCache::new(100 * BLOCK_BYTES, ShardShare::unlimited());
     fill(&mut cache, 0..50, Access::Get);
     cache.pin(id(1), page(1));
     cache.remove((0..49).map(id));
@@ -99,7 +99,7 @@ fn removed_pages_leave_nothing_behind() {
 #[test]
 fn written_pages_stay_until_memory_is_wanted() {
     let (ledger, _) = crate::memory::tests::small();
-    let mut cache = PageCache::new(100 * BLOCK_BYTES, (ledger.clone(), 1));
+    let mut cache = PageCache::new(100 * BLOCK_BYTES, ShardShare::new(ledger.clone(), 1));
     fill(&mut cache, 0..100, Access::Once);
     cache.poll();
     assert!(has(&cache, 0..100));

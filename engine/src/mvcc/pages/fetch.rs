@@ -83,7 +83,7 @@ impl<T> Fetch<T> {
                 return;
             };
             let page = page.detached();
-            if !inner.options.memory.0.is_scarce() {
+            if !inner.options.memory.ledger.is_scarce() {
                 how.held.inspect(|held| held.add(shard, id, &page));
             }
             cache.insert(id, page, how.access);

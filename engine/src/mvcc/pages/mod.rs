@@ -27,7 +27,6 @@ mod warm;
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::lock::Mutex;
@@ -45,7 +44,7 @@ use crate::ids::{Revision, ShardId};
 use crate::limits::{
     BLOCK_BYTES, PAGE_CACHE_BYTES_MIN, PAGE_FILE_BYTES, PAGE_HANDLES_MAX, REQUEST_BYTES_DEFAULT,
 };
-use crate::memory::Ledger;
+use crate::memory::ShardShare;
 
 pub use super::page_cache::Access;
 pub use damage::Damage;
@@ -83,8 +82,7 @@ pub struct PageOptions {
     pub identity: Identity,
     /// Size limit of the page cache. Defaults to [`PAGE_CACHE_BYTES_MIN`].
     pub cache_bytes: usize,
-    /// The ledger, and the number of shards that share it.
-    pub memory: (Arc<Ledger>, u16),
+    pub memory: ShardShare,
     /// Size at which a new page file is started: [`PAGE_FILE_BYTES`], or less on a small disk.
     pub file_bytes: u64,
     /// Maximum number of cached read handles.
@@ -99,7 +97,7 @@ impl PageOptions {
             shard,
             identity,
             cache_bytes: PAGE_CACHE_BYTES_MIN,
-            memory: (Arc::default(), 1),
+            memory: ShardShare::unlimited(),
             file_bytes: PAGE_FILE_BYTES,
             handles_max: PAGE_HANDLES_MAX,
         }

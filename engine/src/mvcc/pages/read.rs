@@ -119,7 +119,7 @@ impl<D: Disk> Reader<'_, D> {
 
     /// Reads take turns once their buffers matter.
     async fn read_at(&self, file: &D::File, first: PageId, len: usize) -> io::Result<Bytes> {
-        let _turn = match self.0.options.memory.0.fits(16 * len as u64) {
+        let _turn = match self.0.options.memory.ledger.fits(16 * len as u64) {
             true => None,
             false => Some(self.0.scarce_read.lock().await),
         };

@@ -42,6 +42,7 @@ use crate::node::read::{own, shares};
 use crate::node::services::Services;
 use crate::node::shard::Shard;
 use crate::node::shard::upkeep::reclaim::Reclaimer;
+use crate::node::shard::upkeep::warm;
 use crate::node::shards::Shards;
 use crate::node::shared::vitals::REPORT_INTERVAL;
 use crate::node::write::here;
@@ -112,7 +113,8 @@ impl<E: Env> Core<E> {
             E::spawn(shard.clone().maintain());
             E::spawn(Reclaimer::run(shard.clone()));
             E::spawn(shard.clone().repair());
-            E::spawn(shard.clone().warm());
+            let pages = shard.store.borrow().pages.clone();
+            E::spawn(warm::run::<E>(self.context.clone(), pages));
         }
         E::spawn(self.watches.clone().catch_up());
         E::spawn(self.watches.clone().notify_progress());

@@ -6,7 +6,6 @@ use crate::error::Error;
 use crate::format::effects::{Change, DELETE_BYTES, change_bytes};
 use crate::node::context::CoreContext;
 use crate::node::shard::Shard;
-use crate::node::shared::index_memory::COMPACTION_KEY;
 use crate::node::txn::effort::Stop;
 use crate::node::txn::program::{Planned, ShardPlan};
 
@@ -20,6 +19,12 @@ const DELETES_KEPT: u64 = 2;
 
 /// Fixed quota cost of a put in addition to its key and value, as in etcd.
 const PUT_COST_BYTES: usize = 256;
+
+/// What an event takes on its way to a watcher, beside its key and values.
+const EVENT_BYTES: usize = 600;
+
+/// kube-apiserver puts this key before each compaction, so that is never refused.
+const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 
 /// Node-wide admission checks. `bytes` is as in [`Shard::admit`].
 pub(crate) fn admit_to_node(context: &CoreContext, bytes: usize) -> Result<(), Error> {
@@ -62,7 +67,17 @@ pub(crate) fn admit_to_index(context: &CoreContext) -> Result<(), Error> {
 
 /// Whether a full member has to do without `change`.
 pub(super) fn needs_memory(change: &Change) -> bool {
-    change.put.is_some() && change.key != COMPACTION_KEY
+    change.put.is_some() && put_needs_memory(&change.key)
+}
+
+pub(super) fn put_needs_memory(key: &[u8]) -> bool {
+    key != COMPACTION_KEY
+}
+
+/// Whether there is memory for the events of so many `parts` like this one.
+pub(super) fn events_fit(context: &CoreContext, parts: u32, changes: &[Change]) -> bool {
+    let bytes = changes.iter().map(|it| EVENT_BYTES + 2 * it.key.len());
+    parts as usize * bytes.sum::<usize>() <= context.memory.share()
 }
 
 /// The error for a write on a full disk. Other members may have space, so `NoLeader` makes the

@@ -2,8 +2,6 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
-
 use crate::env::Env;
 use crate::error::Error;
 use crate::limits::STEP_KEYS;
@@ -30,7 +28,9 @@ impl<E: Env> Shard<E> {
         Ok(match request {
             ShardRequest::History(wanted) => super::history::read(self, &wanted).await?.erase(),
             ShardRequest::HashShare(HashShard(ask)) => self.hash(ask).await?.erase(),
-            ShardRequest::LeaseKeys(leases) => self.wait_for_lease_keys(&leases.0).await?.erase(),
+            ShardRequest::LeaseKeys(leases) => {
+                read::wait_for_lease_keys(self, &leases.0).await?.erase()
+            }
             ShardRequest::Digest(ask) => self.digest(ask).await?.erase(),
             ShardRequest::Scrub(scrub) => self.scrub(scrub).await?.erase(),
             ShardRequest::GatherDump(gather) => self.gather_dump(gather).await?.erase(),
@@ -68,14 +68,6 @@ impl<E: Env> Shard<E> {
                 return Err(Error::Internal(what));
             }
         })
-    }
-
-    async fn wait_for_lease_keys(&self, leases: &[i64]) -> Result<Vec<Bytes>, Error> {
-        let refusal = Error::NoMemoryFor("the keys of this lease");
-        if let Err(bytes) = read::lease_keys(self, leases) {
-            pressure::wait_for_room::<E>(&self.context, bytes, refusal.clone()).await?;
-        }
-        read::lease_keys(self, leases).or(Err(refusal))
     }
 
     /// Collects this shard's records for a hash.

@@ -31,10 +31,7 @@ impl<E: Env> Shard<E> {
     /// Whether staged data must be sealed before more is accepted. False on a full disk, where
     /// waiting would not help.
     pub(crate) fn is_over_staging_limit(&self) -> bool {
-        let index = &self.store.borrow().index;
-        let is_much = index.stats().staged_bytes > self.upkeep.staged_bytes_max.get()
-            || index.staged_memory_bytes() > self.memory_share();
-        is_much && !self.context.space.is_full()
+        self.staging.are_exceeded(&self.store.borrow().index) && !self.context.space.is_full()
     }
 
     /// Updates the backpressure state. Called whenever the staged size changes.
@@ -59,7 +56,7 @@ impl<E: Env> Shard<E> {
     /// Evaluates parked writes in FIFO order until the shard falls behind again. Works in
     /// bounded rounds so that a burst does not overload it.
     pub(crate) fn admit_parked(self: &Rc<Self>) {
-        let mut left = self.upkeep.staged_bytes_max.get().min(self.memory_share()) / PARTS;
+        let mut left = self.staging.bytes_max() / PARTS;
         let mut changes = 0;
         while !self.upkeep.has_backpressure() {
             let Some((request, responder)) = self.parked.borrow_mut().pop_front() else {

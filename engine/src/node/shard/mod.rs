@@ -11,6 +11,7 @@ pub(crate) mod large;
 mod lead;
 pub(crate) mod read;
 pub(crate) mod replicate;
+mod staging;
 pub mod upkeep;
 
 use std::cell::{Cell, RefCell};
@@ -27,6 +28,7 @@ use crate::format::identity::Identity;
 use crate::group::Group;
 use crate::ids::ShardId;
 use crate::limits::PAGE_BYTES;
+use crate::memory::ShardShare;
 use crate::mvcc::PageId;
 use crate::mvcc::hash::keeps_any;
 use crate::mvcc::pages::{Access, Pinned};
@@ -38,13 +40,14 @@ use crate::node::message::{
     Answer, CloseDump, HashKeeps, LeaseKeys, ReadProgress, Reply, Responder, ShardRequest,
     ShardWait, WeighReads,
 };
+use crate::node::options::Limits;
 use crate::node::request::{PutReply, PutRequest};
 use crate::node::shard::head::Head;
 use crate::node::shard::lane::ShardLane;
 use crate::node::shard::large::LargePut;
 use crate::node::shard::lead::Lead;
+use crate::node::shard::staging::StagingLimits;
 use crate::node::shard::upkeep::state::Upkeep;
-use crate::node::shared::index_memory::COMPACTION_KEY;
 use crate::node::shared::watchers::Interest;
 use crate::node::shared::writes::SentPart;
 use crate::node::store::{Store, Wanted, pair};
@@ -52,9 +55,6 @@ use crate::node::txn::effort::Stop;
 use crate::node::txn::range_reply::PENDING;
 use crate::wal::Lsn;
 use crate::watch::{EventBatch, Part};
-
-/// What an event takes on its way to a watcher, beside its key and values.
-const EVENT_BYTES: usize = 600;
 
 /// When to respond after an attempt.
 enum Outcome {
@@ -79,6 +79,7 @@ pub struct Shard<E: Env> {
     pub store: RefCell<Store<E::Disk>>,
     /// Background maintenance state.
     pub upkeep: Upkeep,
+    staging: StagingLimits,
     pub(crate) disk: E::Disk,
     pub(crate) lane: ShardLane,
     /// Cluster and member ids written into the shard's files.
@@ -109,9 +110,11 @@ impl<E: Env> Shard<E> {
         context: Rc<CoreContext>,
         (disk, lane): (E::Disk, ShardLane),
         identity: Identity,
-        (store, head): (Store<E::Disk>, Head),
+        store: Store<E::Disk>,
+        limits: &Limits,
         floor: (i64, u64),
     ) -> Self {
+        let memory = ShardShare::new(context.memory.clone(), context.shards);
         Self {
             id,
             context,
@@ -121,7 +124,8 @@ impl<E: Env> Shard<E> {
             needed: Cell::new(None),
             store: RefCell::new(store),
             upkeep: Upkeep::default(),
-            head: RefCell::new(head),
+            staging: StagingLimits::new(limits, memory),
+            head: RefCell::new(Head::new(limits.batch_bytes_max)),
             group: RefCell::new(None),
             large: RefCell::default(),
             floor: Cell::new(floor),
@@ -327,7 +331,7 @@ impl<E: Env> Shard<E> {
         }
         self.admit(request.key.len() + request.value.len())
             .map_err(refuse)?;
-        if request.key != COMPACTION_KEY {
+        if admission::put_needs_memory(&request.key) {
             admission::admit_to_index(&self.context).map_err(refuse)?;
         }
         if wants && value.len() > PAGE_BYTES && value.len() as u64 > self.context.memory.room() {
@@ -390,7 +394,7 @@ impl<E: Env> Shard<E> {
     fn add_to_store(&self, revision: i64, parts: u32, changes: &[Change]) -> Option<Part> {
         self.context.counts.changes(changes);
         let (mut store, mut wanted) = (self.store.borrow_mut(), self.wanted_events());
-        if wanted.is_some() && parts > 1 && !self.has_room_for_events(parts, changes) {
+        if wanted.is_some() && parts > 1 && !admission::events_fit(&self.context, parts, changes) {
             self.context.leave_to_history(revision);
             wanted = None;
         }
@@ -399,12 +403,6 @@ impl<E: Env> Shard<E> {
             .filter_map(|change| store.stage(revision, change, wanted))
             .collect();
         (!events.is_empty()).then(|| EventBatch::new(events).into())
-    }
-
-    /// Whether there is memory for the events of so many `parts` like this one.
-    fn has_room_for_events(&self, parts: u32, changes: &[Change]) -> bool {
-        let bytes = changes.iter().map(|it| EVENT_BYTES + 2 * it.key.len());
-        parts as usize * bytes.sum::<usize>() <= self.context.memory.share()
     }
 
     /// The level of event detail that watchers on any core need.

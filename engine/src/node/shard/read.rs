@@ -11,6 +11,7 @@ use crate::mvcc::read::{ENTRY_BYTES, Extent, Run, Sort, share};
 use crate::mvcc::{PageId, Value};
 use crate::node::cost::ReadCost;
 use crate::node::message::{MeasureReads, ShardRun};
+use crate::node::pressure;
 use crate::node::request::RangeRequest;
 use crate::node::shard::Shard;
 use crate::node::txn::effort::Stop;
@@ -67,6 +68,19 @@ pub(crate) fn lease_keys<E: Env>(shard: &Shard<E>, leases: &[i64]) -> Result<Vec
             .flat_map(|id| index.attached_keys(*id))
             .collect()),
     }
+}
+
+/// The same, once that memory is there.
+pub(crate) async fn wait_for_lease_keys<E: Env>(
+    shard: &Shard<E>,
+    leases: &[i64],
+) -> Result<Vec<Bytes>, Error> {
+    let refusal = Error::NoMemoryFor("the keys of this lease");
+    match lease_keys(shard, leases) {
+        Ok(keys) => return Ok(keys),
+        Err(bytes) => pressure::wait_for_room::<E>(&shard.context, bytes, refusal.clone()).await?,
+    }
+    lease_keys(shard, leases).or(Err(refusal))
 }
 
 /// Estimates what each read returns, all within one turn's budget.

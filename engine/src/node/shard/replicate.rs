@@ -81,7 +81,7 @@ impl<E: Env> Owner for GroupOwner<E> {
             .0
             .upgrade()
             .filter(|it| !it.context.memory.is_overdrawn());
-        shard.map_or(0, |shard| shard.memory_share() as usize)
+        shard.map_or(0, |shard| shard.staging.memory.queue_bytes() as usize)
     }
 
     fn is_quorum_full(&self) -> bool {

@@ -7,9 +7,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use crate::memory::Ledger;
 
-/// kube-apiserver puts this key before each compaction, so that is never refused.
-pub(crate) const COMPACTION_KEY: &[u8] = b"compact_rev_key";
-
 /// What the process takes without data.
 const OWN_BYTES: u64 = 32 << 20;
 /// Of the rest, the indexes may take this much with their spare bytes.

@@ -15,6 +15,7 @@ use crate::group::types::{LogId, Members, Peer};
 use crate::group::{Group, Start};
 use crate::ids::{CoreId, LaneId, ShardId};
 use crate::limits::LOG_CACHE_BYTES;
+use crate::memory::ShardShare;
 use crate::mvcc::directories::Listing;
 use crate::mvcc::pages::PageOptions;
 use crate::node::checkpoints::CheckpointState;
@@ -25,7 +26,6 @@ use crate::node::local_member::LocalMember;
 use crate::node::options::{About, WAL_DIR};
 use crate::node::services::Services;
 use crate::node::shard::Shard;
-use crate::node::shard::head::Head;
 use crate::node::shard::lane::ShardLane;
 use crate::node::shard::replicate::GroupOwner;
 use crate::node::shards::Shards;
@@ -85,8 +85,16 @@ pub async fn prepare<E: Env>(
         }
         let floor = (base.settled, base.epoch);
         let lane = ShardLane::new(&context, id, lane.as_ref(), options.lane);
-        let data = (store, Head::new(options.limits.batch_bytes_max));
-        let shard = Shard::new(id, context.clone(), (disk, lane), identity, data, floor);
+        let limits = &options.limits;
+        let shard = Shard::new(
+            id,
+            context.clone(),
+            (disk, lane),
+            identity,
+            store,
+            limits,
+            floor,
+        );
         let shard = Rc::new(shard);
         open_group(&shard, log, &cluster, base, options).await?;
         shards[id.0 as usize] = Some(shard);
@@ -256,7 +264,7 @@ async fn load<E: Env>(
     let mut page_options = PageOptions::new(id, identity);
     let share = options.page_cache_bytes / u64::from(superblock.shards.max(1));
     page_options.cache_bytes = usize::try_from(share).unwrap_or(usize::MAX);
-    page_options.memory = (context.memory.clone(), superblock.shards);
+    page_options.memory = ShardShare::new(context.memory.clone(), superblock.shards);
     page_options.file_bytes = options.limits.page_file_bytes;
     let handles = options.limits.page_handles_max / usize::from(superblock.shards.max(1));
     page_options.handles_max = handles;
@@ -284,11 +292,6 @@ async fn open_group<E: Env>(
 ) -> Result<(), BootError> {
     shard.upkeep.set_covered(base.applied);
     shard.upkeep.begun.set(base.generation);
-    // Sealing starts well before the backpressure threshold.
-    let staged_max = options.limits.staged_bytes_max;
-    let seal_bytes = options.limits.seal_bytes.min(staged_max / 4);
-    shard.upkeep.seal_bytes.set(seal_bytes);
-    shard.upkeep.staged_bytes_max.set(staged_max);
     let (members, decreed) = match shard.id {
         ShardId(0) => (Some(cluster.first.clone()), cluster.decreed.clone()),
         _ => (base.members.map(Arc::new), None),
@@ -303,7 +306,7 @@ async fn open_group<E: Env>(
         covered: base.applied,
         members,
         decreed,
-        unapplied_bytes_max: staged_max,
+        unapplied_bytes_max: options.limits.staged_bytes_max,
         cache_bytes: LOG_CACHE_BYTES / usize::from(shard.context.shards),
         apply_step_bytes: options.limits.apply_step_bytes,
         seed: shard.context.entropy.next_u64(),

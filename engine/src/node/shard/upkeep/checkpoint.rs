@@ -91,7 +91,7 @@ impl<E: Env> Shard<E> {
             let mut pacer = Pacer::new(&self.context);
             while writer.push_step(&mut saver, &self.store.borrow().index)? {
                 writer
-                    .write_out_within(self.memory_share() as usize / 4)
+                    .write_out_within(self.staging.memory.queue_bytes() as usize / 4)
                     .await?;
                 let is_late = self.context.space.log_bytes() >= write.urgent_log_bytes;
                 pacer

@@ -9,15 +9,15 @@ mod repair;
 pub(crate) mod sealing;
 pub(crate) mod state;
 pub(crate) mod verify;
+pub(crate) mod warm;
 
 use std::rc::Rc;
 
 use crate::env::Env;
 use crate::error::{Class, Error};
 use crate::ids::CoreId;
-use crate::mvcc::pages::{PageError, warm};
+use crate::mvcc::pages::PageError;
 use crate::node::message::{Message, NodeEvent};
-use crate::node::pacer::Pacer;
 use crate::node::pressure;
 use crate::node::shard::Shard;
 use crate::node::shared::index_memory::IndexSize;
@@ -33,30 +33,18 @@ const EMPTY_BYTES: u64 = 16 << 10;
 impl<E: Env> Shard<E> {
     /// Wakes the background task if enough is staged to seal. Called after staging.
     pub(crate) fn note_staged(&self) {
-        let staged = self.store.borrow().index.staged_memory_bytes();
-        if staged > self.seal_bytes() {
+        if self.staging.is_seal_due(&self.store.borrow().index) {
             self.upkeep.wake();
         }
         self.account();
         pressure::relieve(&self.context);
     }
 
-    /// Sealing starts well before writes have to wait.
-    fn seal_bytes(&self) -> u64 {
-        self.upkeep.seal_bytes.get().min(self.memory_share() / 4)
-    }
-
-    /// This shard's part of what a queue may hold now.
-    pub(crate) fn memory_share(&self) -> u64 {
-        self.context.memory.spare_share() as u64 / u64::from(self.context.shards)
-    }
-
     /// Gives back what this shard holds beyond its share.
     pub(crate) fn free_memory(&self) {
         self.store.borrow().pages.shrink_cache();
         self.group().inspect(|group| group.shrink_cache());
-        let staged = self.store.borrow().index.staged_memory_bytes();
-        if staged > self.seal_bytes() || self.upkeep.entries_wait.get() {
+        if self.staging.is_seal_due(&self.store.borrow().index) || self.upkeep.entries_wait.get() {
             self.upkeep.wake();
         }
     }
@@ -122,19 +110,6 @@ impl<E: Env> Shard<E> {
         }
     }
 
-    /// Task that fills the cache after a start.
-    pub async fn warm(self: Rc<Self>) {
-        let (pages, mut pacer) = (self.store.borrow().pages.clone(), Pacer::new(&self.context));
-        // The log and the election need the disk first.
-        while !self.context.status.is_ready() {
-            E::sleep(self.context.timing.heartbeat()).await;
-            if self.context.stopped().is_some() {
-                return;
-            }
-        }
-        warm(&pages, async || pacer.rest::<E>(false).await).await;
-    }
-
     /// Stops the node after a fatal disk error.
     pub(crate) fn fail(&self, error: &PageError) {
         let error = Error::from(error.clone());
@@ -146,12 +121,9 @@ impl<E: Env> Shard<E> {
     async fn work(&self) -> Result<bool, PageError> {
         let mut worked = false;
         self.recheck_free_space().await?;
-        let (staged, shortage) = (
-            self.store.borrow().index.staged_memory_bytes(),
-            &self.upkeep.shortage,
-        );
+        let shortage = &self.upkeep.shortage;
         // Writes wait until a shortage ends or counts as a full disk, however little is staged.
-        if staged > self.seal_bytes() || shortage.is_undecided() {
+        if self.staging.is_seal_due(&self.store.borrow().index) || shortage.is_undecided() {
             worked |= match self.seal_some(self.context.order.settled()).await {
                 Err(error) if error.class() != Class::Fatal => {
                     self.record_space_check(false);

@@ -99,7 +99,7 @@ impl<E: Env> Shard<E> {
             store: &self.store,
             upto,
             taken: Vec::new(),
-            left: SEAL_STEP_BYTES.min(self.memory_share() as usize),
+            left: SEAL_STEP_BYTES.min(self.staging.memory.queue_bytes() as usize),
         };
         let began_ns = self.context.clock.now_ns();
         let slots = pages
@@ -139,7 +139,7 @@ impl<E: Env> Shard<E> {
         if !self.upkeep.shortage.is_full() || self.context.space.is_reserve_released() {
             return Ok(());
         }
-        let usual = self.upkeep.seal_bytes.get().min(SEAL_STEP_BYTES as u64);
+        let usual = self.staging.usual_seal_bytes.min(SEAL_STEP_BYTES as u64);
         match check_room_for_pages(&self.disk, usual).await {
             Ok(()) => self.record_space_check(true),
             Err(error) if error.class() == Class::Fatal => return Err(error.into()),

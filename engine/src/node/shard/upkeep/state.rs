@@ -46,10 +46,6 @@ pub struct Upkeep {
     pub(crate) reclaimer: Reclaimer,
     /// Generation of the last checkpoint started.
     pub(crate) begun: Cell<u64>,
-    /// The memory of staged versions that triggers sealing.
-    pub(crate) seal_bytes: Cell<u64>,
-    /// Staged value bytes that trigger backpressure.
-    pub(crate) staged_bytes_max: Cell<u64>,
     /// Open dumps. Sweeping is suspended while there are any.
     pub(crate) dumps: Dumps,
     /// Backpressure is active and has been published to the order.
