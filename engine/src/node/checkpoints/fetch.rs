@@ -165,11 +165,11 @@ impl<E: Env> Fetcher<E> {
     /// Fetches a member's checkpoint, removing the partial files on failure.
     async fn copy_or_clear(&self, from: u64) -> Result<(), FetchError> {
         let (from_id, from_name) = (format!("{from:x}"), self.local.member_name(from));
-        tracing::warn!(
-            from = from_id,
-            from_name,
-            "required log entries were purged; fetching checkpoint"
-        );
+        let cause = match self.local.context.index_memory.is_exhausted() {
+            true => "no memory for more log entries",
+            false => "required log entries were purged",
+        };
+        tracing::warn!(from = from_id, from_name, "{cause}; fetching checkpoint");
         self.local.context.counts.is_installing.set(true);
         let copied = self.copy_and_count(from).await;
         self.local.context.counts.is_installing.set(copied.is_ok());

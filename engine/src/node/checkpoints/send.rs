@@ -10,7 +10,7 @@ use crate::env::{Disk, DiskFile, Env, OpenMode};
 use crate::node::checkpoints::Checkpoints;
 use crate::node::install::{HELD, PART_BYTES};
 use crate::node::local_member::LocalMember;
-use crate::node::message::{CheckpointFile, PeerMessage, ScrubShard};
+use crate::node::message::{CheckpointFile, PeerMessage, ReadCached, ScrubShard};
 use crate::node::pacer::Pacer;
 use crate::node::shard::upkeep::verify::DIGEST_RATE;
 use crate::node::transfers::{Outcome, Transfers};
@@ -154,7 +154,7 @@ impl<E: Env> Sender<E> {
         state.hold(self.local.context.clock.now_ns());
         let path = file.path(&state.shards);
         let mut pacer = Pacer::new(&self.local.context);
-        let read = self.read_part((in_force, path.clone(), offset)).await;
+        let read = self.read_part(file, (in_force, path.clone(), offset)).await;
         drop(state);
         // The peer must be done before the log that is held for it reaches its limit.
         let is_late = self.local.context.space.log_bytes() > self.local.limits.checkpoint_bytes;
@@ -169,10 +169,11 @@ impl<E: Env> Sender<E> {
         }
     }
 
-    async fn read_part(&self, mut place: Place) -> std::io::Result<Bytes> {
+    async fn read_part(&self, file: CheckpointFile, mut place: Place) -> std::io::Result<Bytes> {
         let known = self.ahead.borrow().iter().position(|it| it.0 == place);
         let mut bytes = match known.and_then(|at| self.ahead.borrow_mut().remove(at)) {
             Some((_, bytes)) => bytes,
+            None if let Some(part) = self.cached_part(file, place.2).await => part,
             None => {
                 let file = self.local.disk.open(&place.1, OpenMode::READ).await?;
                 file.read(place.2, READ_BYTES).await?
@@ -185,6 +186,20 @@ impl<E: Env> Sender<E> {
             ahead.truncate(READS_KEPT);
         }
         Ok(bytes)
+    }
+
+    async fn cached_part(&self, file: CheckpointFile, offset: u64) -> Option<Bytes> {
+        let range = offset..offset.checked_add(PART_BYTES as u64)?;
+        let pieces = match file {
+            CheckpointFile::Pages(shard, file) if shard.0 < self.local.context.shards => self
+                .local
+                .shards
+                .ask(shard, ReadCached { file, range })
+                .await
+                .ok()?,
+            _ => return None,
+        };
+        (!pieces.is_empty()).then(|| pieces.concat().into())
     }
 
     /// Finds the damage in a file that could not be read, which starts its repair. The peer may

@@ -132,6 +132,7 @@ requests! {
     Compact(CompactShard) -> (),
     Defragment(DefragmentShard) -> (),
     WriteCheckpoint(WriteCheckpoint) -> Box<ShardPart>,
+    ReadCached(ReadCached) -> Vec<Bytes>,
     ReleaseCheckpoint(ReleaseCheckpoint) -> LogNeed,
 }
 

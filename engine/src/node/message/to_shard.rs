@@ -1,5 +1,6 @@
 //! Shard requests other than puts, and their replies.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -226,6 +227,13 @@ pub struct ShardPart {
     pub end: LogEnd,
     /// Level required to read the log after the checkpoint, or 0 for any.
     pub level: u16,
+}
+
+/// Gets these bytes of a page file in pieces, or nothing unless they are cached.
+#[derive(Clone, Debug)]
+pub struct ReadCached {
+    pub file: u32,
+    pub range: Range<u64>,
 }
 
 /// Releases the data covered by this checkpoint generation, which is now durable.

@@ -31,7 +31,7 @@ use crate::limits::PAGE_BYTES;
 use crate::memory::ShardShare;
 use crate::mvcc::PageId;
 use crate::mvcc::hash::keeps_any;
-use crate::mvcc::pages::{Access, Pinned};
+use crate::mvcc::pages::{Access, Pinned, cached_image};
 use crate::node::claims::Footprint;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
@@ -231,6 +231,10 @@ impl<E: Env> Shard<E> {
                 Outcome::now(self.store.borrow().sample_lease(it.id, it.many))
             }
             ShardRequest::ReadKeys(it) => Outcome::now(self.store.borrow().keys_of(&it.0)),
+            ShardRequest::ReadCached(it) => {
+                let pages = &self.store.borrow().pages;
+                Outcome::now(cached_image(pages, it.file, it.range.clone()))
+            }
             ShardRequest::WeighLease(lease) => {
                 Outcome::now(ReadCost::of_lease(&self.store.borrow(), lease.0))
             }

@@ -88,3 +88,26 @@ fn invalid_page_slot_is_an_error() {
         "{error}"
     );
 }
+
+#[test]
+fn cached_image_is_the_file_or_nothing() {
+    let disk = disk();
+    let pages = open(&disk);
+    let records = Vec::from_iter((1..40).map(|main| record(main, 1500 * main as usize)));
+    let slots = seal(&disk, &pages, &records);
+    let read = async {
+        let file = disk.open(FIRST, crate::env::OpenMode::READ).await?;
+        file.read(0, pages.stats().allocated_bytes as usize).await
+    };
+    let file = disk.run(read).unwrap().unwrap();
+    for len in [1000, BLOCK_BYTES, 256 << 10] {
+        for (from, part) in (0..).step_by(len).zip(file.chunks(len)) {
+            assert!(cached_image(&pages, 0, from..from + len as u64).concat() == part);
+        }
+    }
+    assert!(cached_image(&pages, 0, file.len() as u64..u64::MAX).is_empty());
+    assert!(cached_image(&pages, 1, 0..u64::MAX).is_empty());
+    let evicted = std::iter::once(slots[20].page);
+    pages.inner.cache.borrow_mut().remove(evicted);
+    assert!(cached_image(&pages, 0, 0..u64::MAX).is_empty());
+}
