@@ -22,6 +22,9 @@ const SHARE_BYTES_MIN: u64 = 2 << 20;
 /// A response up to this size takes no more than its call does.
 const NEGLIGIBLE_BYTES: u64 = 16 << 10;
 
+/// With little memory, a busy member measures it this often.
+const MEASURE_INTERVAL_NS: u64 = 10_000_000;
+
 /// The process's memory. The simulator has none.
 pub trait Heap: Debug + Send + Sync {
     /// Bytes that are allocated and not freed. Cheap enough for every request.
@@ -43,6 +46,8 @@ pub struct Ledger {
     overhead: AtomicU64,
     /// What was allocated then.
     measured_at: AtomicU64,
+    /// When its age calls for the next measurement.
+    stale_at_ns: AtomicU64,
     /// By [`Purpose`].
     accounts: [AtomicU64; 3],
     refusals: AtomicU64,
@@ -74,6 +79,7 @@ impl Ledger {
             cache_max: UNLIMITED.into(),
             overhead: 0.into(),
             measured_at: 0.into(),
+            stale_at_ns: 0.into(),
             accounts: Default::default(),
             refusals: 0.into(),
         }
@@ -189,17 +195,19 @@ impl Ledger {
         }
     }
 
-    /// The same, if the count has changed by more than a few percent since.
-    pub fn measure_if_changed(&self) {
-        let before = self.measured_at.load(Relaxed);
-        let now = self.allocated();
-        if now.abs_diff(before) > (before / 16).max(SHARE_BYTES_MIN) {
+    /// The same, if the count has changed by more than a few percent since. With little memory, also
+    /// if that was long ago: one thread may take new pages while another keeps what it has freed.
+    pub fn measure_if_stale(&self, now_ns: impl Fn() -> u64) {
+        let (before, is_little) = (self.measured_at.load(Relaxed), self.limit() < LITTLE_BYTES);
+        if self.allocated().abs_diff(before) > (before / 16).max(SHARE_BYTES_MIN)
+            || is_little && now_ns() >= self.stale_at_ns.load(Relaxed)
+        {
+            self.stale_at_ns
+                .store(now_ns() + MEASURE_INTERVAL_NS, Relaxed);
             let overhead = self.overhead.load(Relaxed);
             self.measure();
             // Much has been freed, which would otherwise crowd out the cache until the next poll.
-            if self.limit() < LITTLE_BYTES
-                && self.overhead.load(Relaxed) > overhead + self.used() / 16
-            {
+            if is_little && self.overhead.load(Relaxed) > overhead + self.used() / 16 {
                 self.release();
             }
         }

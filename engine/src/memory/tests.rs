@@ -67,3 +67,31 @@ fn many_full_queues_leave_room() {
     }
     assert!(ledger.fits(MIB) && queues[0] > 3 << 20);
 }
+
+/// Its count stays the same, whatever is resident.
+#[derive(Debug)]
+struct Fragmented(Arc<AtomicU64>);
+
+impl Heap for Fragmented {
+    fn allocated(&self) -> u64 {
+        50 * MIB
+    }
+
+    fn resident(&self) -> u64 {
+        self.0.load(Relaxed)
+    }
+
+    fn release(&self) {}
+}
+
+#[test]
+fn little_memory_is_measured_although_the_count_stands_still() {
+    let resident = Arc::<AtomicU64>::default();
+    let ledger = Ledger::new(Some(Box::new(Fragmented(resident.clone()))));
+    ledger.set_limit(256 * MIB, 0);
+    for (now_ms, mib, counted) in [(0, 60, 60), (9, 90, 60), (10, 90, 90), (20, 55, 55)] {
+        resident.store(mib * MIB, Relaxed);
+        ledger.measure_if_stale(|| now_ms * 1_000_000);
+        assert_eq!(ledger.used(), counted * MIB);
+    }
+}

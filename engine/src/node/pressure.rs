@@ -17,7 +17,7 @@ const INTERVALS_MAX: usize = 200;
 
 /// Call it wherever memory grows.
 pub(crate) fn relieve(context: &CoreContext) {
-    context.memory.measure_if_changed();
+    context.memory.measure_if_stale(|| context.clock.now_ns());
     if context.memory.is_scarce() {
         let now_ns = context.clock.now_ns();
         if now_ns >= context.freed_at_ns.get() + INTERVAL.as_nanos() as u64 {
@@ -38,7 +38,7 @@ pub(crate) async fn reserve<E: Env>(
 ) -> Result<Charge, Error> {
     let (memory, mut wanted) = (&context.memory, None);
     for _ in 0..INTERVALS_MAX {
-        memory.measure_if_changed();
+        memory.measure_if_stale(|| context.clock.now_ns());
         if let Some(reserved) = memory.try_reserve(bytes) {
             return Ok(reserved);
         }

@@ -27,31 +27,33 @@ use super::{SMALL_MIB, steps};
 /// The values that are always there to be listed.
 const STORED_MIB: u64 = 48;
 const READERS: usize = 2;
-const DEVIATION_MAX: f64 = 0.15;
 /// Paces the clients and the scrapes, so that they leave the servers some CPU.
 const PACE: Duration = Duration::from_millis(100);
 
 #[test]
 #[ignore = "tests/run system"]
 fn equal_members_survive() {
-    campaign([256; 3], &Event::QUICK);
+    campaign(
+        Cluster::start_apart(&[256; 3], Duration::from_millis(20)),
+        &Event::QUICK,
+    );
 }
 
 #[test]
 #[ignore = "tests/run release"]
 fn unequal_members_survive() {
-    campaign([SMALL_MIB, 192, 512], &Event::ALL);
+    campaign(Cluster::start(&[SMALL_MIB, 192, 512]), &Event::ALL);
 }
 
 /// Plays each of `events`, and then any while there is time.
-fn campaign(limits_mib: [u64; 3], events: &[Event]) {
+fn campaign(cluster: Cluster, events: &[Event]) {
     let seed = number("STOA_MEMORY_SEED", 1);
-    eprintln!("STOA_MEMORY_SEED={seed}, members of {limits_mib:?} MiB");
+    eprintln!("STOA_MEMORY_SEED={seed}");
     // The variable is the test's time limit, which the last round and the checks must meet too.
     let length = Duration::from_secs(60 * number("STOA_TEST_MINUTES", 0)) * 3 / 4;
     let (begun, mut random) = (Instant::now(), Random(seed));
     let mut campaign = Campaign {
-        cluster: Cluster::start(&limits_mib),
+        cluster,
         writer: Writer::default(),
         ledgers: Default::default(),
         actions: Mutex::default(),
@@ -140,14 +142,17 @@ impl Campaign {
         let logs: String = members.iter().map(|it| it.log()).collect();
         let names_cause = |line: &str| line.contains("too many requests") && line.contains("cause");
         for (member, ledger) in members.iter().zip(&self.ledgers) {
+            assert!(
+                ledger::count_is_resident(member),
+                "the count has drifted\n{member}"
+            );
             if member.refusals().contains_key(&Refusal::TooManyRequests) {
                 assert!(
                     logs.lines().any(names_cause),
                     "no cause is logged\n{member}"
                 );
             }
-            let is_close = ledger.is_within(DEVIATION_MAX);
-            assert!(is_close, "the ledger is off: {ledger}\n{member}");
+            assert!(ledger.is_close(), "the ledger is off: {ledger}\n{member}");
         }
     }
 }

@@ -36,11 +36,23 @@ impl Cluster {
         Self::prepare(limits_mib, SHARDS, &[CORES]).started()
     }
 
+    /// The same, with this round trip between the members.
+    pub fn start_apart(limits_mib: &[u64], round_trip: Duration) -> Self {
+        let launch = Launch {
+            peer_delay: Some(round_trip / 2),
+            ..Launch::default()
+        };
+        Self::prepare_as(limits_mib, SHARDS, &[CORES], &launch).started()
+    }
+
     pub fn prepare(limits_mib: &[u64], shards: u16, flags: &[&str]) -> Self {
+        Self::prepare_as(limits_mib, shards, flags, &Launch::default())
+    }
+
+    fn prepare_as(limits_mib: &[u64], shards: u16, flags: &[&str], launch: &Launch) -> Self {
         let (kind, flags) = (Kind::Stoa(shards), [&FLAGS[..], flags].concat());
-        let launch = Launch::default();
         let mut targets =
-            Target::prepare_cluster_as(&kind, limits_mib.len(), &flags, &launch).unwrap();
+            Target::prepare_cluster_as(&kind, limits_mib.len(), &flags, launch).unwrap();
         let pairs = targets.iter_mut().zip(limits_mib);
         let members = pairs
             .map(|(target, mib)| Arc::new(Member::confine(target, *mib)))

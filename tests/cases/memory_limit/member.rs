@@ -67,7 +67,10 @@ impl Member {
         // A kill may cut the last line short.
         let (whole, _) = text.rsplit_once('\n').unwrap_or_default();
         let mut metrics = BTreeMap::new();
-        for line in whole.lines().filter(|line| line.starts_with("stoa_")) {
+        for line in whole
+            .lines()
+            .filter(|line| line.starts_with("stoa_") || line.starts_with("process_"))
+        {
             let (series, value) = line.rsplit_once(' ').unwrap();
             let name = series.split('{').next().unwrap();
             *metrics.entry(name.to_owned()).or_insert(0.0) += value.parse::<f64>().unwrap();

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 
+use futures::future::{join, join_all};
 use testkit::client::Client;
 use testkit::node;
 use testkit::random::Random;
@@ -23,10 +24,11 @@ pub enum Event {
     LongHistory,
     FullIndex,
     Restore,
+    Crowd,
 }
 
 impl Event {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::LeaderRestart,
         Self::CatchUpByLog,
         Self::CatchUpByCheckpoint,
@@ -34,9 +36,11 @@ impl Event {
         Self::LongHistory,
         Self::FullIndex,
         Self::Restore,
+        Self::Crowd,
     ];
 
-    pub const QUICK: [Self; 4] = [
+    pub const QUICK: [Self; 5] = [
+        Self::Crowd,
         Self::LeaderRestart,
         Self::CatchUpByCheckpoint,
         Self::LargeLease,
@@ -85,9 +89,29 @@ impl Event {
                 // The refused batch may have been written by an attempt that timed out.
                 steps::free(cluster, WIDE, 0..keys + 1000).await;
             }
+            Self::Crowd => crowd(cluster).await,
             Self::Restore => restore(cluster, writer, chosen).await,
         }
     }
+}
+
+/// A thousand calls at once, on a hundred connections, while the leadership moves.
+async fn crowd(cluster: &Cluster) {
+    let next = (cluster.leader().await + 1) % cluster.members.len();
+    let connections = (0..100).zip(cluster.members.iter().cycle());
+    let calls = connections.map(async |(number, member)| {
+        let (puts, page) = (LARGE.puts(number..number + 4), LARGE.page(number, 8));
+        let call = async |client: &Client| {
+            let pairs = (0..5).map(|_| join(client.txn(&puts), client.range(&page)));
+            for (written, read) in join_all(pairs).await {
+                assert_eq!((written?.responses.len(), read?.kvs.len()), (4, 8));
+            }
+            Ok(())
+        };
+        // The member has checked and counted a refusal.
+        let _ = member.attempt("a crowd's calls", &call).await;
+    });
+    join(join_all(calls), steps::make_leader(cluster, next)).await;
 }
 
 async fn catch_up_under_writes(cluster: &mut Cluster, at: usize) {

@@ -5,18 +5,18 @@ use std::fmt;
 use crate::memory_limit::member::Member;
 
 const MIB: f64 = 1024.0 * 1024.0;
-/// The ledger learns only at its next poll that the allocator has given memory back. So many
-/// samples span two polls.
-const LASTING_SAMPLES: usize = 10;
+const DEVIATION_MAX: f64 = 0.15;
 
 #[derive(Default)]
 pub struct Ledger {
     samples: u64,
     resident_bytes_max: f64,
     deviation_max: f64,
-    /// The greatest that all of `last` had.
-    lasting_max: f64,
-    last: [f64; LASTING_SAMPLES],
+    /// The greatest of two samples in a row. One alone can miss a peak between its readings.
+    repeated_max: f64,
+    last: f64,
+    /// Samples beyond [`DEVIATION_MAX`].
+    outliers: u64,
     /// The figures behind `deviation_max`.
     worst: String,
     /// The least and the most live heap, as a share of the resident memory.
@@ -32,10 +32,9 @@ impl Ledger {
         self.resident_bytes_max = self.resident_bytes_max.max(high);
         // A buffer is resident only once it is written.
         let deviation = (used / used.clamp(low, high.max(allocated)) - 1.0).abs();
-        self.last[self.samples as usize % LASTING_SAMPLES] = deviation;
-        self.lasting_max = self
-            .lasting_max
-            .max(self.last.into_iter().fold(deviation, f64::min));
+        self.repeated_max = self.repeated_max.max(self.last.min(deviation));
+        self.last = deviation;
+        self.outliers += u64::from(deviation > DEVIATION_MAX);
         if deviation >= self.deviation_max {
             self.deviation_max = deviation;
             let [used, low, high] = [used, low, high].map(|bytes| bytes / MIB);
@@ -46,8 +45,8 @@ impl Ledger {
         self.allocated = Some((least.min(share), most.max(share)));
     }
 
-    pub fn is_within(&self, deviation: f64) -> bool {
-        self.samples > 0 && self.lasting_max <= deviation
+    pub fn is_close(&self) -> bool {
+        self.samples > 0 && self.repeated_max <= DEVIATION_MAX
     }
 }
 
@@ -57,12 +56,19 @@ impl fmt::Display for Ledger {
         let (least, most) = self.allocated.unwrap_or_default();
         write!(f, "{} samples, peak RssAnon {peak:.0} MiB, ", self.samples)?;
         write!(f, "worst deviation {percent:.1}% ({}), ", self.worst)?;
-        write!(f, "lasting {:.1}%, ", 100.0 * self.lasting_max)?;
+        write!(f, "repeated {:.1}%, ", 100.0 * self.repeated_max)?;
+        write!(f, "{} outliers, ", self.outliers)?;
         write!(f, "allocated/RssAnon {least:.2} to {most:.2}")
     }
 }
 
-/// The lower and the higher `RssAnon` around a scrape, and the used and allocated bytes in it.
+/// Whether a member at rest holds what it counts as allocated.
+pub fn count_is_resident(member: &Member) -> bool {
+    let [_, high, _, allocated] = measure(member).unwrap();
+    allocated <= high * (1.0 + DEVIATION_MAX)
+}
+
+/// The lowest and the highest `RssAnon` around a scrape, and the used and allocated bytes in it.
 /// `None` if the member is down or restarts meanwhile.
 fn measure(member: &Member) -> Option<[f64; 4]> {
     let pid = member.cgroup.pid()?;
@@ -71,6 +77,13 @@ fn measure(member: &Member) -> Option<[f64; 4]> {
     let after = member.cgroup.resident_bytes()? as f64;
     let used = *metrics.get("stoa_memory_used_bytes")?;
     let allocated = *metrics.get("stoa_memory_allocated_bytes")?;
-    let figures = [before.min(after), before.max(after), used, allocated];
+    let during =
+        metrics.get("process_resident_memory_bytes")? - member.cgroup.mapped_bytes()? as f64;
+    let figures = [
+        before.min(during).min(after),
+        before.max(during).max(after),
+        used,
+        allocated,
+    ];
     (member.cgroup.pid()? == pid).then_some(figures)
 }

@@ -64,7 +64,16 @@ impl Cgroup {
 
     /// The process's `RssAnon`, which leaves out the executable.
     pub fn resident_bytes(&self) -> Option<u64> {
-        number_after(format!("/proc/{}/status", self.pid()?), "RssAnon:").map(|kib| kib << 10)
+        self.status_bytes("RssAnon:")
+    }
+
+    /// The rest of what it has resident.
+    pub fn mapped_bytes(&self) -> Option<u64> {
+        Some(self.status_bytes("RssFile:")? + self.status_bytes("RssShmem:")?)
+    }
+
+    fn status_bytes(&self, label: &str) -> Option<u64> {
+        number_after(format!("/proc/{}/status", self.pid()?), label).map(|kib| kib << 10)
     }
 }
 
