@@ -94,7 +94,7 @@ impl Network {
                         core.receive_peer(peer, peer_wire::decode(frame.payload).unwrap());
                     }
                     Kind::Call | Kind::Cancel => calls(frame, true),
-                    _ => connection.answered(frame),
+                    _ => connection.answered(frame, &core.context().memory),
                 }
             }
         }));

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::error::{Error, check_response_size};
+use engine::memory::{Charge, Ledger, Purpose};
 use engine::node::message::{PeerMessage, Position, peer_wire};
 use futures::channel::oneshot;
 
@@ -16,8 +17,14 @@ use super::frame::{self, Frame, Kind};
 use super::hello::{Hello, Lane, VOUCHES};
 use super::outbox::Outbox;
 use super::refusal::refusal;
-use crate::grpc::{Reply, Status};
+use crate::grpc::{Code, Reply, Status};
 use crate::metrics::peer::LinkCounters;
+
+/// A response may grow to this multiple of the memory that it leaves.
+const ROOM_MULTIPLE: u64 = 4;
+
+const NO_MEMORY: &str = "the call was executed, but there is not enough memory for its response \
+                         at this member: ask for less, or ask the leader";
 
 /// A response, with the leader's position if it has sent one.
 pub type Answer = Result<(Reply, Option<Position>), Status>;
@@ -29,6 +36,8 @@ struct Awaited {
     parts: Vec<Bytes>,
     bytes: u64,
     position: Option<Position>,
+    /// Makes the cache give way to the parts that may follow.
+    wanted: Option<Charge>,
 }
 
 pub struct Connection {
@@ -107,6 +116,7 @@ impl Connection {
             parts,
             bytes,
             position: None,
+            wanted: None,
         };
         self.calls.borrow_mut().insert(token, awaited);
         let _asked = CallGuard(self, token);
@@ -116,15 +126,24 @@ impl Connection {
     }
 
     /// Passes a response, a part of one, a position or a refusal to its call.
-    pub fn answered(&self, mut frame: Frame) {
+    pub fn answered(&self, mut frame: Frame, memory: &Arc<Ledger>) {
         let Some(mut call) = self.calls.borrow_mut().remove(&frame.token) else {
             return;
         };
         call.bytes += frame.payload.len() as u64;
         let answer = match (frame.kind, check_response_size(call.bytes)) {
             (_, Err(error)) => Err(error.into()),
+            // The leader may have more memory, and has not said how much is still to come.
+            (Kind::Part, _)
+                if call.bytes / ROOM_MULTIPLE > memory.room() || memory.is_overdrawn() =>
+            {
+                Err(memory.refuse(Status::new(Code::ResourceExhausted, NO_MEMORY)))
+            }
             (Kind::Part, _) => {
-                call.parts.push(frame.payload);
+                // The frame shares a buffer of up to twice its size.
+                call.parts.push(Bytes::copy_from_slice(&frame.payload));
+                let more = ROOM_MULTIPLE * call.bytes;
+                call.wanted = (!memory.fits(more)).then(|| memory.charge(Purpose::Wanted, more));
                 return drop(self.calls.borrow_mut().insert(frame.token, call));
             }
             (Kind::Position, _) => {

@@ -279,7 +279,10 @@ impl Link {
                 calls.get_or_insert_with(new)(frame, counts);
             }
             Kind::Part | Kind::Position | Kind::Answer | Kind::Refusal => {
-                connection.answered(frame);
+                if frame.kind == Kind::Part {
+                    local.core.relieve_memory();
+                }
+                connection.answered(frame, &local.core.context().memory);
                 if self.is_over.get() {
                     self.changed.notify();
                 }

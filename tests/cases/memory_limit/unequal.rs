@@ -1,9 +1,9 @@
 //! A member with less memory than the others falls behind alone, unless the quorum needs it.
 
-use testkit::client::{Client, run};
+use testkit::client::{Client, range_op, run};
 
 use super::cluster::{At, Cluster};
-use super::keys::{Keys, WIDE};
+use super::keys::{Keys, LARGE, WIDE};
 use super::{ROOMY_MIB, SMALL_MIB, steps};
 
 /// The small member's place in each cluster.
@@ -133,5 +133,26 @@ fn majority_that_a_burst_has_overfilled_can_be_freed() {
         steps::until_full(&cluster, 0).await;
         steps::free(&cluster, WIDE, 0..all).await;
         steps::assert_same_hashes(&cluster).await;
+    });
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn follower_refuses_a_forwarded_response_that_only_the_leader_can_hold() {
+    let cluster = Cluster::start(&[ROOMY_MIB, SMALL_MIB]);
+    run(async {
+        steps::make_leader(&cluster, 0).await;
+        let (few, all) = (LARGE.count_in(8), LARGE.count_in(SMALL_MIB + 32));
+        steps::write(&cluster, LARGE, 0..all).await;
+        let write_and_list = async |limit: u64| {
+            let mut request = LARGE.puts(0..1);
+            request.success.push(range_op(LARGE.page(0, limit as i64)));
+            let call = async |it: &Client| it.txn(&request).await;
+            cluster
+                .call(At::Member(SMALL), "a write with a list", call)
+                .await
+        };
+        cluster.assert_refused(write_and_list(all).await, "the call was executed");
+        assert_eq!(write_and_list(few).await.unwrap().responses.len(), 2);
     });
 }
