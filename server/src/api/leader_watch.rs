@@ -13,16 +13,43 @@ use engine::error::Error;
 use futures::future::{Either, select};
 
 use crate::Core;
-use crate::grpc::Status;
+use crate::grpc::{Method, Status};
 
 /// Election timeouts without a leader after which streams end.
 const ELECTIONS_MAX: u32 = 3;
 
+/// What a call needs of the leader.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Responses,
+    /// A member that lacks the memory for them is as stale as one that is cut off.
+    Entries,
+}
+
+impl Need {
+    pub(super) const ALL: [Self; 2] = [Self::Responses, Self::Entries];
+
+    pub(super) fn of(method: Method) -> Self {
+        match method {
+            Method::Watch | Method::ElectionObserve => Self::Entries,
+            _ => Self::Responses,
+        }
+    }
+
+    pub(super) fn is_met<E: Env>(self, core: &Core<E>) -> bool {
+        match core.context().status.leader() {
+            0 => false,
+            leader if self == Self::Responses || leader == core.about().member => true,
+            _ => !core.context().index_memory.is_left_behind(),
+        }
+    }
+}
+
 /// Ends the streams of one core when there is no leader.
 #[derive(Default)]
 pub(super) struct LeaderWatch {
-    /// Incremented each time the streams are ended.
-    ends: Cell<u64>,
+    /// By [`Need`]. Incremented each time the streams are ended.
+    ends: [Cell<u64>; 2],
     ended: Signal,
 }
 
@@ -31,31 +58,31 @@ impl LeaderWatch {
     /// long.
     pub(super) async fn run(
         &self,
+        need: Need,
         stream: Pin<&mut impl Future<Output = Result<(), Status>>>,
     ) -> Result<(), Status> {
-        let before = self.ends.get();
-        let is_ended = || (self.ends.get() != before).then_some(());
+        let ends = &self.ends[need as usize];
+        let before = ends.get();
+        let is_ended = || (ends.get() != before).then_some(());
         match select(stream, pin!(self.ended.until(is_ended))).await {
             Either::Left((result, _)) => result,
             Either::Right(_) => Err(Error::NoLeader.into()),
         }
     }
 
-    /// Background task that ends the streams after `ELECTIONS_MAX` election timeouts without a
-    /// leader.
-    pub(super) async fn watch<E: Env>(self: Rc<Self>, core: Rc<Core<E>>) {
+    /// Background task that ends the streams after `ELECTIONS_MAX` election timeouts without what
+    /// they `need`.
+    pub(super) async fn watch<E: Env>(self: Rc<Self>, need: Need, core: Rc<Core<E>>) {
         let context = core.context();
-        let has_leader = || context.status.leader() != 0;
         let changed = &context.leader_changed;
         let patience = ELECTIONS_MAX * Duration::from_millis(context.timing.election_ms);
         loop {
-            changed.until(|| (!has_leader()).then_some(())).await;
-            let found = Box::pin(changed.until(|| has_leader().then_some(())));
+            changed.until(|| (!need.is_met(&core)).then_some(())).await;
+            let found = Box::pin(changed.until(|| need.is_met(&core).then_some(())));
             let late = Box::pin(core.sleep(patience));
-            if let Either::Right(((), found)) = select(found, late).await {
-                self.ends.set(self.ends.get() + 1);
+            if let Either::Right(_) = select(found, late).await {
+                self.ends[need as usize].update(|ends| ends + 1);
                 self.ended.notify();
-                found.await;
             }
         }
     }

@@ -39,6 +39,7 @@ use engine::node::load::Load;
 use prost::Message;
 use proto::etcdserverpb as pb;
 
+use self::leader_watch::Need;
 use crate::Core;
 use crate::auth::Authenticator;
 use crate::grpc::status::UNDECODABLE;
@@ -106,8 +107,10 @@ impl<E: Env> Api<E> {
     pub fn with_links(mut self, links: Rc<dyn Paths>, removal: Arc<removal::Removal>) -> Self {
         self.links = Some(links);
         self.removal = removal;
-        self.core
-            .spawn(self.leader_watch.clone().watch(self.core.clone()));
+        for need in Need::ALL {
+            self.core
+                .spawn(self.leader_watch.clone().watch(need, self.core.clone()));
+        }
         self
     }
 
@@ -249,7 +252,7 @@ impl<E: Env> Service for Api<E> {
     }
 
     async fn confirm(&self, meta: &Metadata) -> Result<(), Status> {
-        self.check_leader(meta)?;
+        self.check_leader(Method::KvRange, meta)?;
         self.core.leader.catch_up().await?;
         meta.is_confirmed.set(true);
         Ok(())
@@ -274,13 +277,13 @@ impl<E: Env> Service for Api<E> {
         outbound: Outbound,
         meta: &Metadata,
     ) -> Result<(), Status> {
-        self.check_leader(meta)?;
+        self.check_leader(method, meta)?;
         if self.links.is_some() && method != Method::Snapshot && self.is_learner() {
             return Err(cluster::not_for_learners());
         }
         let stream = pin!(self.carry(method, inbound, outbound, meta));
         match meta.require_leader {
-            true => self.leader_watch.run(stream).await,
+            true => self.leader_watch.run(Need::of(method), stream).await,
             false => stream.await,
         }
     }
@@ -302,7 +305,7 @@ impl<E: Env> Api<E> {
 
     /// Serves a call locally or forwards it to the leader.
     async fn ask(&self, method: Method, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
-        self.check_leader(meta)?;
+        self.check_leader(method, meta)?;
         let answer = match &self.links {
             Some(links) if !self.is_alone() => {
                 Box::pin(self.ask_cluster(&**links, method, message, meta)).await
@@ -315,8 +318,8 @@ impl<E: Env> Api<E> {
     }
 
     /// Rejects a `hasleader` call if no leader is known.
-    fn check_leader(&self, meta: &Metadata) -> Result<(), Status> {
-        match meta.require_leader && self.core.context().status.leader() == 0 {
+    fn check_leader(&self, method: Method, meta: &Metadata) -> Result<(), Status> {
+        match meta.require_leader && !Need::of(method).is_met(&self.core) {
             true => Err(Error::NoLeader.into()),
             false => Ok(()),
         }

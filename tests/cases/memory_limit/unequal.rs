@@ -1,9 +1,11 @@
 //! A member with less memory than the others falls behind alone, unless the quorum needs it.
 
 use testkit::client::{Client, range_op, run};
+use testkit::limit::WAIT_TIMEOUT;
 
 use super::cluster::{At, Cluster};
 use super::keys::{Keys, LARGE, WIDE};
+use super::streams::Watcher;
 use super::{ROOMY_MIB, SMALL_MIB, steps};
 
 /// The small member's place in each cluster.
@@ -154,5 +156,27 @@ fn follower_refuses_a_forwarded_response_that_only_the_leader_can_hold() {
         };
         cluster.assert_refused(write_and_list(all).await, "the call was executed");
         assert_eq!(write_and_list(few).await.unwrap().responses.len(), 2);
+    });
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn left_behind_follower_ends_watches_that_require_a_leader() {
+    let cluster = Cluster::start(&LIMITS_MIB);
+    run(async {
+        steps::make_leader(&cluster, 0).await;
+        steps::until_caught_up(&cluster, SMALL).await;
+        let client = Client::connect(cluster.members[SMALL].addr).await.unwrap();
+        let client = client.with_metadata(&[("hasleader", "true")]);
+        let mut watcher = Watcher::open(&client, LARGE.watch()).await.unwrap();
+        overfill(&cluster).await;
+        cluster.assert_refused(watcher.events(WAIT_TIMEOUT).await, "no leader");
+        cluster.members[SMALL].cgroup.set_limit(512).unwrap();
+        steps::until_caught_up(&cluster, SMALL).await;
+        let open = async |it: &Client| {
+            let client = it.clone().with_metadata(&[("hasleader", "true")]);
+            Watcher::open(&client, LARGE.watch()).await
+        };
+        cluster.must(At::Member(SMALL), "a watch", open).await;
     });
 }

@@ -252,6 +252,7 @@ impl<E: Env> Core<E> {
     /// Task that reports this core's vitals, and retries the work that ran out of disk space.
     async fn poll(self: Rc<Self>) {
         let (context, mut is_log_waiting) = (&self.context, false);
+        let mut was_left_behind = false;
         loop {
             (context.vitals).report(context.core, is_log_waiting, context.clock.now_ns());
             E::sleep(REPORT_INTERVAL).await;
@@ -262,6 +263,10 @@ impl<E: Env> Core<E> {
             self.owned().for_each(|shard| shard.retry_upkeep());
             self.services.iter().for_each(|it| it.poll_memory());
             self.free_memory();
+            if was_left_behind != context.index_memory.is_left_behind() {
+                was_left_behind = !was_left_behind;
+                context.leader_changed.notify();
+            }
             // Raise the alarm again if it was disarmed too early.
             if context.space.is_full() && !context.alarms.no_space() {
                 context.raise_no_space();
