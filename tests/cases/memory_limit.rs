@@ -4,6 +4,7 @@
 
 mod campaign;
 mod cluster;
+mod connections;
 mod executors;
 mod full;
 pub(crate) mod keys;

@@ -1,6 +1,7 @@
 //! Accepts connections on one core and spawns a task for each. `node` runs one [`serve`] per core
 //! and listen address, after `port::check`.
 
+use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
@@ -8,8 +9,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use engine::memory::Ledger;
 use runtime::seam::{Listen, Spawn, Time};
 
 use super::conn;
@@ -33,6 +35,14 @@ const SILENT_MAX: usize = 1 << 10;
 /// The node's connection limit per core, if the file descriptor limit allows it.
 pub const CORE_CONNECTIONS_MAX: usize = 1 << 14;
 
+/// One connection for so much of the memory limit is accepted even if memory is scarce.
+const ASSURED_BYTES: u64 = 512 << 10;
+
+/// What the kernel charges the cgroup for an idle socket.
+const SOCKET_BYTES: u64 = 4 << 10;
+
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
 pub async fn serve<L, S, T, H>(listener: &L, front: Front<S, T, H>, spawn: &impl Spawn)
 where
     L: Listen,
@@ -53,7 +63,8 @@ where
             front.node.time.sleep(ACCEPT_RETRY).await;
             continue;
         };
-        let place = match front.slots.enter() {
+        let has_memory = has_memory(&front.node.limits.memory, front.slots.taken());
+        let place = match has_memory.then(|| front.slots.enter()).flatten() {
             Some(place) => place,
             None if silent.evict() || front.idle.evict() => {
                 let place = front.slots.acquire_over_limit();
@@ -63,6 +74,9 @@ where
             }
             None => {
                 counters.connections_refused.inc();
+                if !has_memory {
+                    log_no_memory(front.node.limits.memory.refuse(front.slots.taken()));
+                }
                 continue;
             }
         };
@@ -83,6 +97,28 @@ where
                 tracing::debug!(?peer, %error, "connection ended");
             }
         });
+    }
+}
+
+/// Few connections are always let in, so that an operator can free a full member.
+fn has_memory(memory: &Ledger, connections: usize) -> bool {
+    let connections = connections as u64;
+    connections < memory.limit() / ASSURED_BYTES
+        || memory.room() > memory.limit() / 8 + connections * SOCKET_BYTES
+}
+
+fn log_no_memory(connections: usize) {
+    thread_local! {
+        static LOGGED: Cell<Option<Instant>> = const { Cell::new(None) };
+    }
+    if LOGGED.get().is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+        LOGGED.set(Some(Instant::now()));
+        let remedy = "close connections, or give the member more memory";
+        tracing::warn!(
+            connections,
+            remedy,
+            "not enough memory for another connection"
+        );
     }
 }
 

@@ -57,7 +57,6 @@ impl ConnectionSlots {
         ConnectionSlot(self.clone())
     }
 
-    #[cfg(test)]
     pub fn taken(&self) -> usize {
         self.taken.load(Relaxed)
     }
