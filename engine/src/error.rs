@@ -75,6 +75,13 @@ pub enum Error {
     NoMemoryToDelete { bytes: u64 },
     #[error("not enough memory for this range: read it in parts, with a limit")]
     NoMemoryToRead,
+    #[error(
+        "not enough memory for the values that this write reads: leave out prev_kv, or take \
+         fewer keys at a time"
+    )]
+    NoMemoryForValues,
+    #[error("not enough memory for the events of one revision: list, and watch from there")]
+    NoMemoryForEvents,
     #[error("not enough memory for {0}: try again later, or give the member more memory")]
     NoMemoryFor(&'static str),
     /// A CORRUPT alarm is active.
@@ -216,6 +223,8 @@ impl Error {
             Self::NoMemory
             | Self::NoMemoryToDelete { .. }
             | Self::NoMemoryToRead
+            | Self::NoMemoryForValues
+            | Self::NoMemoryForEvents
             | Self::NoMemoryFor(_) => Class::Retry,
             Self::LearnerNotReady | Self::NotEnoughStarted | Self::Unhealthy => Class::Retry,
             Self::NoSpace | Self::Corrupt | Self::TooManyRequests | Self::NoLeader => Class::Retry,

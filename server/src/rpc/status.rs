@@ -117,6 +117,8 @@ pub fn code(error: &Error) -> Code {
         | Error::NoMemoryToDelete { .. }
         | Error::NoMemoryFor(_)
         | Error::NoMemoryToRead
+        | Error::NoMemoryForValues
+        | Error::NoMemoryForEvents
         | Error::TooManyRequests
         | Error::Limit(_)
         | Error::ResponseTooLarge(_) => Code::ResourceExhausted,

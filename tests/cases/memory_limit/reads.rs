@@ -7,8 +7,9 @@ use futures::future::join_all;
 use testkit::client::{Client, pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 
-use super::cluster::{At, Cluster};
+use super::cluster::{At, CORES, Cluster};
 use super::keys::{Keys, LARGE};
+use super::streams::Watcher;
 use super::{SMALL_MIB, steps};
 
 #[test]
@@ -132,6 +133,35 @@ fn lowered_limit_shrinks_the_cache() {
         steps::until_metric(&cluster, 0, "stoa_memory_limit_bytes", |it| it == mib << 20).await;
         steps::until_metric(&cluster, 0, CACHE, |it| it < before / 10 * 9).await;
         read_in_parts(&cluster, LARGE, count as u64).await;
+    });
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn deletes_survive_a_watcher_of_previous_values() {
+    let cluster = Cluster::prepare(&[SMALL_MIB], 16, &[CORES]).started();
+    let count = LARGE.count_in(2 * SMALL_MIB);
+    run(async {
+        steps::write(&cluster, LARGE, 0..count).await;
+        let request = pb::WatchCreateRequest {
+            prev_kv: true,
+            ..LARGE.watch()
+        };
+        let watch = async |it: &Client| Watcher::open(it, request.clone()).await;
+        let mut watcher = cluster.must(At::Leader, "a watch", watch).await;
+        let delete = async |prev_kv| {
+            let request = pb::DeleteRangeRequest {
+                prev_kv,
+                ..LARGE.delete(0..count)
+            };
+            let call = async |it: &Client| it.delete_range(&request).await;
+            cluster.call(At::Leader, "a delete", call).await
+        };
+        let with_values = delete(true).await;
+        delete(false).await.unwrap();
+        cluster.assert_refused(with_values, "leave out prev_kv");
+        assert_eq!(steps::count(&cluster, At::Leader, LARGE).await, 0);
+        cluster.assert_refused(watcher.events(WAIT_TIMEOUT).await, "watch from there");
     });
 }
 

@@ -99,7 +99,7 @@ impl<E: Env> Watches<E> {
                 error @ (Error::Damaged(_)
                 | Error::Io(_)
                 | Error::Internal(_)
-                | Error::NoMemoryFor(_)),
+                | Error::NoMemoryForEvents),
             ) => {
                 tracing::error!(%error, "failed to read watch history");
                 let reason = error.to_string();

@@ -234,7 +234,7 @@ async fn attempt_large<E: Env>(
     estimate: ReadCost,
 ) -> Result<Written, Error> {
     let context = &own.shards.context;
-    pressure::wait_for_room::<E>(context, estimate.bytes(), Error::NoMemoryToRead).await?;
+    pressure::wait_for_room::<E>(context, estimate.bytes(), Error::NoMemoryForValues).await?;
     attempt(own, txn).await
 }
 

@@ -93,7 +93,7 @@ async fn wait_for_room<E: Env>(
     };
     let all = (3 * bytes * shards) as u64;
     let refusal = match bytes.saturating_sub(wanted.bytes_max) * shards > READ_TURN_BYTES {
-        true => Error::NoMemoryFor("the events of one revision"),
+        true => Error::NoMemoryForEvents,
         // The watcher tries again, with a smaller step.
         false => Error::Timeout,
     };

@@ -79,7 +79,7 @@ pub struct Shard<E: Env> {
     pub store: RefCell<Store<E::Disk>>,
     /// Background maintenance state.
     pub upkeep: Upkeep,
-    staging: StagingLimits,
+    pub(crate) staging: StagingLimits,
     pub(crate) disk: E::Disk,
     pub(crate) lane: ShardLane,
     /// Cluster and member ids written into the shard's files.

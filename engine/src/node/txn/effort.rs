@@ -9,8 +9,7 @@ use crate::env::Disk;
 use crate::error::{Error, check_response_size};
 use crate::ids::Revision;
 use crate::limits::{
-    CHANGE_KEYS_MAX, CHANGE_PREVIOUS_BYTES, CHANGE_TURN_KEYS, HELD_PAGES_BYTES, PAGE_BYTES,
-    PAGE_READS_MAX,
+    CHANGE_KEYS_MAX, CHANGE_TURN_KEYS, HELD_PAGES_BYTES, PAGE_BYTES, PAGE_READS_MAX,
 };
 use crate::mvcc::pages::{Access, Pinned};
 use crate::mvcc::{Index, Key, PageId, Version};
@@ -123,12 +122,12 @@ impl Effort {
         self.response_cost
     }
 
-    /// Whether to load another previous value for watchers. The first is always loaded; watchers
-    /// read skipped ones from history.
-    pub fn loads_previous(&mut self, version: &Version) -> bool {
+    /// Whether to load another previous value for watchers, within `bytes_max`. The first is always
+    /// loaded; watchers read skipped ones from history.
+    pub fn loads_previous(&mut self, version: &Version, bytes_max: usize) -> bool {
         let is_first = self.previous_bytes == 0;
         self.previous_bytes += page_bytes(version) as usize;
-        is_first || self.previous_bytes <= CHANGE_PREVIOUS_BYTES
+        is_first || self.previous_bytes <= bytes_max
     }
 
     /// Remaining key scan budget.

@@ -90,8 +90,8 @@ pub struct Evaluation<'a, D: Disk> {
     effort: Effort,
     /// The transaction's own writes so far. `None` is a delete.
     own: BTreeMap<Bytes, Option<Put>>,
-    /// Watchers need previous values, so load their pages, up to a limit, before changing anything.
-    previous: bool,
+    /// If watchers need previous values: how many bytes of their pages to load first.
+    previous: Option<usize>,
     /// Limited ranges leave their values unread.
     defers_values: bool,
 }
@@ -99,7 +99,12 @@ pub struct Evaluation<'a, D: Disk> {
 impl<'a, D: Disk> Evaluation<'a, D> {
     /// Starts an evaluation with a budget of `budget` bytes. With `previous`, it also requires the
     /// pages of previous values.
-    pub fn new(store: &'a Store<D>, shard: ShardId, previous: bool, budget: ReadCost) -> Self {
+    pub fn new(
+        store: &'a Store<D>,
+        shard: ShardId,
+        previous: Option<usize>,
+        budget: ReadCost,
+    ) -> Self {
         Self {
             store,
             shard,
@@ -302,9 +307,9 @@ impl<'a, D: Disk> Evaluation<'a, D> {
 
     /// Requests the page of a key's current value if watchers need previous values.
     fn note_previous(&mut self, key: &[u8]) {
-        if self.previous
+        if let Some(bytes_max) = self.previous
             && let Some(version) = &self.live(key)
-            && self.effort.loads_previous(version)
+            && self.effort.loads_previous(version, bytes_max)
         {
             self.effort.value_for(Access::Once, self.store, version);
         }

@@ -9,6 +9,8 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::ids::{ShardId, ShardMask};
 use crate::keys::KeyRange;
+use crate::limits::CHANGE_PREVIOUS_BYTES;
+use crate::memory::Charge;
 use crate::mvcc::PageId;
 use crate::node::counts;
 use crate::node::pressure;
@@ -28,8 +30,6 @@ pub(super) struct Evaluator<'a, E: Env> {
     ids: &'a [ShardId],
     /// Whether the keys that the write may put are in the directories already.
     is_listed: bool,
-    /// Whether the last job had a permit.
-    is_heavy: bool,
     /// Of the shards that have lacked pages.
     attempts: BTreeMap<ShardId, Attempts>,
     missing: Vec<(ShardId, Vec<PageId>)>,
@@ -41,7 +41,6 @@ impl<'a, E: Env> Evaluator<'a, E> {
             shards,
             ids,
             is_listed,
-            is_heavy: false,
             attempts: BTreeMap::new(),
             missing: Vec::new(),
         }
@@ -50,7 +49,6 @@ impl<'a, E: Env> Evaluator<'a, E> {
     /// After [`Halt::Missing`], call [`Evaluator::load`] and try again.
     pub fn run(&mut self, job: &Job) -> Result<Vec<Evaluated>, Halt> {
         let (mut all, mut heavy) = (Vec::with_capacity(self.ids.len()), None);
-        self.is_heavy = job.terms.budget.needs_permit();
         let holders = Holders::of(self.shards, &job.work, self.is_listed);
         for id in self.ids {
             let mut fresh = Attempts::default();
@@ -75,15 +73,7 @@ impl<'a, E: Env> Evaluator<'a, E> {
 
     pub async fn load(&mut self) -> Result<(), Error> {
         let missing = std::mem::take(&mut self.missing);
-        if self.is_heavy {
-            let bytes = |(id, pages): &(ShardId, Vec<PageId>)| {
-                self.shards.own(*id).store.borrow().pages.bytes_of(pages)
-            };
-            let (context, bytes) = (&self.shards.context, missing.iter().map(bytes).sum::<u64>());
-            // Other cores may load as much.
-            let all = bytes * u64::from(context.cores.min(context.shards));
-            pressure::wait_for_room::<E>(context, all, Error::NoMemoryToRead).await?;
-        }
+        let _reserved = self.reserve(&missing).await?;
         let loads = missing
             .iter()
             .map(|(id, pages)| self.shards.own(*id).load(pages));
@@ -93,6 +83,19 @@ impl<'a, E: Env> Evaluator<'a, E> {
             self.attempts.entry(*id).or_default().hold(pinned);
         }
         Ok(())
+    }
+
+    /// Waits for the memory of pages. One needs none, so that a key can always be deleted.
+    async fn reserve(&self, missing: &[(ShardId, Vec<PageId>)]) -> Result<Option<Charge>, Error> {
+        if matches!(missing, [(_, pages)] if pages.len() == 1) {
+            return Ok(None);
+        }
+        let bytes = |(id, pages): &(ShardId, Vec<PageId>)| {
+            self.shards.own(*id).store.borrow().pages.bytes_of(pages)
+        };
+        let (context, bytes) = (&self.shards.context, missing.iter().map(bytes).sum());
+        let reserved = pressure::reserve::<E>(context, bytes, Error::NoMemoryForValues);
+        Box::pin(reserved).await.map(Some)
     }
 }
 
@@ -142,7 +145,9 @@ fn evaluate<E: Env>(
     attempts: &mut Attempts,
 ) -> Result<Evaluated, Stop> {
     let (context, store, terms) = (&shard.context, shard.store.borrow(), job.terms);
-    let previous = context.watchers.interest_of_any() == Interest::Previous;
+    let is_wanted = context.watchers.interest_of_any() == Interest::Previous;
+    let previous = (is_wanted && !context.memory.is_scarce())
+        .then(|| CHANGE_PREVIOUS_BYTES.min(shard.staging.memory.queue_bytes() as usize / 4));
     let evaluation = || Evaluation::new(&store, shard.id, previous, terms.shard_budget);
     let concerns = |owners: &[Option<ShardId>], masks: &[ShardMask], at: usize| match owners[at] {
         Some(owner) => owner == shard.id,

@@ -168,7 +168,7 @@ fn check_cost<'a>(
     match cost > budget {
         true => Err(Halt::Heavy(cost)),
         false if cost.bytes() > PAGE_BYTES as u64 && cost.bytes() > context.memory.room() => {
-            Err(context.memory.refuse(Error::NoMemoryToRead).into())
+            Err(context.memory.refuse(Error::NoMemoryForValues).into())
         }
         false => Ok(()),
     }

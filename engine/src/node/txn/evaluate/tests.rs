@@ -112,7 +112,7 @@ fn compare(
     let mut attempts = Attempts::default();
     let mut loads = Vec::new();
     loop {
-        let evaluation = Evaluation::new(store, ShardId(0), false, budget);
+        let evaluation = Evaluation::new(store, ShardId(0), None, budget);
         match evaluation.compare(compares, |_| true, &mut attempts) {
             Err(Stop::Missing(pages)) => {
                 loads.push(pages.len());
@@ -176,7 +176,7 @@ fn changed_value_is_compared_again() {
         let mut attempts = Attempts::default();
         let compares = [value_is(CompareResult::NotEqual, b"x")];
         for attempt in 0.. {
-            let evaluation = Evaluation::new(&store, ShardId(0), false, ReadCost::TURN);
+            let evaluation = Evaluation::new(&store, ShardId(0), None, ReadCost::TURN);
             let missing = match evaluation.compare(&compares, |_| true, &mut attempts) {
                 Err(Stop::Missing(pages)) => pages,
                 done => {
@@ -212,7 +212,14 @@ fn prev_kv_preload_is_bounded_by_bytes() {
         prev_kv: false,
         stamp: 0,
     });
-    let evaluation = || Evaluation::new(&store, ShardId(0), true, ReadCost::TURN);
+    let evaluation = || {
+        Evaluation::new(
+            &store,
+            ShardId(0),
+            Some(CHANGE_PREVIOUS_BYTES),
+            ReadCost::TURN,
+        )
+    };
     let most = CHANGE_PREVIOUS_BYTES / VALUE_BYTES;
     let deleted = evaluation().plan([delete].iter().enumerate()).unwrap_err();
     assert_eq!(missing(deleted).len(), most);
@@ -238,7 +245,7 @@ fn historical_range_charges_keys_once() {
         keys_only: true,
         ..RangeRequest::all(all())
     });
-    let evaluation = Evaluation::new(&store, ShardId(0), false, ReadCost::from_bytes(1 << 40));
+    let evaluation = Evaluation::new(&store, ShardId(0), None, ReadCost::from_bytes(1 << 40));
     let plan = evaluation.plan(ops.iter().enumerate()).unwrap();
     let (_, Part::Range { kvs, count }) = plan.parts.last().unwrap() else {
         panic!("{:?}", plan.parts);
@@ -258,7 +265,7 @@ fn limited_historical_range_needs_no_permit() {
         limit: 1,
         ..RangeRequest::all(all())
     });
-    let evaluation = Evaluation::new(&store, ShardId(0), false, ReadCost::TURN);
+    let evaluation = Evaluation::new(&store, ShardId(0), None, ReadCost::TURN);
     let plan = evaluation.plan(ops.iter().enumerate()).unwrap();
     let (_, Part::Range { kvs, count }) = plan.parts.last().unwrap() else {
         panic!("{:?}", plan.parts);
