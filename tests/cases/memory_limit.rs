@@ -13,6 +13,7 @@ mod member;
 mod reads;
 mod refusal;
 mod replay;
+mod restore;
 mod steps;
 pub(crate) mod streams;
 mod unequal;

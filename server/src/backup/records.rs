@@ -25,13 +25,14 @@ use super::file::{Progress, SnapshotFile};
 use super::{accounts, etcd};
 use crate::config::version;
 use crate::fatal::{Exit, boot};
-use crate::store_dir;
+use crate::{sizing, store_dir};
 
 /// Records pass from the reading thread to the writing one in batches of this size.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Batches that are read while pages are written.
+/// Batches that are read while pages are written, in at most 1/N of the memory.
 const BATCHES_AHEAD: usize = 16;
+const AHEAD_PARTS: usize = 64;
 
 /// Records, and the highest revision so far.
 type Batch = Result<(Vec<RestoreRecord>, i64), Exit>;
@@ -82,7 +83,9 @@ pub fn write(
     } = start;
     let failed = |error: std::io::Error| Exit::of_io(&dir.display().to_string(), &error);
     let executor = Executor::new(Duration::ZERO).map_err(failed)?;
-    let (out, batches) = flume::bounded(BATCHES_AHEAD);
+    let memory = sizing::memory::usable();
+    let (out, batches) =
+        flume::bounded(BATCHES_AHEAD.min(memory as usize / AHEAD_PARTS / BATCH_BYTES));
     let build = async {
         // Dropped with this future, which ends the reading thread.
         let batches = batches;
@@ -91,7 +94,7 @@ pub fn write(
             .map_err(failed)?;
         let restore = Restore::create(disk.with_large_writes(), superblock).await;
         let restore = restore.map_err(|error| boot_exit(file, &error))?;
-        let mut restore = restore.with_members(members);
+        let mut restore = restore.with_members(members).with_memory(memory);
         let latest = fill(file, &batches, &mut restore).await?;
         // No node may open what came from a damaged file.
         file.verify()?;

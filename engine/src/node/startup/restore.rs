@@ -38,6 +38,9 @@ use crate::wal::{self, Lane, LaneOptions};
 /// Maximum bytes of records buffered before sealing, across all shards.
 const PENDING_BYTES: usize = 64 << 20;
 
+/// They take at most 1/N of the memory, and a seal copies them up to three times.
+const PENDING_PARTS: u64 = 64;
+
 /// Bytes of records buffered for each shard. More would only keep the disk idle for longer.
 const SHARD_PENDING_BYTES: usize = 8 << 20;
 
@@ -46,9 +49,6 @@ const SEALS_MAX: usize = 8;
 
 /// Maximum records buffered per shard before sealing.
 const PENDING_RECORDS: usize = 16_384;
-
-/// Page cache size per shard. Small because a restore reads no page back.
-const CACHE_BYTES: usize = 1 << 20;
 
 /// Caps the restored log index so that sums of log lengths cannot overflow.
 const INDEX_MAX: i64 = 1 << 48;
@@ -107,6 +107,7 @@ pub struct Restore<D: Disk> {
     superblock: Superblock,
     shards: Vec<Part<D>>,
     pending_bytes: usize,
+    pending_bytes_max: usize,
     last: Revision,
     members: Members,
 }
@@ -132,7 +133,8 @@ impl<D: Disk> Restore<D> {
         let mut shards = Vec::new();
         for shard in 0..superblock.shards {
             let mut options = PageOptions::new(ShardId(shard), superblock.identity());
-            options.cache_bytes = CACHE_BYTES;
+            // A restore reads no page back.
+            options.cache_bytes = 0;
             disk.make_dir(&options.dir)
                 .await
                 .map_err(|e| io(&options.dir, &e))?;
@@ -142,6 +144,7 @@ impl<D: Disk> Restore<D> {
         Ok(Self {
             disk,
             superblock,
+            pending_bytes_max: PENDING_BYTES.min(SHARD_PENDING_BYTES * shards.len()),
             shards,
             pending_bytes: 0,
             last: Revision::default(),
@@ -157,6 +160,13 @@ impl<D: Disk> Restore<D> {
         Self { members, ..self }
     }
 
+    /// Fits the buffers to a process that has `bytes` of memory.
+    #[must_use]
+    pub fn with_memory(mut self, bytes: u64) -> Self {
+        self.pending_bytes_max = self.pending_bytes_max.min((bytes / PENDING_PARTS) as usize);
+        self
+    }
+
     /// Adds a record. Revisions must be strictly increasing.
     ///
     /// # Errors
@@ -168,7 +178,7 @@ impl<D: Disk> Restore<D> {
         self.pending_bytes += size_of::<RestoreRecord>() + record.key.len() + value_bytes;
         let shard = shard_of(&record.key, self.superblock.shards);
         self.shards[usize::from(shard.0)].pending.push(record);
-        if self.pending_bytes >= PENDING_BYTES.min(SHARD_PENDING_BYTES * self.shards.len()) {
+        if self.pending_bytes >= self.pending_bytes_max {
             self.seal().await?;
         }
         Ok(())

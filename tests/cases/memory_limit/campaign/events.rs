@@ -1,19 +1,15 @@
 //! What strikes the cluster in a round of the campaign. Each event removes the keys that it adds,
 //! or uses the same ones every time.
 
-use std::fs::File;
-
 use futures::future::{join, join_all};
 use testkit::client::Client;
-use testkit::node;
 use testkit::random::Random;
-use tests::snapshots::{restore_command, said};
 
 use super::writer::{Writer, assert_kept};
-use crate::memory_limit::cluster::{At, CORES, Cluster, SHARDS};
+use crate::memory_limit::cluster::{At, Cluster};
 use crate::memory_limit::keys::{Keys, LARGE, WIDE};
-use crate::memory_limit::streams::save_snapshot;
-use crate::memory_limit::{SMALL_MIB, steps};
+use crate::memory_limit::restore::restored;
+use crate::memory_limit::steps;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
@@ -124,29 +120,7 @@ async fn catch_up_under_writes(cluster: &mut Cluster, at: usize) {
 async fn restore(cluster: &Cluster, writer: &Writer, from: usize) {
     let acknowledged = writer.acknowledged();
     steps::until_caught_up(cluster, from).await;
-    let copy = Cluster::prepare(&[SMALL_MIB], SHARDS, &[CORES]);
-    let file = copy.targets[0].home().join("snapshot.db");
-    let wait = cluster.wait_for("room for a snapshot");
-    loop {
-        let save = async |it: &Client| save_snapshot(it, File::create(&file).unwrap()).await;
-        if cluster
-            .call(At::Member(from), "a snapshot", save)
-            .await
-            .is_ok()
-        {
-            break;
-        }
-        wait.pause().await;
-    }
-    let (program, shards) = (node::stoa().unwrap(), format!("--shards={SHARDS}"));
-    said(restore_command(
-        &copy.targets[0],
-        &program,
-        &file,
-        &[shards.as_str()],
-    ))
-    .unwrap();
-    let copy = copy.started();
+    let copy = restored(cluster, from).await;
     assert_kept(&copy, &acknowledged).await;
     steps::write(&copy, LARGE, 0..1).await;
 }

@@ -157,7 +157,7 @@ fn device(dir: &Path) -> io::Result<String> {
 }
 
 /// A command that runs `program` in the cgroup with the directory `group`.
-pub(crate) fn in_cgroup(group: &Path, program: &Path) -> Command {
+pub fn in_cgroup(group: &Path, program: &Path) -> Command {
     let mut command = Command::new("sh");
     // The shell joins the cgroup and execs the program.
     command.args(["-c", "echo $$ > \"$0\" && exec \"$@\""]);
