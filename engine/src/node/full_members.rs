@@ -20,7 +20,7 @@ const REPORT_POLLS: u8 = 3;
 const TRANSFER_POLLS: u32 = 8;
 /// What a lease takes in the leader's tables.
 const LEASE_BYTES: u64 = 250;
-const REMEDY: &str = "delete keys and compact, or give the member more memory";
+pub(crate) const REMEDY: &str = "delete keys and compact, or give the member more memory";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fill {

@@ -15,7 +15,7 @@ use crate::node::checkpoints::fetch::Fetcher;
 use crate::node::checkpoints::send::Sender;
 use crate::node::checkpoints::{CheckpointState, Checkpoints};
 use crate::node::compaction::{Compactions, auto};
-use crate::node::full_members::FullMembers;
+use crate::node::full_members::{FullMembers, REMEDY};
 use crate::node::hash_checks::HashChecks;
 use crate::node::leadership::Leadership;
 use crate::node::leadership::epochs::Epochs;
@@ -135,6 +135,8 @@ impl<E: Env> Services<E> {
                 let has_others = || (!context.is_alone()).then_some(());
                 let others = pin!(context.members_changed.until(has_others));
                 select(select(open, others), pin!(context.wait_stopped())).await;
+            } else if context.index_memory.is_full() && context.status.leader() != 0 {
+                tracing::warn!(remedy = REMEDY, "waiting for the memory to catch up");
             } else {
                 tracing::warn!(
                     %error,

@@ -36,8 +36,9 @@ pub(crate) struct Sender<E: Env> {
     ahead: RefCell<VecDeque<(Place, Bytes)>>,
     /// Whether the last copy has failed.
     has_failed: Cell<bool>,
-    /// The compaction revision when the index was last written whole for that reason.
-    rewritten_at: Cell<i64>,
+    /// The compaction revision and the index's memory when that was last written whole for that
+    /// reason.
+    rewritten_at: Cell<(i64, u64)>,
 }
 
 impl<E: Env> Sender<E> {
@@ -50,7 +51,7 @@ impl<E: Env> Sender<E> {
             is_scrubbing: Cell::default(),
             ahead: RefCell::default(),
             has_failed: Cell::new(false),
-            rewritten_at: Cell::new(0),
+            rewritten_at: Cell::default(),
         }
     }
 
@@ -122,11 +123,16 @@ impl<E: Env> Sender<E> {
     async fn renew_checkpoint(&self) {
         let now = self.local.context.clock.now_ns();
         let is_held = self.checkpoints.state.lock().await.hold(now);
-        // What did not fit in the peer's memory may do so after a compaction.
-        let compacted = self.local.context.order.compacted();
-        let made = match self.has_failed.take() && self.rewritten_at.replace(compacted) < compacted
-        {
-            true => self.checkpoints.make_whole().await,
+        // What did not fit in the peer's memory may do so after a compaction, once that is swept.
+        let (context, before) = (&self.local.context, self.rewritten_at.get());
+        let (compacted, bytes) = (context.order.compacted(), context.index_memory.bytes());
+        let may_fit = compacted > before.0 || bytes + bytes / 64 < before.1;
+        let made = match self.has_failed.take() && may_fit {
+            true => self
+                .checkpoints
+                .make_whole()
+                .await
+                .inspect(|()| self.rewritten_at.set((compacted, bytes))),
             false if is_held => Ok(()),
             false => self.checkpoints.make().await,
         };
