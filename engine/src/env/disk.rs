@@ -42,6 +42,12 @@ impl OpenMode {
 pub trait Disk: Clone + 'static {
     type File: DiskFile;
 
+    /// A disk that does not split writes, for when no client waits for a WAL write behind them.
+    #[must_use]
+    fn with_large_writes(self) -> Self {
+        self
+    }
+
     fn open(
         &self,
         path: &str,

@@ -114,13 +114,6 @@ impl DirectDisk {
         self
     }
 
-    /// Does not split writes, for a process with no WAL write that they could delay.
-    #[must_use]
-    pub fn with_large_writes(mut self) -> Self {
-        self.background_write_bytes = OPERATION_BYTES;
-        self
-    }
-
     /// Replaces a symbolic link by a copy of its file before that is opened for writing. Handles
     /// that are open already keep reading the original.
     #[must_use]
@@ -230,6 +223,11 @@ fn named(path: &str, error: &io::Error) -> io::Error {
 
 impl Disk for DirectDisk {
     type File = DirectFile;
+
+    fn with_large_writes(mut self) -> Self {
+        self.background_write_bytes = OPERATION_BYTES;
+        self
+    }
 
     fn open(
         &self,

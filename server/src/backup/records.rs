@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use engine::auth::Accounts;
+use engine::env::Disk;
 use engine::format::kv_wire::KvFields;
 use engine::format::superblock::Superblock;
 use engine::group::types::Members;

@@ -19,7 +19,7 @@ use crate::format::identity::Identity;
 use crate::format::manifest::{Manifest, ShardImage};
 use crate::format::page::PageLocation;
 use crate::ids::ShardId;
-use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX, WRITE_BYTES};
+use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
 use crate::mvcc::checkpoint::{load_manifest, manifest_path};
 use crate::mvcc::pages;
 use crate::node::checkpoints::Checkpoints;
@@ -46,6 +46,9 @@ const FULL_TRIES_MAX: u32 = 5;
 
 /// About what a version takes in memory beyond its size in an index file.
 const VERSION_BYTES: u64 = 32;
+
+/// Size of a write. A virtio disk takes 254 pages in one request, and would count a MiB as two.
+const WRITE_BYTES: usize = 254 * BLOCK_BYTES;
 
 /// Part requests in flight per file.
 const PARTS_AHEAD: usize = 4;

@@ -42,6 +42,8 @@ impl<D: Disk, S: Rewriter> IncomingFile<D, S> {
 
     /// Like [`IncomingFile::create`], but resumes after `len` bytes kept from an earlier attempt.
     pub async fn go_on(disk: &D, path: &str, signer: S, len: u64) -> Result<Self, Fault> {
+        // A member that copies a checkpoint is too far behind to commit anything.
+        let disk = &disk.clone().with_large_writes();
         if len == 0 {
             return Self::create(disk, path, signer).await;
         }

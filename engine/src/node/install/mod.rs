@@ -24,5 +24,5 @@ pub(crate) mod merge;
 /// copy and then needs the log that follows this checkpoint.
 pub(crate) const HELD: Duration = Duration::from_secs(30);
 
-/// Size of one transferred part. Client writes queue behind each part being written to disk.
+/// Size of one transferred part. Entries queue behind each on the connection.
 pub(crate) const PART_BYTES: usize = 256 << 10;
