@@ -180,3 +180,25 @@ fn left_behind_follower_ends_watches_that_require_a_leader() {
         cluster.must(At::Member(SMALL), "a watch", open).await;
     });
 }
+
+/// Each of its requests holds that checkpoint for longer.
+#[test]
+#[ignore = "tests/run release"]
+fn follower_left_behind_after_the_leaders_checkpoint_catches_up() {
+    let cluster = Cluster::start(&[ROOMY_MIB, SMALL_MIB, ROOMY_MIB]);
+    let small = &cluster.members[SMALL];
+    run(async {
+        steps::make_leader(&cluster, 0).await;
+        let (first, all) = (WIDE.count_in(88), WIDE.count_in(152));
+        steps::write(&cluster, WIDE, 0..first).await;
+        let wait = cluster.wait_for("a request for a checkpoint");
+        while !small.log().contains("failed to fetch checkpoint") {
+            wait.pause().await;
+        }
+        small.cgroup.set_limit(192).unwrap();
+        steps::write(&cluster, WIDE, first..all).await;
+        steps::until_full(&cluster, SMALL).await;
+        steps::free(&cluster, WIDE, first..all).await;
+        steps::assert_same_hashes(&cluster).await;
+    });
+}

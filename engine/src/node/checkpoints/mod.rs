@@ -1,6 +1,7 @@
 //! Node-wide checkpoints of all shards, and their transfer between members.
 
 pub(crate) mod fetch;
+mod renewal;
 pub(crate) mod send;
 
 use std::collections::BTreeMap;

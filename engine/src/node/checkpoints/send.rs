@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::env::{Disk, DiskFile, Env, OpenMode};
 use crate::node::checkpoints::Checkpoints;
+use crate::node::checkpoints::renewal::{Renewal, Renewals};
 use crate::node::install::{HELD, PART_BYTES};
 use crate::node::local_member::LocalMember;
 use crate::node::message::{CheckpointFile, PeerMessage, ReadCached, ScrubShard};
@@ -34,11 +35,7 @@ pub(crate) struct Sender<E: Env> {
     is_scrubbing: Cell<bool>,
     /// Parts that were read with an earlier one.
     ahead: RefCell<VecDeque<(Place, Bytes)>>,
-    /// Whether the last copy has failed.
-    has_failed: Cell<bool>,
-    /// The compaction revision and the index's memory when that was last written whole for that
-    /// reason.
-    rewritten_at: Cell<(i64, u64)>,
+    renewals: RefCell<Renewals>,
 }
 
 impl<E: Env> Sender<E> {
@@ -50,8 +47,7 @@ impl<E: Env> Sender<E> {
             sends: RefCell::default(),
             is_scrubbing: Cell::default(),
             ahead: RefCell::default(),
-            has_failed: Cell::new(false),
-            rewritten_at: Cell::default(),
+            renewals: RefCell::default(),
         }
     }
 
@@ -106,7 +102,7 @@ impl<E: Env> Sender<E> {
         let now = self.local.context.clock.now_ns();
         self.transfers().end(to, outcome, now);
         self.ahead.take();
-        self.has_failed.set(outcome == Outcome::Failed);
+        self.renewals.borrow_mut().note(outcome);
         if outcome == Outcome::Copied {
             let empty = PeerMessage::CheckpointPart {
                 token,
@@ -118,25 +114,19 @@ impl<E: Env> Sender<E> {
         }
     }
 
-    /// Writes a fresh checkpoint at the start of a transfer to minimize the log needed afterwards.
-    /// Keeps the current one during another transfer.
     async fn renew_checkpoint(&self) {
         let now = self.local.context.clock.now_ns();
         let is_held = self.checkpoints.state.lock().await.hold(now);
-        // What did not fit in the peer's memory may do so after a compaction, once that is swept.
-        let (context, before) = (&self.local.context, self.rewritten_at.get());
+        let context = &self.local.context;
         let (compacted, bytes) = (context.order.compacted(), context.index_memory.bytes());
-        let may_fit = compacted > before.0 || bytes + bytes / 64 < before.1;
-        let made = match self.has_failed.take() && may_fit {
-            true => self
-                .checkpoints
-                .make_whole()
-                .await
-                .inspect(|()| self.rewritten_at.set((compacted, bytes))),
-            false if is_held => Ok(()),
-            false => self.checkpoints.make().await,
+        let renewal = self.renewals.borrow_mut().decide(is_held, compacted, bytes);
+        let made = match renewal {
+            Renewal::Keep => Ok(()),
+            Renewal::Fresh => self.checkpoints.make().await,
+            Renewal::Whole => self.checkpoints.make_whole().await,
         };
         if let Err(error) = made {
+            self.renewals.take();
             tracing::warn!(%error, "checkpoint failed; sending the previous one to the peer");
         }
     }
