@@ -189,6 +189,7 @@ impl Group {
                     round_trips: RefCell::default(),
                     voters_ends: RefCell::default(),
                     withheld: RefCell::default(),
+                    dropping: RefCell::default(),
                     refused_in: Cell::default(),
                 }),
                 log,

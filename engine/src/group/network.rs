@@ -1,7 +1,7 @@
 //! What a group's connections to the other members share.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use openraft::AnyError;
@@ -30,6 +30,8 @@ pub(super) struct Network {
     pub voters_ends: RefCell<BTreeMap<u64, (u64, LogId)>>,
     /// The acknowledgements that openraft has not been given yet, by member.
     pub withheld: RefCell<BTreeMap<u64, Option<LogId>>>,
+    /// The members that have lost or dropped entries, and accepted none since.
+    pub dropping: RefCell<BTreeSet<u64>>,
     /// The last term in which a member refused its vote.
     pub refused_in: Cell<u64>,
 }

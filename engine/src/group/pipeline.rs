@@ -1,7 +1,8 @@
 //! Streams entries to one member without waiting for each acknowledgement.
 //!
 //! Nothing is sent again because it is late, which would clog a slow link. A quiet member gets a
-//! probe behind the entries instead, and its answer shows whether they were lost.
+//! probe behind the entries instead, and its answer shows whether they were lost. If so, it gets
+//! one message at a time until it accepts one, as in etcd: it may have no memory for any.
 //!
 //! What can neither send nor commit an entry is kept from openraft until the next tick.
 
@@ -104,6 +105,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
         self.unanswered.is_empty()
             || (self.unanswered.len() < MESSAGES_MAX
                 && self.unanswered_bytes < BYTES_MAX
+                && !self.network.dropping.borrow().contains(&self.to)
                 && !self.network.owner.is_congested(self.to))
     }
 
@@ -264,7 +266,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
                 log_id: id.into(),
                 hint: self.network.take_hint(self.to, self.term, id),
             },
-            Outcome::Lacks(_) => return Some(Err(failure("entries were lost"))),
+            Outcome::Lacks(_) => {
+                self.network.dropping.borrow_mut().insert(self.to);
+                return Some(Err(failure("entries were lost")));
+            }
         };
         Some(Ok(Err(refusal)))
     }
@@ -274,6 +279,9 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
         while let Some(sent) = self.unanswered.pop_front_if(|sent| sent.number <= number) {
             self.unanswered_bytes -= sent.bytes;
             self.matched = sent.last;
+            if sent.last != sent.head.after {
+                self.network.dropping.borrow_mut().remove(&self.to);
+            }
         }
         self.is_withheld = true;
         if self.is_drained && self.matched <= self.network.log.decided() {

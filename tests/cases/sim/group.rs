@@ -230,3 +230,75 @@ fn node_stops_when_openraft_ends() {
         assert!(failure.contains("group 1: Raft has failed"), "{failure}");
     });
 }
+
+/// Has member 1, whose log ends at `end`, answer for one tick. Returns how many entries it got.
+async fn follow(
+    group: &Group,
+    witness: &Witness,
+    end: &mut Option<LogId>,
+    has_room: bool,
+) -> usize {
+    group.tick(None);
+    settle().await;
+    let mut count = 0;
+    for sent in witness.1.take() {
+        let (
+            1,
+            LogMessage::Append {
+                token,
+                number,
+                head,
+                entries,
+            },
+        ) = sent
+        else {
+            continue;
+        };
+        count += entries.len();
+        let outcome = match head.after {
+            _ if !entries.is_empty() && !has_room => continue,
+            Some(after) if head.after > *end => Outcome::Lacks(after),
+            _ => {
+                *end = entries.last().map(|it| it.id).max(*end);
+                Outcome::Accepted
+            }
+        };
+        let term = head.term;
+        group.receive(
+            1,
+            LogMessage::Appended {
+                token,
+                number,
+                term,
+                outcome,
+            },
+        );
+    }
+    count
+}
+
+#[test]
+fn member_that_drops_entries_gets_one_message_at_a_time() {
+    tasks::run(async {
+        let (group, witness) = open().await;
+        let (term, mut end) = (elect(&group, &witness).await, Some(LogId::default()));
+        let mut most_at_once = async |has_room| {
+            let mut most = 0;
+            for _ in 0..10 {
+                most = most.max(follow(&group, &witness, &mut end, has_room).await);
+            }
+            most
+        };
+        most_at_once(true).await;
+        // Each fills a message.
+        for _ in 0..8 {
+            group
+                .propose(term, vec![0; 300 << 10].into())
+                .await
+                .unwrap();
+        }
+        assert_eq!(most_at_once(false).await, 8);
+        assert_eq!(most_at_once(false).await, 1);
+        assert_eq!(most_at_once(true).await, 7);
+    });
+}
