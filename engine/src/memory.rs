@@ -195,7 +195,7 @@ impl Ledger {
         }
     }
 
-    /// The same, if the count has changed by more than a few percent since. With little memory, also
+    /// The same, if the count has changed by a few percent since. With little memory, also
     /// if that was long ago: one thread may take new pages while another keeps what it has freed.
     pub fn measure_if_stale(&self, now_ns: impl Fn() -> u64) {
         let (before, is_little) = (self.measured_at.load(Relaxed), self.limit() < LITTLE_BYTES);
