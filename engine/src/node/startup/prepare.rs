@@ -85,16 +85,8 @@ pub async fn prepare<E: Env>(
         }
         let floor = (base.settled, base.epoch);
         let lane = ShardLane::new(&context, id, lane.as_ref(), options.lane);
-        let limits = &options.limits;
-        let shard = Shard::new(
-            id,
-            context.clone(),
-            (disk, lane),
-            identity,
-            store,
-            limits,
-            floor,
-        );
+        let (files, limits) = ((disk, lane), &options.limits);
+        let shard = Shard::new(id, context.clone(), files, identity, store, limits, floor);
         let shard = Rc::new(shard);
         open_group(&shard, log, &cluster, base, options).await?;
         shards[id.0 as usize] = Some(shard);
