@@ -377,6 +377,8 @@ async fn check_checkpoint<D: Disk>(
         // Pages and indexes derive from log entries, so none can exist without any.
         None if is_empty() => match checkpoint::any_file(disk).await? {
             Some(file) => Some(file),
+            // A follower applies what is committed before it is durable in its own log.
+            None if markers::is_marked(disk, markers::JOINING).await? => None,
             None => pages::any_file(disk).await?,
         },
         _ => None,
@@ -438,3 +440,6 @@ impl NodeImage {
         images
     }
 }
+
+#[cfg(test)]
+mod tests;

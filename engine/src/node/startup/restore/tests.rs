@@ -9,13 +9,10 @@ use futures::future::{Either, select};
 
 use super::*;
 use crate::env::memory::MemoryDisk;
-use crate::group::Timing;
-use crate::group::types::Peer;
 use crate::mvcc::checkpoint::{IndexReader, load_manifest};
 use crate::node::markers::RESTORING;
-use crate::node::options::Limits;
 use crate::node::route::HASH_NAME;
-use crate::node::startup::NodeOptions;
+use crate::node::startup::tests::options;
 
 const SHARDS: u16 = 3;
 
@@ -122,33 +119,6 @@ fn records_are_indexed_in_their_shard() {
         }
     })
     .unwrap();
-}
-
-fn options() -> NodeOptions {
-    NodeOptions {
-        identity: superblock().identity(),
-        peer: Peer::default(),
-        others: Default::default(),
-        learners: Default::default(),
-        joins_existing: false,
-        is_reduced: false,
-        reduced_term: 0,
-        shards: None,
-        new_shards: 1,
-        cores: 1,
-        lanes: 1,
-        created_by: "test".to_owned(),
-        limits: Limits::default(),
-        timing: Timing {
-            heartbeat_ms: 100,
-            election_ms: 1000,
-        },
-        ttl_min_s: 2,
-        lane: LaneOptions::default(),
-        watch: crate::watch::Settings::default(),
-        page_cache_bytes: 0,
-        batch_delay: std::time::Duration::ZERO,
-    }
 }
 
 #[test]
