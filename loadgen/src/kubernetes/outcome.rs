@@ -303,8 +303,10 @@ impl Outcome {
                 &window.lag,
             ));
         }
-        // No time limit is shorter than the interval of lease renewals.
-        let may_time_out = u64::from(self.own_delay(Kind::List).as_secs_f64() >= LEASE_SECONDS);
+        // No time limit is shorter than the interval of lease renewals. The generator may be why
+        // one ran out if its delay took the greater part of that.
+        let own_seconds = self.own_delay(Kind::List).as_secs_f64();
+        let may_time_out = u64::from(own_seconds >= LEASE_SECONDS / 2.0);
         let timeouts = self
             .measured
             .errors
@@ -358,6 +360,17 @@ mod tests {
                 step.saturation.longest = Duration::from_secs(saturated);
             });
             assert_eq!(step.verdict().name(), verdict, "{seconds} s, {saturated} s");
+        }
+    }
+
+    #[test]
+    fn an_overdue_renewal_counts_unless_the_generator_took_most_of_its_time() {
+        for (stalled, verdict) in [(2, "missed"), (9, "inconclusive")] {
+            let step = step(|record, step| {
+                record.measured.missed = 1;
+                step.saturation.longest = Duration::from_secs(stalled);
+            });
+            assert_eq!(step.verdict().name(), verdict, "{stalled} s");
         }
     }
 
