@@ -5,13 +5,13 @@
 
 pub mod api;
 pub mod auth;
-pub mod backup;
 pub mod config;
 pub mod discovery;
 pub mod fatal;
 pub mod gateway;
 pub mod grpc;
 pub mod http;
+mod import;
 pub mod listen;
 pub mod log;
 pub mod metrics;
@@ -23,10 +23,14 @@ mod resolver;
 pub mod rpc;
 pub mod shutdown;
 pub mod sizing;
+pub mod snapshot;
 pub mod store_dir;
 pub mod tls;
 pub mod whole_file;
 mod workers;
+
+// For `tests/fuzz/src/operator.rs`.
+pub use snapshot as backup;
 
 /// A core of the engine, by default on this server's runtime.
 pub type Core<E = runtime::NodeEnv> = engine::node::core::Core<E>;

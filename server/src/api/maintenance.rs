@@ -15,9 +15,9 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 use super::{Api, decode};
-use crate::backup::export;
 use crate::config::version;
 use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status};
+use crate::snapshot::export;
 
 /// A client must read [`STALL_BYTES`] of a snapshot within this time.
 const STALL: Duration = Duration::from_secs(300);

@@ -36,8 +36,6 @@ use runtime::watchdog::{self, WatchdogConfig};
 use startup_barrier::StartupBarrier;
 use tuning::Profile;
 
-use crate::backup::relocate::settle;
-use crate::backup::{etcd, import, upgrade};
 use crate::config::{ClusterState, Config};
 use crate::fatal::lock::Locks;
 use crate::fatal::{self, Exit};
@@ -47,8 +45,11 @@ use crate::net::slots::NodeSlots;
 use crate::peer::founders::Founder;
 use crate::peer::{accept, join, split};
 use crate::shutdown::{self, Signals};
+use crate::snapshot::etcd;
+use crate::store_dir::relocate::settle;
+use crate::store_dir::upgrade;
 use crate::tls::Tls;
-use crate::{discovery, sizing, store_dir};
+use crate::{discovery, import, sizing, store_dir};
 
 const STOP_GRACE: Duration = Duration::from_secs(15);
 

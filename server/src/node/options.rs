@@ -52,7 +52,7 @@ pub(super) fn node_options(
         learners: config.learners.clone(),
         joins_existing: flags.initial_cluster_state == ClusterState::Existing,
         is_reduced: flags.force_new_cluster && !crate::reexec::has_happened(),
-        reduced_term: crate::backup::term::above_all_earlier(),
+        reduced_term: crate::snapshot::term::above_all_earlier(),
         shards: flags.shards,
         new_shards: shards,
         cores,

@@ -7,9 +7,9 @@ use engine::mvcc::{checkpoint, pages};
 use engine::node::markers::{INITIALIZING, RESTORING};
 use engine::node::options::WAL_DIR;
 
-use crate::backup::etcd;
 use crate::config::ClusterState;
 use crate::fatal::Exit;
+use crate::snapshot::etcd;
 use crate::store_dir;
 
 /// What initialization creates before the superblock. Any other files may be unrelated.

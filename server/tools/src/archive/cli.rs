@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
-use server::backup::restore::RestoreArgs;
 use server::fatal::Exit;
+use server::snapshot::restore::RestoreArgs;
 
 use super::directory::Directory;
 use super::point::{self, Wanted};

@@ -6,8 +6,8 @@ use client::Status;
 use engine::node::startup::restore::RestoreEnd;
 use proto::etcdserverpb::HashKvResponse;
 use proto::mvccpb::Event;
-use server::backup::file::SnapshotFile;
-use server::backup::records;
+use server::snapshot::file::SnapshotFile;
+use server::snapshot::records;
 
 use super::error::Error;
 use super::hash::{self, Hashed};

@@ -6,8 +6,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use server::backup::file::SnapshotFile;
 use server::fatal::lock;
+use server::snapshot::file::SnapshotFile;
 use server::whole_file;
 
 use super::error::{Error, Refusal};

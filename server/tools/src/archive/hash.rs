@@ -6,9 +6,9 @@ use crc32c::{crc32c, crc32c_append};
 use engine::format::kv_wire::KvFields;
 use engine::mvcc::hash::{HashFold, HashRecord};
 use proto::mvccpb::Event;
-use server::backup::etcd;
-use server::backup::file::SnapshotFile;
 use server::fatal::Exit;
+use server::snapshot::etcd;
+use server::snapshot::file::SnapshotFile;
 
 use super::replay;
 

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use engine::format::kv_wire::KvFields;
-use server::backup::etcd;
-use server::backup::file::SnapshotFile;
+use server::snapshot::etcd;
+use server::snapshot::file::SnapshotFile;
 
 use super::error::Error;
 use super::segment::Batch;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::{Args, value_parser};
 use engine::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
-use server::backup::records;
-use server::backup::restore::{self, RestoreArgs};
+use server::snapshot::records;
+use server::snapshot::restore::{self, RestoreArgs};
 
 use super::directory::{Directory, Entry};
 use super::error::{Error, Refusal};

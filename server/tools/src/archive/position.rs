@@ -14,7 +14,7 @@ use super::snapshot::{self, AuthState};
 use crate::remote::{Member, Members};
 
 /// A restore begins the term again, or raises it to the time in milliseconds, which rises faster
-/// than by this many elections; see `server/src/backup/term.rs`.
+/// than by this many elections; see `server/src/snapshot/term.rs`.
 const ELECTIONS_MAX: u64 = 1000;
 
 /// The end of a timeline, which the cluster is known to continue.

@@ -4,9 +4,9 @@ use engine::format::kv_wire::KvFields;
 use engine::ids::Revision;
 use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
-use server::backup::etcd;
-use server::backup::file::{SnapshotFile, Visit};
 use server::fatal::Exit;
+use server::snapshot::etcd;
+use server::snapshot::file::{SnapshotFile, Visit};
 
 use super::directory::{Directory, Entry};
 use super::error::Error;

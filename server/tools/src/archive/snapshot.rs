@@ -9,8 +9,8 @@ use engine::auth::Accounts;
 use futures::future::{Either, select};
 use proto::etcdserverpb::ResponseHeader;
 use runtime::background;
-use server::backup::file::SnapshotFile;
 use server::fatal::Exit;
+use server::snapshot::file::SnapshotFile;
 use server::whole_file;
 
 use super::compare::{Copied, Verdict};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::time::Instant;
 
-use server::backup::file::SnapshotFile;
+use server::snapshot::file::SnapshotFile;
 
 use super::directory::{Directory, Entry, Kind};
 use super::error::Error;

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use rustix::fs::{Advice, fadvise};
-use server::backup::records;
+use server::snapshot::records;
 
 use super::directory::{Directory, Entry, Kind};
 use super::error::Error;

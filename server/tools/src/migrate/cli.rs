@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use client::Options;
-use server::backup::restore::{self, RestoreArgs};
 use server::config::duration;
 use server::fatal::{Exit, UNAVAILABLE_AFTER};
 use server::shutdown::{Signals, ignore_job_control};
+use server::snapshot::restore::{self, RestoreArgs};
 
 use super::error::{Error, Result, Usage};
 use super::pair::Pair;

@@ -17,9 +17,9 @@ use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::AlarmType;
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use server::backup::file::SnapshotFile;
-use server::backup::records;
 use server::rpc::Method;
+use server::snapshot::file::SnapshotFile;
+use server::snapshot::records;
 
 use super::error::{Error, Result};
 use super::progress::Progress;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
-use server::backup::restore::{self, RestoreArgs};
 use server::fatal::Exit;
+use server::snapshot::restore::{self, RestoreArgs};
 
 use super::save::{self, SaveArgs};
 use super::status::{self, Form};

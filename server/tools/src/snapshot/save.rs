@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use server::backup::file::Progress;
 use server::fatal::Exit;
+use server::snapshot::file::Progress;
 
 use super::{status, stopped};
 use crate::remote::{self, Members, Remote};

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use engine::format::kv_wire::KvFields;
-use server::backup::etcd;
-use server::backup::file::{Progress, SnapshotFile};
 use server::fatal::Exit;
+use server::snapshot::etcd;
+use server::snapshot::file::{Progress, SnapshotFile};
 
 const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
 

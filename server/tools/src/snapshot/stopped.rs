@@ -27,12 +27,12 @@ use engine::node::startup::{self, BootError, CoreEnv, NodeOptions};
 use runtime::clock::ThreadEntropy;
 use runtime::disk::DirectDisk;
 use runtime::mailbox::Mailboxes;
-use server::backup::export;
-use server::backup::file::Progress;
-use server::backup::relocate::PARTS;
 use server::config::version;
 use server::fatal::boot::boot_exit;
 use server::fatal::{Exit, lock};
+use server::snapshot::export;
+use server::snapshot::file::Progress;
+use server::store_dir::relocate::PARTS;
 use server::{Core, store_dir, whole_file};
 
 use crate::remote;

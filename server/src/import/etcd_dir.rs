@@ -14,8 +14,8 @@ use engine::mvcc::{checkpoint, pages};
 use engine::node::markers::{JOINING, RESTORING};
 use engine::node::options::WAL_DIR;
 
-use super::etcd;
 use crate::fatal::{Exit, lock};
+use crate::snapshot::etcd;
 use crate::store_dir;
 use crate::whole_file::{self, sync};
 

@@ -1,27 +1,32 @@
 //! In-place migration from etcd: builds the store from etcd's database and moves etcd's files
 //! aside. Runs at startup with the data directory locked.
 
+mod etcd_dir;
+mod etcd_log;
+mod etcd_peers;
+mod restored_alone;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::time::Instant;
 
-use crate::{sizing, store_dir};
 use bytes::Buf;
 use engine::group::types::{Members, Peer};
 use engine::node::startup::restore::RestoreEnd;
 use serde::Deserialize;
 
-use super::etcd_dir::EtcdDir;
-use super::etcd_log::{self, EtcdLog};
-use super::file::SnapshotFile;
-use super::fingerprint::Fingerprint;
-use super::records::{self, Start};
-use super::{etcd, etcd_peers, restored_alone, term};
+use self::etcd_dir::EtcdDir;
+use self::etcd_log::EtcdLog;
 use crate::config::Config;
 use crate::fatal::Exit;
 use crate::shutdown::Signals;
+use crate::snapshot::file::SnapshotFile;
+use crate::snapshot::fingerprint::Fingerprint;
+use crate::snapshot::records::{self, Start};
+use crate::snapshot::{etcd, term};
 use crate::tls::Tls;
+use crate::{sizing, store_dir};
 
 /// A value of the bucket `members`.
 #[derive(Deserialize)]

@@ -4,16 +4,9 @@
 pub(crate) mod accounts;
 pub mod bbolt;
 pub mod etcd;
-mod etcd_dir;
-mod etcd_log;
-mod etcd_peers;
 pub mod export;
 pub mod file;
-mod fingerprint;
-pub mod import;
+pub(crate) mod fingerprint;
 pub mod records;
-pub mod relocate;
 pub mod restore;
-mod restored_alone;
 pub mod term;
-pub mod upgrade;

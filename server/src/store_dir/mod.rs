@@ -1,6 +1,9 @@
 //! The store's location in the data directory. It is under `member`, like all of etcd's data,
 //! because that is the directory that scripts copy, move and remove.
 
+pub mod relocate;
+pub mod upgrade;
+
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 

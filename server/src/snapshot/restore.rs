@@ -16,13 +16,13 @@ use engine::node::startup::restore::RestoreEnd;
 use super::file::SnapshotFile;
 use super::fingerprint::Fingerprint;
 use super::records::{self, Start};
-use super::relocate::settle;
 use super::{etcd, term};
 use crate::config::number::parse_bool;
 use crate::config::{InitialCluster, PinCores, Url, identity, urls};
 use crate::fatal::Exit;
 use crate::fatal::lock::{self, DataDirLock};
 use crate::sizing;
+use crate::store_dir::relocate::settle;
 
 const LOST_AND_FOUND: &str = "lost+found";
 
