@@ -5,7 +5,7 @@ use server::config::Flags;
 use server::fatal::Exit;
 use server::gateway;
 
-use crate::{archive, migrate, snapshot};
+use crate::{backup, migrate, snapshot};
 
 /// The first argument that selects a subcommand, its description, and the function that runs it.
 type Entry = (
@@ -16,9 +16,9 @@ type Entry = (
 
 const SUBCOMMANDS: &[Entry] = &[
     (
-        archive::cli::WORD,
-        archive::cli::Cli::command,
-        archive::cli::run,
+        backup::cli::WORD,
+        backup::cli::Cli::command,
+        backup::cli::run,
     ),
     (
         snapshot::cli::WORD,

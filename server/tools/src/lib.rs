@@ -3,9 +3,12 @@
 // Only the binary and its tests use this crate, so self-explanatory items need no docs.
 #![allow(missing_docs)]
 
-pub mod archive;
+pub mod backup;
 pub mod cli;
 mod migrate;
 mod remote;
 mod snapshot;
 mod subcommand;
+
+// For `tests/fuzz/src/operator.rs`.
+pub use backup as archive;

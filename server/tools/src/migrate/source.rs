@@ -23,7 +23,7 @@ use server::snapshot::records;
 
 use super::error::{Error, Result};
 use super::progress::Progress;
-use crate::archive::hash::{self, Hashed};
+use crate::backup::hash::{self, Hashed};
 use crate::remote::{Remote, download};
 
 pub struct Source {
