@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
+use client::span;
 use rustix::net::sockopt;
 
-use crate::config::{LogConfig, duration};
+use crate::config::LogConfig;
 use crate::fatal::Exit;
 use crate::log;
 use crate::shutdown::{self, Signals};
@@ -44,7 +45,7 @@ struct Flags {
     #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379")]
     endpoints: Vec<String>,
     /// How long to wait before retrying an unreachable member.
-    #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "1m")]
+    #[arg(long, value_name = "TIME", value_parser = span::parse, default_value = "1m")]
     retry_delay: Duration,
 }
 

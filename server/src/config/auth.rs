@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Flags, duration};
+use client::span;
+
+use super::Flags;
 
 /// Valid bcrypt costs.
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
@@ -98,7 +100,7 @@ fn tokens(text: &str, notes: &mut Vec<String>) -> Result<Tokens, String> {
             "pub-key" => config.public_key = file,
             "priv-key" => config.private_key = file,
             "ttl" if value.is_empty() => {}
-            "ttl" => config.ttl = duration::parse(value).map_err(|why| format!("ttl: {why}"))?,
+            "ttl" => config.ttl = span::parse(value).map_err(|why| format!("ttl: {why}"))?,
             _ => notes.push(format!("--auth-token: ignoring unknown option {name}")),
         }
     }

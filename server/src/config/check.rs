@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use client::span;
 use engine::group::types::Peer;
 use engine::ids::{ClusterId, MemberId};
 use engine::limits;
@@ -18,7 +19,7 @@ use super::identity::{self, InitialCluster};
 use super::settings::Settings;
 use super::tls::TlsConfig;
 use super::urls::{self, Url};
-use super::{AutoCompaction, Config, LogConfig, LogOutput, Rotation, duration};
+use super::{AutoCompaction, Config, LogConfig, LogOutput, Rotation};
 use crate::store_dir;
 
 /// A larger quota logs a warning, as in etcd.
@@ -424,7 +425,7 @@ fn auto_compaction(mode: &str, retention: &str) -> Result<AutoCompaction, String
         (_, Some(hours)) => Ok(AutoCompaction::Periodic(Duration::from_secs(
             u64::from(hours) * 3600,
         ))),
-        (_, None) => match duration::parse(retention)? {
+        (_, None) => match span::parse(retention)? {
             Duration::ZERO => Ok(AutoCompaction::Off),
             time => Ok(AutoCompaction::Periodic(time)),
         },

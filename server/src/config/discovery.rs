@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use client::span;
 
 use super::tls::{Allowed, Offer, TlsConfig, file};
-use super::{duration, urls};
+use super::urls;
 
 /// Matches etcd's error message.
 const CONFLICT: &str = "multiple discovery or bootstrap flags are set. Choose one of \
@@ -28,10 +29,10 @@ pub struct DiscoveryFlags {
     #[arg(long, value_name = "TOKEN", default_value = "")]
     pub discovery_token: String,
     /// Timeout for connecting to the discovery service.
-    #[arg(long, value_parser = duration::parse, value_name = "TIME", default_value = "2s")]
+    #[arg(long, value_parser = span::parse, value_name = "TIME", default_value = "2s")]
     pub discovery_dial_timeout: Duration,
     /// Timeout for discovery requests.
-    #[arg(long, value_parser = duration::parse, value_name = "TIME", default_value = "5s")]
+    #[arg(long, value_parser = span::parse, value_name = "TIME", default_value = "5s")]
     pub discovery_request_timeout: Duration,
     /// Connect without TLS to discovery endpoints that have no URL scheme.
     #[arg(long, default_value = "true")]

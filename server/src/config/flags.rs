@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Parser};
+use client::span;
 use runtime::executor::Runtime;
 use tracing::Level;
 
@@ -12,7 +13,7 @@ use super::gates::Gates;
 use super::integrity::IntegrityFlags;
 use super::number::{go_bool, go_int, go_uint};
 use super::urls::{self, Url};
-use super::{ClusterState, LogFormat, PinCores, discovery, duration, tls};
+use super::{ClusterState, LogFormat, PinCores, discovery, tls};
 
 /// etcd's default peer URL.
 pub const PEER_URL: &str = "http://localhost:2380";
@@ -162,22 +163,22 @@ pub struct Flags {
     #[arg(long, value_name = "MS", value_parser = go_uint::<u64>)]
     pub election_timeout: Option<u64>,
     /// Interval between progress notifications on an idle watch.
-    #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "10m")]
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "10m")]
     pub watch_progress_notify_interval: Duration,
     /// Log a warning if applying a change takes longer than this.
-    #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "100ms")]
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "100ms")]
     pub warning_apply_duration: Duration,
     /// Log a warning if a unary request takes longer than this.
-    #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "300ms")]
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "300ms")]
     pub warning_unary_request_duration: Duration,
     /// Minimum interval between client pings; clients that ping more often are disconnected.
-    #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "5s")]
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "5s")]
     pub grpc_keepalive_min_time: Duration,
     /// Interval between pings on an idle client connection; 0 disables them.
-    #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "2h")]
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "2h")]
     pub grpc_keepalive_interval: Duration,
     /// How long to wait for a client's ping response; 0 means no limit.
-    #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "20s")]
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "20s")]
     pub grpc_keepalive_timeout: Duration,
     /// How to interpret --auto-compaction-retention: periodic (time) or revision.
     #[arg(long, value_parser = ["periodic", "revision"], value_name = "MODE",

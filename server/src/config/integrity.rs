@@ -3,9 +3,9 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use client::span;
 use engine::node::options::Checks;
 
-use super::duration;
 use super::gates::Gates;
 use super::number::go_uint;
 
@@ -21,7 +21,7 @@ pub struct IntegrityFlags {
     #[arg(long, value_parser = go_uint::<u64>, value_name = "BYTES", default_value = "4194304")]
     scrub_rate: u64,
     /// Pause between the scrubber's passes over all pages.
-    #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "24h")]
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "24h")]
     scrub_interval: Duration,
 }
 
@@ -40,8 +40,8 @@ impl IntegrityFlags {
 
 fn zero_if_negative(text: &str) -> Result<Duration, String> {
     match text.strip_prefix('-') {
-        Some(length) => duration::parse(length).map(|_| Duration::ZERO),
-        None => duration::parse(text),
+        Some(length) => span::parse(length).map(|_| Duration::ZERO),
+        None => span::parse(text),
     }
 }
 

@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::{Arg, CommandFactory};
+use client::span;
 
-use super::duration;
 use super::flags::Flags;
 use super::number::{go_bool, go_int, go_uint};
 
@@ -54,7 +54,7 @@ impl Kind {
             Self::Signed => go_int::<i64>(value)?.to_string(),
             Self::Duration => {
                 let (sign, length) = value.strip_prefix('-').map_or((1, value), |it| (-1, it));
-                (sign * duration::parse(length)?.as_nanos() as i128).to_string()
+                (sign * span::parse(length)?.as_nanos() as i128).to_string()
             }
             Self::Text => value.to_owned(),
         })

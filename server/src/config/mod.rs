@@ -6,7 +6,6 @@ pub mod auth;
 mod check;
 mod default_host;
 pub mod discovery;
-pub mod duration;
 mod file;
 pub mod flags;
 mod gates;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use server::config::duration;
+use client::span;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Settings {
@@ -31,7 +31,7 @@ pub struct Settings {
 fn at_least_a_second(text: &str) -> Result<Duration, String> {
     let time = match text.strip_suffix('d').map(str::parse::<u16>) {
         Some(Ok(days)) => Duration::from_hours(24 * u64::from(days)),
-        _ => duration::parse(text)?,
+        _ => span::parse(text)?,
     };
     let time = Some(time).filter(|time| time.as_secs() > 0);
     time.ok_or_else(|| "must be at least 1s".to_owned())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use client::Options;
-use server::config::duration;
+use client::span;
 use server::fatal::{Exit, UNAVAILABLE_AFTER};
 use server::shutdown::{Signals, ignore_job_control};
 use server::snapshot::restore::{self, RestoreArgs};
@@ -67,7 +67,7 @@ enum Command {
     /// Verify the standby, make etcd refuse writes, and let Stoa take them.
     Cut {
         /// Give up and let etcd go on if writes would pause for longer
-        #[arg(long, value_name = "TIME", value_parser = duration::parse, default_value = "30s")]
+        #[arg(long, value_name = "TIME", value_parser = span::parse, default_value = "30s")]
         max_pause: Duration,
         #[command(flatten)]
         clusters: Clusters,
