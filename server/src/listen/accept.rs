@@ -1,7 +1,7 @@
 //! Accepts connections on one core and spawns a task for each. `node` runs one [`serve`] per core
 //! and listen address, after `port::check`.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use engine::memory::Ledger;
 use runtime::seam::{Listen, Spawn, Time};
@@ -18,6 +18,7 @@ use super::conn;
 use crate::grpc::service::Service;
 use crate::http;
 use crate::http::front::Front;
+use crate::log::throttle::Throttle;
 use crate::metrics::Counters;
 use crate::net::drain::Drain;
 use crate::net::silent::Silent;
@@ -40,8 +41,6 @@ const ASSURED_BYTES: u64 = 512 << 10;
 
 /// What the kernel charges the cgroup for an idle socket.
 const SOCKET_BYTES: u64 = 4 << 10;
-
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 pub async fn serve<L, S, T, H>(listener: &L, front: Front<S, T, H>, spawn: &impl Spawn)
 where
@@ -109,10 +108,9 @@ fn has_memory(memory: &Ledger, connections: usize) -> bool {
 
 fn log_no_memory(connections: usize) {
     thread_local! {
-        static LOGGED: Cell<Option<Instant>> = const { Cell::new(None) };
+        static LOGGED: RefCell<Throttle<()>> = const { RefCell::new(Throttle::new()) };
     }
-    if LOGGED.get().is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
-        LOGGED.set(Some(Instant::now()));
+    if LOGGED.with_borrow_mut(|logged| logged.admit(())) {
         let remedy = "close connections, or give the member more memory";
         tracing::warn!(
             connections,

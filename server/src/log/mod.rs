@@ -7,6 +7,7 @@
 mod line;
 mod rotation;
 pub mod settings;
+pub(crate) mod throttle;
 mod writer;
 
 use std::fmt::Debug;

@@ -1,39 +1,27 @@
 //! Errors sent between peers: a gRPC code and a message.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::io;
-use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use engine::group::types::Peer;
 
 use crate::grpc::{Code, Status};
+use crate::log::throttle::Throttle;
 use crate::net::rejected;
 
 /// etcd's wording, which container images match to detect a recreated cluster.
 pub const MISMATCH: &str = "cluster ID mismatch";
 
-/// How often a refusal that keeps recurring is logged.
-const LOG_INTERVAL: Duration = Duration::from_secs(10);
-
 thread_local! {
     /// The recently logged refusals, by member and cause. The rate limit bounds their number.
-    static LOGGED: RefCell<BTreeMap<(u64, String), Instant>> =
-        const { RefCell::new(BTreeMap::new()) };
+    static LOGGED: RefCell<Throttle<(u64, String)>> = const { RefCell::new(Throttle::new()) };
 }
 
 /// Whether to log that `member` was refused with `error`. It redials many times a second.
 pub fn should_log(member: u64, error: &io::Error) -> bool {
-    LOGGED.with_borrow_mut(|logged| {
-        logged.retain(|_, at| at.elapsed() < LOG_INTERVAL);
-        let key = (member, error.to_string());
-        let is_due = !logged.contains_key(&key) && rejected::has_room();
-        if is_due {
-            logged.insert(key, Instant::now());
-        }
-        is_due
-    })
+    let cause = (member, error.to_string());
+    LOGGED.with_borrow_mut(|logged| logged.admit_if(cause, rejected::has_room))
 }
 
 /// Logs why the connection to a member failed.

@@ -3,10 +3,11 @@
 
 use std::borrow::Cow;
 use std::cell::RefCell;
-use std::time::{Duration, Instant};
 
 use engine::error::{AuthError, Error, Limit};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
+use crate::log::throttle::Throttle;
 
 macro_rules! codes {
     ($($number:literal $name:ident $label:literal;)*) => {
@@ -52,9 +53,6 @@ codes! {
 
 /// Messages are truncated to this size, because they may echo long client input.
 const TEXT_BYTES_MAX: usize = 8 << 10;
-
-/// A core logs each cause of `too many requests` at most this often.
-const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How grpc-go begins the error for a request that it cannot decode.
 pub const UNDECODABLE: &str = "grpc: error unmarshalling request";
@@ -180,15 +178,11 @@ impl From<Error> for Status {
 /// Names the cause that the client's message cannot.
 fn log_refusal(cause: Limit) {
     thread_local! {
-        static LOGGED: RefCell<Vec<(Limit, Instant)>> = const { RefCell::new(Vec::new()) };
+        static LOGGED: RefCell<Throttle<Limit>> = const { RefCell::new(Throttle::new()) };
     }
-    LOGGED.with_borrow_mut(|logged| {
-        logged.retain(|(_, at)| at.elapsed() < REFUSAL_LOG_INTERVAL);
-        if logged.iter().all(|(limit, _)| *limit != cause) {
-            logged.push((cause, Instant::now()));
-            tracing::warn!(%cause, "too many requests");
-        }
-    });
+    if LOGGED.with_borrow_mut(|logged| logged.admit(cause)) {
+        tracing::warn!(%cause, "too many requests");
+    }
 }
 
 #[cfg(test)]
