@@ -4,46 +4,30 @@
 
 use super::page::Page;
 
+const NO_V2: &str = "Always 0: Stoa has no v2 store.";
+const NO_PROXY: &str = "Always 0: Stoa has no gRPC proxy.";
+const NO_FILES: &str = "Always 0: Stoa has neither bbolt nor Raft snapshot files.";
+
 const NUMBERS: [(&str, &str, &str); 8] = [
-    (
-        "etcd_debugging_store_expires_total",
-        "counter",
-        "Keys of the v2 store that expired.",
-    ),
+    ("etcd_debugging_store_expires_total", "counter", NO_V2),
     (
         "etcd_debugging_store_watch_requests_total",
         "counter",
-        "Watches of the v2 store.",
+        NO_V2,
     ),
-    (
-        "etcd_debugging_store_watchers",
-        "gauge",
-        "Watchers of the v2 store.",
-    ),
-    (
-        "etcd_grpc_proxy_cache_hits_total",
-        "gauge",
-        "Hits in the proxy's cache.",
-    ),
-    (
-        "etcd_grpc_proxy_cache_keys_total",
-        "gauge",
-        "Keys in the proxy's cache.",
-    ),
-    (
-        "etcd_grpc_proxy_cache_misses_total",
-        "gauge",
-        "Misses in the proxy's cache.",
-    ),
+    ("etcd_debugging_store_watchers", "gauge", NO_V2),
+    ("etcd_grpc_proxy_cache_hits_total", "gauge", NO_PROXY),
+    ("etcd_grpc_proxy_cache_keys_total", "gauge", NO_PROXY),
+    ("etcd_grpc_proxy_cache_misses_total", "gauge", NO_PROXY),
     (
         "etcd_grpc_proxy_events_coalescing_total",
         "counter",
-        "Events coalesced by the proxy.",
+        NO_PROXY,
     ),
     (
         "etcd_grpc_proxy_watchers_coalescing_total",
         "gauge",
-        "Watchers coalesced by the proxy.",
+        NO_PROXY,
     ),
 ];
 
@@ -74,17 +58,13 @@ pub fn render(page: &mut Page) {
         page.sample(name, &[], 0);
     }
     for (name, actions) in ACTIONS {
-        page.head(name, "Operations of the v2 store.", "counter");
+        page.head(name, NO_V2, "counter");
         for action in actions {
             page.sample(name, &[("action", action)], 0);
         }
     }
     for name in TIMES {
-        page.head(
-            name,
-            "Always empty: Stoa has no such operation.",
-            "histogram",
-        );
+        page.head(name, NO_FILES, "histogram");
         page.sample(&format!("{name}_bucket"), &[("le", "+Inf")], 0);
         page.sample(&format!("{name}_sum"), &[], 0);
         page.sample(&format!("{name}_count"), &[], 0);

@@ -84,11 +84,11 @@ macro_rules! core_metrics {
 core_metrics! {
     /// Puts applied on this member.
     puts: Counter => sum "etcd_mvcc_put_total";
-    /// Deletes applied on this member.
+    /// Keys deleted on this member.
     deletes: Counter => sum "etcd_mvcc_delete_total";
     /// Range requests served by this member.
     ranges: Counter => sum "etcd_mvcc_range_total";
-    /// Transactions applied on this member.
+    /// Transactions that this member has run.
     txns: Counter => sum "etcd_mvcc_txn_total";
     /// Number of live keys.
     keys: Gauge => sum "etcd_debugging_mvcc_keys_total";
@@ -96,39 +96,39 @@ core_metrics! {
     events: Counter => sum "etcd_debugging_mvcc_events_total";
     /// Events waiting to be sent to watchers.
     pending_events: Gauge => sum "etcd_debugging_mvcc_pending_events_total";
-    /// Bytes of keys and values put.
+    /// Bytes of keys and values put since this member started.
     put_bytes: Gauge => sum "etcd_debugging_mvcc_total_put_size_in_bytes";
     /// Key versions removed by compaction.
     compacted_keys: Counter => sum "etcd_debugging_mvcc_db_compaction_keys_total";
     /// Defragmentations in progress.
     defrags: Gauge => sum "etcd_disk_defrag_inflight";
-    /// Watchers.
+    /// Open watchers.
     watchers: Gauge => sum "etcd_debugging_mvcc_watcher_total";
-    /// Watch streams.
+    /// Open watch streams, each of which can carry many watchers.
     watch_streams: Gauge => sum "etcd_debugging_mvcc_watch_stream_total";
     /// Watchers that read history because they fell behind.
     slow_watchers: Gauge => sum "etcd_debugging_mvcc_slow_watcher_total";
-    /// Leases granted.
+    /// Leases granted while this member was the leader.
     leases_granted: Counter => sum "etcd_debugging_lease_granted_total";
-    /// Leases revoked.
+    /// Leases revoked while this member was the leader, including expired ones.
     leases_revoked: Counter => sum "etcd_debugging_lease_revoked_total";
-    /// Leases renewed.
+    /// Lease renewals while this member was the leader.
     leases_renewed: Counter => sum "etcd_debugging_lease_renewed_total";
-    /// Leases that expired.
+    /// Leases that expired while this member was the leader.
     leases_expired: Counter => sum "etcd_debugging_server_lease_expired_total";
-    /// Entries committed since this member started, summed over all shards.
+    /// Raft entries (batches of writes) committed since this member started, over all shards.
     proposals_committed: Gauge => sum "etcd_server_proposals_committed_total";
-    /// Entries applied since this member started, summed over all shards.
+    /// Raft entries (batches of writes) applied since this member started, over all shards.
     proposals_applied: Gauge => sum "etcd_server_proposals_applied_total";
-    /// Changes that failed.
+    /// Proposals that failed, as at a change of leader.
     proposals_failed: Counter => sum "etcd_server_proposals_failed_total";
-    /// Changes waiting to be committed.
+    /// Requests that wait for a revision to be committed.
     proposals_pending: Gauge => sum "etcd_server_proposals_pending";
-    /// Changes that took longer to apply than --warning-apply-duration.
+    /// Writes and ranges whose whole duration reached --warning-apply-duration.
     slow_applies: Counter => sum "etcd_server_slow_apply_total";
-    /// Reads whose confirmation of leadership was slow.
+    /// Confirmations of leadership for linearizable reads that timed out.
     slow_read_indexes: Counter => sum "etcd_server_slow_read_indexes_total";
-    /// Reads whose confirmation of leadership failed.
+    /// Confirmations of leadership for linearizable reads that failed, other than by timing out.
     read_indexes_failed: Counter => sum "etcd_server_read_indexes_failed_total";
     /// Seconds to make a batch of the write-ahead log durable.
     wal_fsync: Histogram(DISK_BOUNDS) => sum "etcd_disk_wal_fsync_duration_seconds";
@@ -136,22 +136,23 @@ core_metrics! {
     wal_write: Histogram(DISK_BOUNDS) => sum "etcd_disk_wal_write_duration_seconds";
     /// Bytes written to the write-ahead log.
     wal_bytes: Gauge => sum "etcd_disk_wal_write_bytes_total";
-    /// Seconds of each durable write of the store: a batch of the log, or sealed pages.
+    /// Seconds of each durable write, to the write-ahead log or to pages.
     backend_commit: Histogram(DISK_BOUNDS) => sum "etcd_disk_backend_commit_duration_seconds";
-    /// Seconds to seal staged changes into pages.
+    /// Seconds to write recent values from memory into pages on disk. A shard does so after at most
+    /// 4 MiB of writes, and at checkpoints.
     seal: Histogram(DISK_BOUNDS) => sum "stoa_page_seal_duration_seconds";
-    /// Seconds to hash the store at a revision.
+    /// Seconds to hash the store at a revision, as for HashKV.
     hash: Histogram(HASH_BOUNDS) => sum "etcd_mvcc_hash_rev_duration_seconds";
-    /// Milliseconds of a shard's sweep after a compaction.
+    /// Milliseconds that a shard took to remove old versions after a compaction.
     sweep: Histogram(SWEEP_BOUNDS)
         => sum "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds";
-    /// Milliseconds for which one step of a sweep held its core.
+    /// Milliseconds for which one step of a compaction kept its core from serving requests.
     sweep_step: Histogram(STEP_BOUNDS)
         => sum "etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds";
-    /// Milliseconds that one step of a sweep spent in the index.
+    /// Milliseconds that one step of a compaction spent in the index.
     index_sweep_step: Histogram(INDEX_STEP_BOUNDS)
         => sum "etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds";
-    /// TTLs of granted leases, in seconds.
+    /// TTLs in seconds of the leases granted while this member was the leader.
     lease_ttl: Histogram(TTL_BOUNDS) => sum "etcd_debugging_lease_ttl_total";
     /// Seconds to encode and queue a watch stream's pending events.
     watch_events: Histogram(DISK_BOUNDS)
@@ -167,17 +168,17 @@ core_metrics! {
         => sum "etcd_debugging_server_watch_send_loop_progress_duration_seconds";
     /// Ranges, hashes and snapshots in progress.
     open_reads: Gauge => sum "etcd_mvcc_db_open_read_transactions";
-    /// Seconds to make a batch of the write-ahead log durable, with finer buckets.
+    /// The same as etcd_disk_wal_fsync_duration_seconds, in finer buckets.
     wal_fsync_fine: Histogram(FINE_BOUNDS) => sum "stoa_wal_sync_duration_seconds";
     /// Bytes received from clients.
     client_received_bytes: Counter => sum "etcd_network_client_grpc_received_bytes_total";
     /// Bytes sent to clients.
     client_sent_bytes: Counter => sum "etcd_network_client_grpc_sent_bytes_total";
-    /// Heavy reads in progress; the node allows a few at a time.
+    /// Heavy reads (over 2,048 keys or 4 MiB) in progress. A few run at a time, and the rest wait.
     heavy_reads: Gauge => sum "stoa_heavy_reads";
-    /// Peak number of concurrent heavy reads.
+    /// The highest value of stoa_heavy_reads since this member started.
     heavy_reads_most: Gauge => sum "stoa_heavy_reads_most";
-    /// Bytes held by watchers, excluding their outgoing events.
+    /// Bytes of memory that watchers take, without their queued events.
     watcher_bytes: Gauge => sum "stoa_watcher_bytes";
     /// Shards that this core owns.
     shards: Gauge => each "stoa_core_shards";
@@ -191,23 +192,26 @@ core_metrics! {
     partial_bytes: Gauge => each "stoa_core_partial_request_bytes";
     /// Requests received on this core.
     requests: Counter => each "stoa_core_requests_total";
-    /// Requests refused because a queue was full.
+    /// Requests that ended with ResourceExhausted, as for a full queue, lack of memory or the
+    /// quota.
     requests_refused: Counter => each "stoa_core_requests_refused_total";
     /// Messages sent to other cores.
     mail_sent: Counter => each "stoa_core_mail_sent_total";
     /// Revisions that span several shards or Raft entries.
     multi_part: Counter => each "stoa_core_multi_part_revisions_total";
-    /// Raft entries proposed; the operations they carry are in stoa_core_batched_operations_total.
+    /// Raft entries proposed, each a batch of operations.
     batches: Counter => each "stoa_core_batches_total";
-    /// Operations carried by proposed Raft entries.
+    /// Operations in the proposed Raft entries. Divide by stoa_core_batches_total for the mean
+    /// batch size.
     batched_operations: Counter => each "stoa_core_batched_operations_total";
-    /// Page reads served from memory.
+    /// Page reads served from the page cache.
     page_hits: Counter => each "stoa_core_page_hits_total";
     /// Page reads that went to the disk.
     page_misses: Counter => each "stoa_core_page_misses_total";
-    /// Bytes of pages in memory.
+    /// Bytes in this core's part of the page cache.
     page_cache_bytes: Gauge => each "stoa_core_page_cache_bytes";
-    /// Times the watchdog woke this core because its event loop had stalled.
+    /// Times that this core's event loop stalled for about 2 s or more, so that the watchdog woke
+    /// it.
     watchdog_wakeups: Counter => each "stoa_core_watchdog_wakeups_total";
 }
 

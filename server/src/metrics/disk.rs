@@ -75,17 +75,24 @@ impl DiskMeter {
     pub(super) fn render(&self, page: &mut Page) {
         let DiskUse { parts, volumes } = self.last();
         let name = "stoa_disk_used_bytes";
-        page.head(name, "Disk space that the member's files take.", "gauge");
+        let help = "Bytes that the member's files take on disk, by part: pages (values), \
+                    checkpoint, wal (the preallocated write-ahead log), reserve (space held back \
+                    for a full disk) and imported (etcd's files, kept after an import).";
+        page.head(name, help, "gauge");
         for (part, bytes) in parts {
             page.sample(name, &[("part", part)], bytes);
         }
         let name = "stoa_volume_size_bytes";
-        page.head(name, "Size of a file system that the member uses.", "gauge");
+        let help = "Size in bytes of the file system under a dir: data, or wal with --wal-dir. \
+                    Blocks reserved for root are left out.";
+        page.head(name, help, "gauge");
         for volume in &volumes {
             page.sample(name, &[("dir", volume.name)], volume.size_bytes);
         }
         let name = "stoa_volume_free_bytes";
-        page.head(name, "Space left on that file system.", "gauge");
+        let help = "Free bytes on the file system under a dir: data, or wal with --wal-dir. Blocks \
+                    reserved for root are left out.";
+        page.head(name, help, "gauge");
         for volume in &volumes {
             page.sample(name, &[("dir", volume.name)], volume.free_bytes);
         }

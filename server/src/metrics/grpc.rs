@@ -226,7 +226,8 @@ pub fn render(cores: &[&Counters], page: &mut Page) {
 
 fn render_stream_failures(cores: &[&Counters], page: &mut Page) {
     let name = "etcd_network_server_stream_failures_total";
-    let help = "Streams that failed to receive or send, other than by being cancelled.";
+    let help = "Streams that failed to receive or send. Leaves out cancelled ones, and those in \
+                stoa_core_answers_given_up_total.";
     page.head(name, help, "counter");
     for (api, method) in [
         ("lease-keepalive", Method::LeaseKeepAlive),
@@ -249,7 +250,8 @@ fn render_handling(cores: &[&Counters], page: &mut Page) {
         return;
     }
     let name = "grpc_server_handling_seconds";
-    page.head(name, "RPC latency in seconds.", "histogram");
+    let help = "RPC latency in seconds. Only with --metrics=extensive.";
+    page.head(name, help, "histogram");
     for method in Method::ALL {
         let mut times = Snapshot::empty(&HANDLING_BOUNDS);
         all.iter()
@@ -269,7 +271,8 @@ fn render_times(cores: &[&Counters], page: &mut Page) {
     };
     let outcomes = ["false", "true"].into_iter().enumerate();
     let name = "etcd_server_request_duration_seconds";
-    page.head(name, "Request latency in seconds.", "histogram");
+    let help = "Latency of writes and ranges in seconds, by type, such as Put or Txn.";
+    page.head(name, help, "histogram");
     for method in Method::ALL {
         let Some(kind) = method.request_type() else {
             continue;
@@ -301,7 +304,7 @@ fn render_times(cores: &[&Counters], page: &mut Page) {
     );
     page.histogram(
         "etcd_disk_backend_snapshot_duration_seconds",
-        "Seconds to send a snapshot.",
+        "Seconds to send a snapshot to a client.",
         &of(Method::Snapshot, &[0, 1]),
     );
 }

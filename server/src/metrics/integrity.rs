@@ -55,14 +55,16 @@ impl IntegrityMetrics {
         page.gauge("stoa_damaged_pages", help, sum(|it| it.damaged));
         let help = "Damaged pages found by the scrubber or by a read.";
         page.counter("stoa_damaged_pages_found_total", help, sum(|it| it.found));
-        let help = "Size of the pages that the scrubber has read.";
+        let help = "Bytes of pages that the scrubber has read in search of damage.";
         let bytes = sum(|it| it.counts.scrubbed_bytes.get());
         page.counter("stoa_scrub_bytes_total", help, bytes);
         let help = "Completed passes of the scrubber over all pages.";
         let passes = sum(|it| it.counts.scrubs.get());
         page.counter("stoa_scrub_passes_total", help, passes);
         let name = "stoa_hash_checks_total";
-        page.head(name, "Hash checks that this member has run.", "counter");
+        let help = "Comparisons of the members' data that this member has run, by result: agreed, \
+                    differed, or incomplete if a member was left out.";
+        page.head(name, help, "counter");
         for (result, count) in [
             ("agreed", sum(|it| it.counts.agreed.get())),
             ("differed", sum(|it| it.counts.differed.get())),
@@ -71,7 +73,8 @@ impl IntegrityMetrics {
             page.sample(name, &[("result", result)], count);
         }
         let name = "etcd_server_feature_enabled";
-        let help = "Whether an etcd feature gate is enabled: 1 or 0.";
+        let help = "Whether an etcd feature gate is in effect: 1 or 0. A gate that Stoa ignores \
+                    keeps etcd's default.";
         page.head(name, help, "gauge");
         for (gate, stage, is_on) in self.gates.get().unwrap_or(&Gates::default()).all() {
             page.sample(name, &[("name", gate), ("stage", stage)], u8::from(is_on));

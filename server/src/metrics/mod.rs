@@ -4,7 +4,7 @@
 //! Boot creates one [`Metrics`]. Core i gets `metrics.core(i)`, an `Arc` to a block that only it
 //! writes, so the request path needs no lock or atomic read-modify-write. Node-wide values are in
 //! [`NodeMetrics`]. Names, types and buckets match etcd 3.7 so that its dashboards and alerts work.
-//! Metrics that etcd lacks start with `stoa_`.
+//! Metrics that etcd lacks start with `stoa_`. The help texts make up `docs/reference/metrics.md`.
 
 pub mod absent;
 pub mod activity;
@@ -91,12 +91,12 @@ impl Metrics {
         let dropped = crate::log::dropped_lines();
         page.counter(
             "stoa_log_lines_dropped_total",
-            "Log lines dropped because the queue was full.",
+            "Log lines dropped because the log's destination was too slow.",
             dropped,
         );
         page.labelled_gauge(
             "stoa_build_info",
-            "The version of this server; always 1.",
+            "Stoa's version, and the etcd version that it reports; always 1.",
             &[("version", version::OWN), ("etcd_version", version::ETCD)],
             1,
         );

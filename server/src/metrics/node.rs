@@ -63,13 +63,13 @@ node_metrics! {
     is_learner: Gauge => gauge "etcd_server_is_learner";
     /// Leader changes seen by this member since it started.
     leader_changes: Counter => counter "etcd_server_leader_changes_seen_total";
-    /// Data size in bytes at which writes are rejected; -1 means no limit.
+    /// The quota in bytes, at which puts are refused; -1 means no limit.
     quota_bytes: Gauge => gauge "etcd_server_quota_backend_bytes";
-    /// Data size in bytes, garbage included.
+    /// Bytes in use, plus those that a defragmentation would free. It may exceed the quota.
     data_bytes: Gauge => gauge "etcd_mvcc_db_total_size_in_bytes";
-    /// Bytes used by live keys and retained history.
+    /// Bytes of keys, values and uncompacted history. This is what the quota limits.
     data_in_use_bytes: Gauge => gauge "etcd_mvcc_db_total_size_in_use_in_bytes";
-    /// The settled revision.
+    /// The latest revision that clients can read on this member.
     current_revision: Gauge => gauge "etcd_debugging_mvcc_current_revision";
     /// The revision of the last compaction.
     compact_revision: Gauge => gauge "etcd_debugging_mvcc_compact_revision";
@@ -77,42 +77,46 @@ node_metrics! {
     last_compaction_s: Gauge => gauge "etcd_debugging_mvcc_db_compaction_last";
     /// The revision of the auth configuration.
     auth_revision: Gauge => gauge "etcd_debugging_auth_revision";
-    /// Health checks that passed.
+    /// Requests for /health that found the member healthy.
     health_success: Counter => counter "etcd_server_health_success";
-    /// Health checks that failed.
+    /// Requests for /health that found the member unhealthy.
     health_failures: Counter => counter "etcd_server_health_failures";
-    /// Snapshots being applied now.
+    /// Whether this member is fetching or installing another member's checkpoint: 1 or 0.
     snapshots_applying: Gauge => gauge "etcd_server_snapshot_apply_in_progress_total";
-    /// Revisions assigned but not yet settled.
+    /// Revisions that are assigned to writes, but not yet visible to clients.
     unsettled_revisions: Gauge => gauge "stoa_unsettled_revisions";
     /// Whether the disk is full, so that puts are refused: 1 or 0.
     disk_full: Gauge => gauge "stoa_disk_full";
-    /// The memory of the machine, or the lowest limit of a cgroup.
+    /// Bytes of memory that the member may use: the machine's, or its cgroup's limit if lower.
     memory_limit_bytes: Gauge => gauge "stoa_memory_limit_bytes";
-    /// What the ledger counts: the allocated bytes, and what else was last found resident.
+    /// Bytes of memory that the member counts against its limit: about its resident memory, without
+    /// the program's file.
     memory_used_bytes: Gauge => gauge "stoa_memory_used_bytes";
-    /// Bytes that are allocated and not freed.
+    /// Bytes that the member has allocated and not freed; part of stoa_memory_used_bytes.
     memory_allocated_bytes: Gauge => gauge "stoa_memory_allocated_bytes";
-    /// The part of them that is page cache, which gives way to all else.
+    /// Bytes of stoa_memory_used_bytes that are page cache, which shrinks when memory is scarce.
     memory_cache_bytes: Gauge => gauge "stoa_memory_cache_bytes";
-    /// Whether the index is at its limit: 1 or 0.
+    /// Whether stoa_index_bytes has reached stoa_index_limit_bytes: 1 or 0.
     memory_full: Gauge => gauge "stoa_memory_full";
-    /// Requests that were refused for lack of memory.
+    /// Requests and connections refused for lack of memory.
     memory_refusals: Counter => counter "stoa_memory_refusals_total";
-    /// Memory that counts toward the index's limit.
+    /// Bytes of memory that the index of keys and the leases take. It grows with the keys and their
+    /// uncompacted versions.
     index_bytes: Gauge => gauge "stoa_index_bytes";
-    /// The size of the index at which puts are refused.
+    /// The value of stoa_index_bytes at which this member is full. Puts are refused once the
+    /// members that are not full make no quorum.
     index_limit_bytes: Gauge => gauge "stoa_index_limit_bytes";
-    /// 1 while this cluster is the standby of a migration, and refuses writes.
+    /// Whether this cluster is the standby of a live migration, and so refuses writes: 1 or 0.
     standby: Gauge => gauge "stoa_standby";
-    /// The current epoch, which increases whenever a new leader starts assigning revisions.
+    /// Rises with each new leader, by varying amounts. To count leaders, use
+    /// etcd_server_leader_changes_seen_total.
     epoch: Gauge => gauge "stoa_epoch";
-    /// Milliseconds from the last contact with the previous leader until this member could assign
-    /// revisions, at its latest takeover; 0 if there was none.
+    /// Milliseconds from the last contact with the previous leader until this member could take
+    /// writes, when it last took over; 0 if it never has.
     fail_over_ms: Gauge => gauge "stoa_fail_over_milliseconds";
-    /// Unacknowledged revisions dropped at a change of leader.
+    /// Revisions dropped at a change of leader. None of their writes had been acknowledged.
     void_revisions: Counter => counter "stoa_void_revisions_total";
-    /// Checkpoints written.
+    /// Checkpoints written. A restart replays the write-ahead log from the last one.
     checkpoints: Counter => counter "stoa_checkpoints_total";
 }
 
@@ -144,13 +148,15 @@ impl NodeMetrics {
     fn render_checks(&self, page: &mut Page) {
         let checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
         let name = "etcd_server_healthcheck";
-        page.head(name, "Whether the last check of each kind passed.", "gauge");
+        let help = "Whether a check of /livez or /readyz passed when it last ran: 1 or 0.";
+        page.head(name, help, "gauge");
         for ((probe, check), checked) in checks.iter() {
             let labels = [("name", *check), ("type", *probe)];
             page.sample(name, &labels, u8::from(checked.passes));
         }
         let name = "etcd_server_healthchecks_total";
-        page.head(name, "Checks of each kind.", "counter");
+        let help = "Checks run for /livez and /readyz, by status: success or error.";
+        page.head(name, help, "counter");
         for ((probe, check), checked) in checks.iter() {
             for (status, sum) in [("success", checked.passed), ("error", checked.failed)] {
                 if sum > 0 {
@@ -163,7 +169,8 @@ impl NodeMetrics {
 
     fn render_alarms(&self, page: &mut Page) {
         let name = "etcd_debugging_server_alarms";
-        page.head(name, "Active alarms; always 1.", "gauge");
+        let help = "1 for each active alarm, NOSPACE or CORRUPT.";
+        page.head(name, help, "gauge");
         let alarms = self.alarms.lock().unwrap_or_else(PoisonError::into_inner);
         for (member, kind) in alarms.iter() {
             let member = format!("{member:x}");
@@ -180,7 +187,9 @@ impl NodeMetrics {
 
     fn render_certificates(&self, page: &mut Page) {
         let name = "stoa_certificate_days_left";
-        page.head(name, "Days until a certificate expires.", "gauge");
+        let help = "Days until the first certificate expires, negative afterwards. A series covers \
+                    a configured file, or the certificates shown_by clients or members.";
+        page.head(name, help, "gauge");
         let all = self.certificates.lock();
         let all = all.unwrap_or_else(PoisonError::into_inner);
         let mut least = BTreeMap::new();
@@ -245,7 +254,11 @@ impl NodeMetrics {
         let id = format!("{:x}", self.member_id);
         for (label, value, help) in [
             ("cluster_version", &cluster, "Cluster version"),
-            ("server_version", &version::RELEASE.etcd, "Server version"),
+            (
+                "server_version",
+                &version::RELEASE.etcd,
+                "Reported etcd version",
+            ),
             ("server_id", &id, "ID of this member"),
         ] {
             let (name, help) = (format!("etcd_{label}"), format!("{help}; always 1."));

@@ -174,7 +174,8 @@ fn render_traffic(links: &Links, page: &mut Page) {
 /// A member counts once, as in etcd, although each core has a connection to it.
 fn render_connections(own: &str, links: &Links, page: &mut Page) {
     let name = "etcd_network_known_peers";
-    page.head(name, "Known members; always 1.", "gauge");
+    let help = "1 for each member that this one knows, including itself.";
+    page.head(name, help, "gauge");
     let others = links.keys().map(|member| format!("{member:x}"));
     for member in others.chain([own.to_owned()]) {
         page.sample(name, &[("Local", own), ("Remote", &member)], 1);
@@ -210,14 +211,16 @@ fn render_logs(cores: &[&PeerMetrics], page: &mut Page) {
         }
     }
     let name = "stoa_log_committed_entries";
-    page.head(name, "Proposals committed in a shard's log.", "gauge");
+    let help = "The commit index of a shard's Raft log, comparable between members.";
+    page.head(name, help, "gauge");
     for (shard, entries) in committed {
         page.sample(name, &[("shard", &shard.to_string())], entries);
     }
     let name = "stoa_log_kept_limit_bytes";
     page.head(
         name,
-        "Bytes that each log keeps behind the checkpoint for lagging members.",
+        "Bytes of write-ahead log kept from before the last checkpoint, for lagging members. A \
+         member with under 1 GiB of memory keeps less than this.",
         "gauge",
     );
     page.sample(name, &[], engine::limits::KEPT_LOG_BYTES);

@@ -39,17 +39,21 @@ pub fn inherited() -> Transfers {
 pub(super) fn render(direction: &str, label: &str, transfers: &Transfers, page: &mut Page) {
     type Pick = fn(&Tally) -> u64;
     let plain: [(&str, &str, &str, Pick); 3] = [
-        ("success", "counter", "completed", |it| {
+        ("success", "counter", "Completed", |it| {
             it.successes.iter().sum()
         }),
-        ("failures", "counter", "that failed", |it| it.failures),
-        ("inflights_total", "gauge", "in progress", |it| {
+        ("failures", "counter", "Failed", |it| it.failures),
+        ("inflights_total", "gauge", "Running", |it| {
             u64::from(it.running_ns.is_some())
         }),
     ];
     for (what, kind, state, pick) in plain {
         let name = format!("etcd_network_snapshot_{direction}_{what}");
-        page.head(&name, &format!("Checkpoint {direction}s {state}."), kind);
+        let help = format!(
+            "{state} checkpoint transfers {} a member.",
+            label.to_lowercase()
+        );
+        page.head(&name, &help, kind);
         for (peer, tally) in &transfers.0 {
             page.sample(&name, &[(label, &format!("{peer:x}"))], pick(tally));
         }

@@ -38,7 +38,7 @@ impl Metrics {
     }
 
     /// All up to `revision` is durable, which includes all that was written before `complete`.
-    pub fn archived(&self, revision: i64, complete: Option<Moment>) {
+    pub(super) fn archived(&self, revision: i64, complete: Option<Moment>) {
         self.revision.store(revision, SeqCst);
         if let Some(time) = complete {
             self.complete_ms.store(time.0, SeqCst);
@@ -51,13 +51,13 @@ impl Metrics {
     }
 
     /// Counts and logs a failure.
-    pub fn failed(&self, error: &Error) {
+    pub(super) fn failed(&self, error: &Error) {
         tracing::warn!(%error, "backup failed; will retry");
         self.failures.fetch_add(1, SeqCst);
     }
 
     /// Reads the directory, so that a snapshot counts only while it is there.
-    fn page(&self) -> String {
+    pub fn page(&self) -> String {
         let directory = Directory::read(&self.dir).ok();
         let snapshots = || directory.iter().flat_map(Directory::whole_snapshots);
         let time = |entry: Option<&Entry>| entry.map_or(0.0, |it| it.time.seconds());
@@ -66,17 +66,18 @@ impl Metrics {
         let mut page = Page::default();
         page.gauge(
             "stoa_backup_last_success_timestamp_seconds",
-            "When the newest snapshot was saved and verified, or 0.",
+            "Unix time of the newest snapshot that was saved and verified; 0 if there is none.",
             time(snapshots().next_back()),
         );
         page.gauge(
             "stoa_backup_window_start_timestamp_seconds",
-            "The earliest moment of the current timeline, or 0.",
+            "Unix time of the earliest moment that the current timeline can restore, or 0.",
             time(snapshots().find(|it| it.timeline == timeline)),
         );
         page.gauge(
             "stoa_backup_archived_timestamp_seconds",
-            "All changes before this time are durable in the backup; 0 until it has caught up.",
+            "Unix time before which all changes are durable in the backup; 0 until it has caught \
+             up.",
             Moment(self.complete_ms.load(SeqCst)).seconds(),
         );
         page.gauge(
@@ -84,18 +85,19 @@ impl Metrics {
             "The last revision that is durable in the backup.",
             self.revision.load(SeqCst),
         );
-        let help = "The current timeline, which rises with each gap.";
+        let help = "Number of the current timeline, an unbroken history. It rises with each gap.";
         page.gauge("stoa_backup_timeline", help, timeline);
         let bytes = directory.as_ref().map_or(0, Directory::bytes);
-        page.gauge("stoa_backup_size_bytes", "Size of the backup.", bytes);
+        let help = "Bytes in the backup's files.";
+        page.gauge("stoa_backup_size_bytes", help, bytes);
         page.counter(
             "stoa_backup_failures_total",
-            "Failed snapshots and interruptions of the archive.",
+            "Failed snapshots, and interruptions in copying the cluster's changes.",
             self.failures.load(SeqCst),
         );
         page.gauge(
             "stoa_backup_last_verification_timestamp_seconds",
-            "When this process last finished verifying all files, or 0.",
+            "Unix time at which this process last finished verifying all files, or 0.",
             Moment(self.verified_ms.load(SeqCst)).seconds(),
         );
         let help = "Faults that the last verification found.";

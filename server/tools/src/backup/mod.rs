@@ -14,7 +14,7 @@ pub(crate) mod hash;
 mod later;
 mod leases;
 mod listing;
-mod metrics;
+pub mod metrics;
 mod moment;
 mod point;
 mod position;
