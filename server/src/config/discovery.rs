@@ -22,19 +22,21 @@ pub struct DiscoveryFlags {
     /// Suffix of the SRV service name, to distinguish clusters in one domain.
     #[arg(long, value_name = "NAME", default_value = "")]
     pub discovery_srv_name: String,
-    /// Endpoints of the etcd discovery service.
+    /// Comma-separated endpoints of another cluster, with which the new members register to find
+    /// each other. Requires --discovery-token.
     #[arg(long, value_name = "URLS", default_value = "")]
     pub discovery_endpoints: String,
     /// Token that identifies this cluster to the discovery service.
     #[arg(long, value_name = "TOKEN", default_value = "")]
     pub discovery_token: String,
     /// Timeout for connecting to the discovery service.
-    #[arg(long, value_parser = span::parse, value_name = "TIME", default_value = "2s")]
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "2s")]
     pub discovery_dial_timeout: Duration,
     /// Timeout for discovery requests.
-    #[arg(long, value_parser = span::parse, value_name = "TIME", default_value = "5s")]
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "5s")]
     pub discovery_request_timeout: Duration,
-    /// Connect without TLS to discovery endpoints that have no URL scheme.
+    /// Connect without TLS to discovery endpoints that have no URL scheme, unless another discovery
+    /// flag configures TLS.
     #[arg(long, default_value = "true")]
     pub discovery_insecure_transport: bool,
     /// Skip verification of the discovery service's certificate; for testing only.

@@ -1,6 +1,10 @@
 //! The flags this server takes, with etcd's names, defaults and meaning. `argv.rs` turns command
 //! line and environment into the form clap reads here; `check.rs` turns the result into a
 //! [`Config`](super::Config).
+//!
+//! A flag's doc comment is its text in `--help` and in `docs/reference/flags.md`. It ends in
+//! `[default: ...]` if the default is computed or needs explaining.
+#![allow(rustdoc::bare_urls)]
 
 use std::time::Duration;
 
@@ -38,6 +42,16 @@ Commands (each has its own --help):
 
 {all-args}{after-help}";
 
+// The sections of `--help`, and of `docs/reference/flags.md`.
+const MEMBER: &str = "Member and storage";
+const TUNING: &str = "Sizing and tuning";
+const LISTENERS: &str = "Listeners and requests";
+const CLUSTER: &str = "Clustering";
+const DISCOVERY: &str = "Discovery";
+const CHECKS: &str = "Checks and feature gates";
+const SECURITY: &str = "TLS and authentication";
+const LOGS: &str = "Logs and metrics";
+
 /// A URL list. The alias makes clap treat the list as a single value.
 pub type Urls = Vec<Url>;
 
@@ -57,195 +71,252 @@ pub type Origins = Vec<String>;
     mut_args = as_in_go,
     after_help = "Flags take one or two dashes, as in etcd. Instead of a flag, you can set ETCD_ \
                   and its name in capitals (ETCD_DATA_DIR); setting both is an error.\n\
-                  --pre-vote=false is accepted and has no effect: pre-vote is always on.\n\
+                  A DURATION has units, as in 300ms, 10s or 1h30m. Write a BOOL as --flag or \
+                  --flag=false.\n\
+                  etcd's flags that Stoa does not need, such as --snapshot-count or \
+                  --pre-vote=false, are accepted with a warning.\n\
                   --version prints the versions, and --help prints this page."
 )]
 pub struct Flags {
     /// YAML config file in etcd's format. If set, other flags and environment variables are
     /// ignored.
-    #[arg(long, value_name = "FILE", default_value = "")]
+    #[arg(long, value_name = "FILE", default_value = "", help_heading = MEMBER)]
     pub config_file: String,
-    /// Name of this member.
-    #[arg(long, default_value = "default")]
+    /// Name of this member, as in --initial-cluster.
+    #[arg(long, default_value = "default", help_heading = MEMBER)]
     pub name: String,
-    /// Data directory [default: NAME.stoa, or NAME.etcd if only that exists]
-    #[arg(long, default_value = "")]
+    /// Directory for this member's data. If it is not set, an existing NAME.stoa is used, else an
+    /// existing NAME.etcd, else the working directory if it holds a store [default: NAME.stoa]
+    #[arg(long, value_name = "DIR", default_value = "", help_heading = MEMBER)]
     pub data_dir: String,
-    /// Directory for the write-ahead log, if separate from the data directory.
-    #[arg(long, default_value = "")]
+    /// Separate directory for the write-ahead log [default: within the data directory]
+    #[arg(long, value_name = "DIR", default_value = "", help_heading = MEMBER)]
     pub wal_dir: String,
-    /// Comma-separated URLs to listen on for clients; hosts must be IP addresses or localhost.
-    #[arg(long, value_parser = urls::parse_list, value_name = "URLS")]
-    pub listen_client_urls: Option<Urls>,
-    /// Client URLs to advertise to other members and to clients.
-    #[arg(long, value_parser = urls::parse_list, value_name = "URLS")]
-    pub advertise_client_urls: Option<Urls>,
-    /// URLs to listen on for peer traffic.
-    #[arg(long, value_parser = urls::parse_list, value_name = "URLS", default_value = PEER_URL)]
-    pub listen_peer_urls: Urls,
-    /// Peer URLs to advertise to the other members.
-    #[arg(long, value_parser = urls::parse_list, value_name = "URLS",
-          default_value = "http://localhost:2380")]
-    pub initial_advertise_peer_urls: Urls,
-    #[command(flatten)]
-    pub client_tls: tls::ClientFlags,
-    #[command(flatten)]
-    pub peer_tls: tls::PeerFlags,
-    #[command(flatten)]
-    pub tls: tls::CommonFlags,
-    /// Auth token type: simple, or jwt,sign-method=METHOD,pub-key=FILE,priv-key=FILE,ttl=DURATION.
-    /// If it is empty, nobody can log in.
-    #[arg(long, value_name = "KIND", default_value = "simple")]
-    pub auth_token: String,
-    /// Seconds that a simple token stays valid after its last use.
-    #[arg(long, value_name = "SECONDS", value_parser = go_uint::<u32>, default_value = "300")]
-    pub auth_token_ttl: u32,
-    /// bcrypt cost for new password hashes, 4 to 31; each step doubles the time.
-    #[arg(long, value_name = "COST", value_parser = go_uint::<u32>, default_value = "10")]
-    pub bcrypt_cost: u32,
-    /// URLs to listen on for HTTP clients. If set, --listen-client-urls serves only gRPC.
-    #[arg(long, value_name = "URLS", default_value = "")]
-    pub listen_client_http_urls: String,
-    /// Additional URLs that serve /metrics, /health and similar endpoints.
-    #[arg(long, value_name = "URLS", default_value = "")]
-    pub listen_metrics_urls: String,
-    /// Detail of /metrics: basic, or extensive to add the latency of every RPC.
-    #[arg(long, value_name = "LEVEL", default_value = "basic")]
-    pub metrics: String,
-    /// Allowed CORS origins: * (all) or comma-separated URLs.
-    #[arg(long, value_parser = urls::parse_origins, value_name = "ORIGINS", default_value = "*")]
-    pub cors: Origins,
-    /// Allowed values of the Host header: * (all) or comma-separated host names.
-    #[arg(long, value_name = "HOSTS", value_delimiter = ',', default_value = "*")]
-    pub host_whitelist: Vec<String>,
-    /// Serve the etcd API as JSON under /v3/.
-    #[arg(long, default_value = "true")]
-    pub enable_grpc_gateway: bool,
-    /// Members of the new cluster, as NAME=URL,NAME=URL [default: only this member]
-    #[arg(long, default_value = "")]
-    pub initial_cluster: String,
-    /// Whether the cluster is new or existing.
-    #[arg(long, value_enum, value_name = "STATE", default_value = "new")]
-    pub initial_cluster_state: ClusterState,
-    /// Token used to derive the IDs of a new cluster and its members.
-    #[arg(long, value_name = "TOKEN", default_value = "etcd-cluster")]
-    pub initial_cluster_token: String,
-    #[command(flatten)]
-    pub discovery: discovery::DiscoveryFlags,
-    /// Reject membership changes that would cause a loss of quorum.
-    #[arg(long, default_value = "true")]
-    pub strict_reconfig_check: bool,
-    /// Maximum number of learners in the cluster.
-    #[arg(long, value_name = "N", value_parser = go_uint::<u32>, default_value = "1")]
-    pub max_learners: u32,
-    /// Form a one-member cluster from this member's data, to recover from permanent loss of quorum.
-    #[arg(long)]
-    pub force_new_cluster: bool,
-    /// Import etcd's data although some members cannot be asked whether they still run etcd.
-    #[arg(long)]
-    pub assume_etcd_stopped: bool,
-    /// Data size in bytes at which writes are rejected; 0 means 2 GiB, negative means no limit.
+    /// Bytes of keys, values and uncompacted history at which the NOSPACE alarm is raised and puts
+    /// are refused; negative means no limit [default: 0, which means 2 GiB]
     #[arg(long, value_name = "BYTES", value_parser = go_int::<i64>, default_value = "0")]
+    #[arg(help_heading = MEMBER)]
     pub quota_backend_bytes: i64,
-    /// Maximum number of operations in a transaction.
-    #[arg(long, value_name = "N", value_parser = go_uint::<u32>, default_value = "128")]
-    pub max_txn_ops: u32,
-    /// Maximum request size in bytes.
-    #[arg(long, value_name = "BYTES", value_parser = go_uint::<u64>, default_value = "1572864")]
-    pub max_request_bytes: u64,
-    /// Maximum concurrent streams per client connection.
-    #[arg(long, value_name = "N", value_parser = go_uint::<u32>, default_value = "4294967295")]
-    pub max_concurrent_streams: u32,
-    /// Milliseconds between heartbeats [default: 100].
-    #[arg(long, value_name = "MS", value_parser = go_uint::<u64>)]
-    pub heartbeat_interval: Option<u64>,
-    /// Milliseconds without a leader before an election [default: 1000].
-    #[arg(long, value_name = "MS", value_parser = go_uint::<u64>)]
-    pub election_timeout: Option<u64>,
-    /// Interval between progress notifications on an idle watch.
-    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "10m")]
-    pub watch_progress_notify_interval: Duration,
-    /// Log a warning if applying a change takes longer than this.
-    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "100ms")]
-    pub warning_apply_duration: Duration,
-    /// Log a warning if a unary request takes longer than this.
-    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "300ms")]
-    pub warning_unary_request_duration: Duration,
-    /// Minimum interval between client pings; clients that ping more often are disconnected.
-    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "5s")]
-    pub grpc_keepalive_min_time: Duration,
-    /// Interval between pings on an idle client connection; 0 disables them.
-    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "2h")]
-    pub grpc_keepalive_interval: Duration,
-    /// How long to wait for a client's ping response; 0 means no limit.
-    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "20s")]
-    pub grpc_keepalive_timeout: Duration,
     /// How to interpret --auto-compaction-retention: periodic (time) or revision.
     #[arg(long, value_parser = ["periodic", "revision"], value_name = "MODE",
-          default_value = "periodic")]
+          default_value = "periodic", help_heading = MEMBER)]
     pub auto_compaction_mode: String,
-    /// History to keep: a duration such as 5m or a number of hours (periodic mode), or a number of
-    /// revisions (revision mode); 0 keeps everything.
+    /// History that automatic compaction keeps: a duration such as 5m or a number of hours
+    /// (periodic mode), or a number of revisions (revision mode) [default: 0, which keeps
+    /// everything]
     #[arg(long, value_name = "RETENTION", default_value = "0")]
+    #[arg(help_heading = MEMBER)]
     pub auto_compaction_retention: String,
-    #[command(flatten)]
-    pub integrity: IntegrityFlags,
-    /// Comma-separated NAME=true or NAME=false. These gates of etcd are obeyed, and off by default:
-    /// InitialCorruptCheck, CompactHashCheck, LeaseCheckpoint, LeaseCheckpointPersist.
-    #[arg(long, value_parser = Gates::parse, value_name = "GATES", default_value = "")]
-    pub feature_gates: Gates,
-    /// Minimum severity to log.
-    #[arg(long, value_name = "LEVEL", default_value = "info",
-          value_parser = log_level)]
-    pub log_level: Level,
-    /// Log format.
-    #[arg(long, value_enum, value_name = "FORMAT", default_value = "json")]
-    pub log_format: LogFormat,
-    /// Comma-separated log destinations: stderr (default), stdout or file paths.
-    #[arg(long, value_name = "OUTPUTS", default_value = "default")]
-    pub log_outputs: String,
-    /// Rotate the log file; requires exactly one file in --log-outputs.
-    #[arg(long)]
-    pub enable_log_rotation: bool,
-    /// Log rotation settings: maxsize (megabytes), maxbackups (old files to keep), maxage (days to
-    /// keep them) and compress. Rotated file names use UTC.
-    #[arg(long, value_name = "JSON", default_value = ROTATION)]
-    pub log_rotation_config_json: String,
-    /// Shards in a new cluster, 1 to 1024 [default: half the executors of its smallest founder, at
-    /// most 16]
-    #[arg(long, value_name = "N", value_parser = up_to_1024)]
+
+    /// Number of shards, 1 to 1024. Keys are hashed over the shards, and one thread writes each. It
+    /// is fixed when the cluster is created [default: half of --cores on the smallest initial
+    /// member, rounded up and at most 16; 4 if several members import etcd's data]
+    #[arg(long, value_name = "N", value_parser = up_to_1024, help_heading = TUNING)]
     pub shards: Option<u16>,
-    /// Executor threads, 1 to 1024 [default: the physical cores available to this process, minus
-    /// one if it has the whole host; at most 32]
-    #[arg(long, value_name = "N", value_parser = up_to_1024)]
+    /// Number of executors, the threads that serve requests, 1 to 1024. It may change at any
+    /// restart [default: the physical cores available to this process, minus one if it has the
+    /// whole host; at most 32]
+    #[arg(long, value_name = "N", value_parser = up_to_1024, help_heading = TUNING)]
     pub cores: Option<u16>,
     /// Pin each executor thread to a CPU: auto (if the CPUs are exclusive to this process), always
     /// or never.
     #[arg(long, value_enum, value_name = "WHEN", default_value = "auto")]
+    #[arg(help_heading = TUNING)]
     pub pin_cores: PinCores,
-    /// What runs the tasks and does the I/O: glommio, uring, epoll, or auto (uring where the host
-    /// allows io_uring, else epoll).
+    /// I/O backend: uring (io_uring), epoll, glommio (io_uring through that library), or auto
+    /// (uring where the host allows io_uring, else epoll).
     #[arg(long, value_name = "NAME", default_value = "auto")]
+    #[arg(help_heading = TUNING)]
     pub runtime: Runtime,
-    /// Read cache size in bytes [default: a quarter of the memory available to this process, at
-    /// most the quota]
-    #[arg(long, value_name = "BYTES", value_parser = go_uint::<u64>)]
+    /// Maximum bytes of values cached in memory. The cache shrinks when memory is scarce [default:
+    /// a quarter of the memory available to this process, at most the quota, but at least 64 MiB]
+    #[arg(long, value_name = "BYTES", value_parser = go_uint::<u64>, help_heading = TUNING)]
     pub page_cache_bytes: Option<u64>,
-    /// Disk tuning profile: a built-in name or a file [default: chosen by probing the disk]
-    #[arg(long, value_name = "PROFILE")]
+    /// Write-ahead log settings for a kind of disk: nvme-plp, nvme-consumer, virtio, cloud-volume,
+    /// sata-ssd, spinning, or a TOML file [default: chosen by probing the disk at the first start]
+    #[arg(long, value_name = "PROFILE", help_heading = TUNING)]
     pub tuning_profile: Option<String>,
+
+    /// Comma-separated URLs to listen on for clients; hosts must be IP addresses or localhost.
+    /// Requires --advertise-client-urls [default: http://localhost:2379]
+    #[arg(long, value_parser = urls::parse_list, value_name = "URLS", help_heading = LISTENERS)]
+    pub listen_client_urls: Option<Urls>,
+    /// URLs at which clients reach this member, for the member list [default:
+    /// http://localhost:2379]
+    #[arg(long, value_parser = urls::parse_list, value_name = "URLS", help_heading = LISTENERS)]
+    pub advertise_client_urls: Option<Urls>,
+    /// URLs to listen on for the other members.
+    #[arg(long, value_parser = urls::parse_list, value_name = "URLS", default_value = PEER_URL)]
+    #[arg(help_heading = LISTENERS)]
+    pub listen_peer_urls: Urls,
+    /// URLs at which the other members reach this one.
+    #[arg(long, value_parser = urls::parse_list, value_name = "URLS",
+          default_value = "http://localhost:2380", help_heading = LISTENERS)]
+    pub initial_advertise_peer_urls: Urls,
+    /// URLs to listen on for HTTP clients. If set, --listen-client-urls serves only gRPC.
+    #[arg(long, value_name = "URLS", default_value = "")]
+    #[arg(help_heading = LISTENERS)]
+    pub listen_client_http_urls: String,
+    /// Additional URLs that serve /metrics, /health and similar endpoints.
+    #[arg(long, value_name = "URLS", default_value = "")]
+    #[arg(help_heading = LISTENERS)]
+    pub listen_metrics_urls: String,
+    /// Allowed CORS origins: * (all) or comma-separated URLs.
+    #[arg(long, value_parser = urls::parse_origins, value_name = "ORIGINS", default_value = "*")]
+    #[arg(help_heading = LISTENERS)]
+    pub cors: Origins,
+    /// Allowed Host headers of HTTP requests without TLS: * (all) or comma-separated host names.
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',', default_value = "*")]
+    #[arg(help_heading = LISTENERS)]
+    pub host_whitelist: Vec<String>,
+    /// Serve the etcd API as JSON under /v3/.
+    #[arg(long, default_value = "true", help_heading = LISTENERS)]
+    pub enable_grpc_gateway: bool,
+    /// Maximum number of operations in a transaction.
+    #[arg(long, value_name = "N", value_parser = go_uint::<u32>, default_value = "128")]
+    #[arg(help_heading = LISTENERS)]
+    pub max_txn_ops: u32,
+    /// Maximum request size in bytes, up to 64 MiB [default: 1572864, which is 1.5 MiB]
+    #[arg(long, value_name = "BYTES", value_parser = go_uint::<u64>, default_value = "1572864")]
+    #[arg(help_heading = LISTENERS)]
+    pub max_request_bytes: u64,
+    /// Maximum open requests and streams per client connection, capped at 65536; 0 means the cap
+    /// [default: 4294967295, in effect 65536]
+    #[arg(long, value_name = "N", value_parser = go_uint::<u32>, default_value = "4294967295")]
+    #[arg(help_heading = LISTENERS)]
+    pub max_concurrent_streams: u32,
+    /// Interval between progress notifications on an idle watch that asks for them; at least 100ms,
+    /// and 0 means 10m.
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "10m")]
+    #[arg(help_heading = LISTENERS)]
+    pub watch_progress_notify_interval: Duration,
+    /// Minimum interval between client pings; clients that ping more often are disconnected.
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "5s")]
+    #[arg(help_heading = LISTENERS)]
+    pub grpc_keepalive_min_time: Duration,
+    /// Interval between pings on an idle client connection; 0 disables them.
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "2h")]
+    #[arg(help_heading = LISTENERS)]
+    pub grpc_keepalive_interval: Duration,
+    /// How long to wait for a client's ping response; 0 means no limit.
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "20s")]
+    #[arg(help_heading = LISTENERS)]
+    pub grpc_keepalive_timeout: Duration,
+
+    /// Members of the cluster at this member's first start, as NAME=URL,NAME=URL with their peer
+    /// URLs [default: only this member]
+    #[arg(long, value_name = "LIST", default_value = "", help_heading = CLUSTER)]
+    pub initial_cluster: String,
+    /// What a member without data does: new (form a cluster) or existing (join a running one).
+    #[arg(long, value_enum, value_name = "STATE", default_value = "new")]
+    #[arg(help_heading = CLUSTER)]
+    pub initial_cluster_state: ClusterState,
+    /// Token used to derive the IDs of a new cluster and its members.
+    #[arg(long, value_name = "TOKEN", default_value = "etcd-cluster")]
+    #[arg(help_heading = CLUSTER)]
+    pub initial_cluster_token: String,
+    /// Milliseconds between the leader's heartbeats; must be the same on all members [default: 100]
+    #[arg(long, value_name = "MS", value_parser = go_uint::<u64>, help_heading = CLUSTER)]
+    pub heartbeat_interval: Option<u64>,
+    /// Milliseconds without a leader before an election, from five heartbeat intervals to 50000;
+    /// must be the same on all members [default: 1000]
+    #[arg(long, value_name = "MS", value_parser = go_uint::<u64>, help_heading = CLUSTER)]
+    pub election_timeout: Option<u64>,
+    /// Reject membership changes that would cause a loss of quorum.
+    #[arg(long, default_value = "true", help_heading = CLUSTER)]
+    pub strict_reconfig_check: bool,
+    /// Maximum number of learners in the cluster.
+    #[arg(long, value_name = "N", value_parser = go_uint::<u32>, default_value = "1")]
+    #[arg(help_heading = CLUSTER)]
+    pub max_learners: u32,
+    /// Form a one-member cluster from this member's data, to recover from permanent loss of quorum.
+    /// Use it for one start only.
+    #[arg(long, help_heading = CLUSTER)]
+    pub force_new_cluster: bool,
+    /// Import etcd's data although some members cannot be asked whether they still run etcd.
+    #[arg(long, help_heading = CLUSTER)]
+    pub assume_etcd_stopped: bool,
+
+    #[command(flatten, next_help_heading = DISCOVERY)]
+    pub discovery: discovery::DiscoveryFlags,
+
+    #[command(flatten, next_help_heading = CHECKS)]
+    pub integrity: IntegrityFlags,
+    /// Comma-separated NAME=true or NAME=false. These gates of etcd are obeyed, and off by default:
+    /// InitialCorruptCheck, CompactHashCheck, LeaseCheckpoint, LeaseCheckpointPersist.
+    #[arg(long, value_parser = Gates::parse, value_name = "GATES", default_value = "")]
+    #[arg(help_heading = CHECKS)]
+    pub feature_gates: Gates,
+
+    #[command(flatten, next_help_heading = SECURITY)]
+    pub client_tls: tls::ClientFlags,
+    #[command(flatten, next_help_heading = SECURITY)]
+    pub peer_tls: tls::PeerFlags,
+    #[command(flatten, next_help_heading = SECURITY)]
+    pub tls: tls::CommonFlags,
+    /// Auth token type: simple, or jwt,sign-method=METHOD,pub-key=FILE,priv-key=FILE,ttl=DURATION.
+    /// If it is empty, nobody can log in.
+    #[arg(long, value_name = "KIND", default_value = "simple")]
+    #[arg(help_heading = SECURITY)]
+    pub auth_token: String,
+    /// Seconds that a simple token stays valid after its last use; 0 means 300.
+    #[arg(long, value_name = "SECONDS", value_parser = go_uint::<u32>, default_value = "300")]
+    #[arg(help_heading = SECURITY)]
+    pub auth_token_ttl: u32,
+    /// bcrypt cost for new password hashes, 4 to 31; each step doubles the time.
+    #[arg(long, value_name = "COST", value_parser = go_uint::<u32>, default_value = "10")]
+    #[arg(help_heading = SECURITY)]
+    pub bcrypt_cost: u32,
+
+    /// Minimum severity to log: debug, info, warn or error. etcd's dpanic, panic and fatal mean
+    /// error.
+    #[arg(long, value_name = "LEVEL", default_value = "info",
+          value_parser = log_level, help_heading = LOGS)]
+    pub log_level: Level,
+    /// Log format: json (an object per line) or console (columns separated by tabs).
+    #[arg(long, value_enum, value_name = "FORMAT", default_value = "json")]
+    #[arg(help_heading = LOGS)]
+    pub log_format: LogFormat,
+    /// Comma-separated log destinations: stderr, stdout or file paths [default: default, which
+    /// means stderr]
+    #[arg(long, value_name = "OUTPUTS", default_value = "default")]
+    #[arg(help_heading = LOGS)]
+    pub log_outputs: String,
+    /// Rotate the log file; requires exactly one file in --log-outputs.
+    #[arg(long, help_heading = LOGS)]
+    pub enable_log_rotation: bool,
+    /// Log rotation settings: maxsize (megabytes per file), maxbackups (old files to keep; 0 keeps
+    /// all), maxage (days to keep them; 0 means forever) and compress. Rotated file names use UTC.
+    #[arg(long, value_name = "JSON", default_value = ROTATION)]
+    #[arg(help_heading = LOGS)]
+    pub log_rotation_config_json: String,
+    /// Log a warning if a write or range request takes this long in all; 0 disables the warning.
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "100ms")]
+    #[arg(help_heading = LOGS)]
+    pub warning_apply_duration: Duration,
+    /// Log a warning if any request other than a stream takes this long; 0 means 300ms.
+    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "300ms")]
+    #[arg(help_heading = LOGS)]
+    pub warning_unary_request_duration: Duration,
+    /// Detail of /metrics: basic, or extensive to add the latency of every RPC.
+    #[arg(long, value_name = "LEVEL", default_value = "basic")]
+    #[arg(help_heading = LOGS)]
+    pub metrics: String,
 }
 
-/// As in Go, a boolean flag takes a value, and the help omits an empty default.
+/// As in Go, a boolean flag takes a value, and the help omits a default that is empty, or that the
+/// text states itself.
 fn as_in_go(arg: Arg) -> Arg {
     let default = arg.get_default_values().first().cloned();
+    let help = arg.get_help().map(ToString::to_string);
+    let is_stated = help.is_some_and(|help| help.contains("[default: "));
     match arg.get_action() {
         ArgAction::SetTrue => arg
             .action(ArgAction::Set)
             .value_parser(go_bool)
             .value_name("BOOL")
             .default_value(default.unwrap_or("false".into())),
-        _ => arg.hide_default_value(default.is_some_and(|it| it.is_empty())),
+        _ => arg.hide_default_value(is_stated || default.is_some_and(|it| it.is_empty())),
     }
 }
 

@@ -11,16 +11,18 @@ use super::number::go_uint;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct IntegrityFlags {
-    /// Time between the leader's comparisons of all members' data; 0 disables them.
+    /// Time between hash checks, in which the leader compares all members' data; 0 disables them.
     #[arg(long, value_parser = zero_if_negative, value_name = "DURATION", default_value = "1h")]
     corrupt_check_time: Duration,
-    /// With the gate CompactHashCheck, how soon after a compaction the leader compares the members.
+    /// With the gate CompactHashCheck, how often the leader looks for a new compaction, after which
+    /// it runs a hash check.
     #[arg(long, value_parser = positive, value_name = "DURATION", default_value = "1m")]
     compact_hash_check_time: Duration,
-    /// Bytes per second that the scrubber may read to find damaged pages; 0 disables it.
+    /// Bytes per second that the scrubber, which looks for damage in this member's files, may read;
+    /// 0 disables it [default: 4194304, which is 4 MiB]
     #[arg(long, value_parser = go_uint::<u64>, value_name = "BYTES", default_value = "4194304")]
     scrub_rate: u64,
-    /// Pause between the scrubber's passes over all pages.
+    /// Pause between the scrubber's passes over the data.
     #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "24h")]
     scrub_interval: Duration,
 }

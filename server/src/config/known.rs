@@ -36,9 +36,27 @@ impl Known {
             return Ok(None);
         }
         match self.treatment {
-            Treatment::Ignored(why) => Ok(Some(format!("{origin}={value} has no effect: {why}"))),
+            Treatment::Ignored(why) => {
+                let why = with_etcds_message(self.name, why);
+                Ok(Some(format!("{origin}={value} has no effect: {why}")))
+            }
             Treatment::Refused(why) => Err(format!("{origin} is not supported: {why}; remove it")),
         }
+    }
+}
+
+/// Adds what etcd logs about the flag, since etcd's own tests wait for those words.
+fn with_etcds_message(name: &str, why: &str) -> String {
+    match name {
+        "bootstrap-defrag-threshold-megabytes" => format!("Skipping defragmentation: {why}"),
+        "max-snapshots" => {
+            format!("{why}; --{name} is deprecated in 3.6 and will be decommissioned in 3.8")
+        }
+        "v2-deprecation" => format!(
+            "{why}; --{name} is deprecated and scheduled for removal in v3.8. The default value is \
+             enforced, ignoring user input"
+        ),
+        _ => why.to_owned(),
     }
 }
 
@@ -116,26 +134,22 @@ known! {
     "snapshot-catchup-entries" Unsigned "5000" Ignored OWN_RAFT;
     "initial-election-tick-advance" Switch "true" Ignored OWN_RAFT;
     "snapshot-count" Unsigned "10000" Ignored "checkpoints are triggered by log size";
-    "max-snapshots" Unsigned "5" Ignored "log segments are recycled; --max-snapshots is \
-        deprecated in 3.6 and will be decommissioned in 3.8";
+    "max-snapshots" Unsigned "5" Ignored RECYCLED;
     "max-wals" Unsigned "5" Ignored RECYCLED;
     "memory-mlock" Switch "false" Ignored "there is no memory-mapped database to lock";
     "backend-bbolt-freelist-type" Text "map" Ignored NO_BBOLT;
     "backend-batch-interval" Duration "0s" Ignored NO_BBOLT;
     "backend-batch-limit" Signed "0" Ignored NO_BBOLT;
-    "bootstrap-defrag-threshold-megabytes" Unsigned "0"
-        Ignored "Skipping defragmentation: Stoa does not use bbolt";
+    "bootstrap-defrag-threshold-megabytes" Unsigned "0" Ignored NO_BBOLT;
     "socket-reuse-port" Switch "false" Ignored "every core has its own listener";
-    "socket-reuse-address" Switch "false" Ignored "it is always set";
+    "socket-reuse-address" Switch "false" Ignored "SO_REUSEADDR is always set";
     "raft-read-timeout" Duration "5s" Ignored TIMEOUTS;
     "raft-write-timeout" Duration "5s" Ignored TIMEOUTS;
     "discovery-keepalive-time" Duration "2s" Ignored ONE_CALL;
     "discovery-keepalive-timeout" Duration "6s" Ignored ONE_CALL;
     "discovery-fallback" Text "exit" Ignored "it belongs to v2 discovery, which was removed";
     "pre-vote" Switch "true" Ignored "pre-vote is always on";
-    "v2-deprecation" Text "write-only" Ignored "Stoa has no v2 store; \
-        --v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is \
-        enforced, ignoring user input";
+    "v2-deprecation" Text "write-only" Ignored "Stoa has no v2 store";
     "enable-pprof" Switch "false" Ignored "there is no Go runtime to profile";
     "enable-distributed-tracing" Switch "false" Ignored TRACING;
     "distributed-tracing-address" Text "localhost:4317" Ignored TRACING;

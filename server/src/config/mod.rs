@@ -12,7 +12,7 @@ mod gates;
 pub mod identity;
 mod integrity;
 mod kind;
-mod known;
+pub mod known;
 pub mod number;
 mod old;
 mod settings;

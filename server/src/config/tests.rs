@@ -372,35 +372,17 @@ fn tuning_profile_is_loaded_at_parse_time() {
 }
 
 #[test]
-fn the_documentation_lists_every_flag() {
-    use clap::CommandFactory;
-    let page = include_str!("../../../docs/reference/flags.md");
-    let (acted_on, known) = page
-        .split_once("## Flags of etcd that are refused")
-        .unwrap();
-    let (refused, ignored) = known
-        .split_once("## Flags of etcd that change nothing")
-        .unwrap();
-    for arg in super::flags::Flags::command().get_arguments() {
-        let name = arg.get_long().unwrap();
-        assert!(
-            acted_on.contains(&format!("\n| `--{name}` |")),
-            "--{name} is not documented"
-        );
-    }
-    for known in super::known::KNOWN {
-        let (part, why) = match known.treatment {
-            super::known::Treatment::Ignored(why) => (ignored, why),
-            super::known::Treatment::Refused(why) => (refused, why),
-        };
-        let line = part
-            .lines()
-            .find(|line| line.contains(&format!("`--{}`", known.name)));
-        assert!(
-            line.is_some_and(|line| line.contains(why)),
-            "--{} is not documented",
-            known.name
-        );
+fn warnings_of_ignored_flags_keep_etcds_words() {
+    for (flag, words) in [
+        (
+            "--bootstrap-defrag-threshold-megabytes=1",
+            "Skipping defragmentation",
+        ),
+        ("--max-snapshots=1", "--max-snapshots is deprecated in 3.6"),
+        ("--v2-deprecation=gone", "--v2-deprecation is deprecated"),
+    ] {
+        let notes = config(flag).notes;
+        assert!(notes[0].contains(words), "{notes:?}");
     }
 }
 

@@ -40,10 +40,11 @@ pub struct ClientFlags {
     /// Private key for --cert-file (PEM).
     #[arg(long, value_name = "FILE", default_value = "")]
     pub key_file: String,
-    /// Require client certificates. They are always required if --trusted-ca-file is set.
+    /// Require client certificates, and take a certificate's common name as the user's name.
     #[arg(long)]
     pub client_cert_auth: bool,
-    /// CA certificates for verifying clients (PEM).
+    /// CA certificates for verifying clients (PEM). If it is set, clients must present a
+    /// certificate.
     #[arg(long, value_name = "FILE", default_value = "")]
     pub trusted_ca_file: String,
     /// Certificate revocation list for clients (DER or PEM).
@@ -66,7 +67,7 @@ pub struct ClientFlags {
     /// Private key for --client-cert-file.
     #[arg(long, value_name = "FILE", default_value = "")]
     pub client_key_file: String,
-    /// Generate a self-signed certificate if --cert-file is not set.
+    /// Generate a self-signed certificate for the client listeners if --cert-file is not set.
     #[arg(long)]
     pub auto_tls: bool,
 }
@@ -98,10 +99,10 @@ pub struct PeerFlags {
     /// Certificate for outgoing peer connections [default: same as --peer-cert-file]
     #[arg(long, value_name = "FILE", default_value = "")]
     pub peer_client_cert_file: String,
-    /// Private key for --peer-client-cert-file.
+    /// Private key for --peer-client-cert-file [default: same as --peer-key-file]
     #[arg(long, value_name = "FILE", default_value = "")]
     pub peer_client_key_file: String,
-    /// Generate a self-signed certificate if --peer-cert-file is not set.
+    /// Generate a self-signed certificate for peer connections if --peer-cert-file is not set.
     #[arg(long)]
     pub peer_auto_tls: bool,
     /// Do not check a connecting peer's address against the SANs in its certificate.
@@ -115,14 +116,15 @@ pub struct CommonFlags {
     /// Validity of generated self-signed certificates, in years.
     #[arg(long, value_name = "YEARS", value_parser = go_uint::<u32>, default_value = "1")]
     pub self_signed_cert_validity: u32,
-    /// TLS 1.2 cipher suites [default: all secure suites]
+    /// Comma-separated TLS 1.2 cipher suites, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256
+    /// [default: all secure suites]
     #[arg(long, value_name = "NAMES", value_parser = names, default_value = "")]
     pub cipher_suites: Names,
     /// Minimum TLS version: TLS1.2 or TLS1.3.
     #[arg(long, value_name = "VERSION", value_parser = ["", "TLS1.2", "TLS1.3"],
           default_value = "TLS1.2")]
     pub tls_min_version: String,
-    /// Maximum TLS version [default: TLS1.3]
+    /// Maximum TLS version: TLS1.2 or TLS1.3 [default: TLS1.3]
     #[arg(long, value_name = "VERSION", value_parser = ["", "TLS1.2", "TLS1.3"],
           default_value = "")]
     pub tls_max_version: String,
