@@ -179,14 +179,19 @@ class Image:
         return host.serve(f"unshare --mount sh -ec {shlex.quote(script)}")
 
 
-@covers()
-def container_image(_: Pages) -> None:
+@covers("install#image")
+def container_image(pages: Pages) -> None:
     image, host = Image(), Host("a")
     source = shlex.quote(f"docker-archive:{image.archive}:{image.name}")
     system(f"skopeo copy -q {source} dir:{ROOT}/as-docker-reads-it")
     host.sh("rm -f /etc/resolv.conf; echo nameserver 127.0.0.1 > /etc/resolv.conf")
-    volumes = {"/var/lib/stoa": "/var/lib/etcd"}
-    server = image.start(host, image.process["args"], volumes)
+    # Podman itself runs in tests/host. Here, its arguments are taken from the page.
+    host.sh("ln -s /bin/echo /usr/local/bin/podman")
+    words = host.run(pages["install#image"][0], IMAGE=image.name).split()
+    outside, inside = words[words.index("--volume") + 1].split(":")
+    profile = Path(words[words.index("--security-opt") + 1].removeprefix("seccomp="))
+    volumes = {outside: inside}
+    server = image.start(host, image.process["args"], volumes, profile)
     host.wait_until_ready()
     host.sh("etcdctl put kept value")
     stop(server)

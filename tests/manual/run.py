@@ -11,6 +11,7 @@ Every scenario fails if a page has a command block that none of them runs.
 
 import argparse
 import os
+import re
 import resource
 import sys
 import traceback
@@ -21,6 +22,7 @@ import hosts
 import kubeadm  # noqa: F401 (registers its scenarios and those of packages.py)
 import live_migration  # noqa: F401 (registers its scenarios)
 import pages
+import upgrades  # noqa: F401 (registers its scenario)
 from scenarios import SCENARIOS
 from stand_ins import LOG_FILE, ROOT
 
@@ -36,7 +38,7 @@ def run(name: str, binaries: dict[str, Path], etcd_directory: Path) -> None:
     differing = sorted(covered ^ set(sections))
     hosts.check(not differing, f"both commands and a scenario for {differing}")
     tests = "".join(file.read_text() for file in repository.glob("tests/cases/*.rs"))
-    untested = [scenario for scenario in SCENARIOS if f'run("{scenario}")' not in tests]
+    untested = sorted(set(SCENARIOS) - set(re.findall(r'run(?:_with)?\("(\w+)"', tests)))
     hosts.check(not untested, f"a test in tests/cases for {untested}")
 
     tools = {tool: etcd_directory / tool for tool in ["etcd", "etcdctl", "etcdutl"]}

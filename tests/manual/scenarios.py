@@ -1,17 +1,21 @@
 """What an operator does with each page, and what they should find afterwards."""
 
 import json
+import shlex
 import shutil
 import subprocess
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from hosts import DEADLINE, PASSWORD, Host, check, wait
+from hosts import DEADLINE, PASSWORD, Host, check, ran, wait
 from pages import Block
 
 Pages = dict[str, list[Block]]
 Scenario = Callable[[Pages], None]
+
+# The README's value in a JSON response.
+WORLD = '"value":"d29ybGQ="'
 
 # Each scenario by name, with the sections all of whose blocks it has to run.
 SCENARIOS: dict[str, tuple[Scenario, tuple[str, ...]]] = {}
@@ -130,20 +134,39 @@ def fill(host: Host, value_bytes: int) -> None:
     check(False, "NOSPACE is raised")
 
 
-@covers("README#install-run-test")
+@covers("README#install-run-test", "README#three-local-members", "README#performance")
 def readme(pages: Pages) -> None:
-    install, serve, use, test, measure = pages["README#install-run-test"]
+    install, serve, use_json, use, test = pages["README#install-run-test"]
+    (measure,) = pages["README#performance"]
     host = Host("a")
     host.run(install)
     host.sh("stoa --version")
     server = host.serve(serve)
     host.wait_until_ready()
+    check(WORLD in host.run(use_json), "the key is read back as JSON")
     check(host.run(use).split() == ["OK", "hello", "world"], "the key is read back")
     check((host.home / "default.stoa").is_dir(), "the data is in default.stoa")
     stop(server)
     host.run(test)
+    three_local_members(pages, host)
     code = host.serve(measure).wait(DEADLINE)
     check(code == 3, f"a directory in memory is judged unfit (exit code 3, not {code})")
+
+
+def three_local_members(pages: Pages, host: Host) -> None:
+    begin, use, end = pages["README#three-local-members"]
+    # Only the shell that started the members can wait for them. The page sets --cores itself.
+    host.sh("mkfifo used")
+    script = f"unset ETCD_CORES\n{begin.text}cat used\n{end.text}"
+    terminal = host.serve(f"bash -ec {shlex.quote(script)}")
+    ran.update([begin, end])
+    ready = "for n in 1 2 3; do curl -fsS 127.0.0.1:${n}2379/readyz; done"
+    wait("the members are ready", lambda: host.sh(ready))
+    check(WORLD in host.run(use), "the third member has the key")
+    check("m3" in host.sh("curl -fsS http://127.0.0.1:12379/stoa/"), "the page shows the members")
+    host.sh("echo > used")
+    check(terminal.wait(DEADLINE) == 0, "the members stop")
+    check(not list(host.home.glob("m[123].*")), "their files are gone")
 
 
 @covers(
@@ -154,6 +177,8 @@ def readme(pages: Pages) -> None:
 )
 def lost_member(pages: Pages) -> None:
     _, (a, b, c, d) = tls_cluster(pages, "abcd")
+    listed = a.run(pages["clusters#form-a-cluster"][2])
+    check(listed.count(", started, ") == 3, f"three members have started: {listed}")
     c.crash()
     c.sh("rm -r /var/lib/stoa/*")
     a.sh("etcdctl put missed 1")
@@ -203,7 +228,7 @@ def backup_and_restore(pages: Pages) -> None:
     check_cluster(hosts)
 
 
-@covers("recovery#nospace", "monitoring#endpoints")
+@covers("recovery#a-refused-put", "recovery#nospace", "monitoring#endpoints")
 def nospace(pages: Pages) -> None:
     hosts = configured(pages, "abc")
     for host in hosts:
@@ -214,6 +239,9 @@ def nospace(pages: Pages) -> None:
     overview = a.run(pages["monitoring#endpoints"][0])
     check(all(host.ip in overview for host in hosts), f"all members are listed: {overview}")
     check("NOSPACE" in overview, f"the alarm is listed: {overview}")
+    causes = a.run(pages["recovery#a-refused-put"][0])
+    for line in ["stoa_disk_full 0", "stoa_memory_full 0", "size_in_use", "quota_backend_bytes"]:
+        check(line in causes, f"{line} helps to find the cause: {causes}")
     a.run(pages["recovery#nospace"][0])
     wait("all have compacted", lambda: all(status(h)["dbSizeInUse"] < 500_000 for h in hosts))
     check_cluster(hosts)

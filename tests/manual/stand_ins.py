@@ -122,6 +122,8 @@ def main() -> None:
         case ["systemctl", "restart", "stoa"]:
             stop(home)
             start(home)
+        case ["systemctl", "daemon-reload"]:
+            pass  # Every start reads the unit.
         case ["cargo", "build", "--release", "--bin", name] if name == binary_of(None).name:
             Path("target/release").mkdir(parents=True)
             Path("target/release", name).symlink_to(BUILT / name)
