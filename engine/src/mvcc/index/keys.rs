@@ -8,6 +8,10 @@ use crate::mvcc::version::{Key, shared_len};
 /// Maximum number of keys in a node.
 pub(super) const CAP: usize = 64;
 
+/// The most room that a node keeps for further keys. With long keys, any fraction of their size
+/// would be that fraction of the whole index.
+const SPARE_BYTES_MAX: usize = 512;
+
 #[derive(Debug)]
 pub(super) struct Keys {
     bytes: Vec<u8>,
@@ -107,7 +111,7 @@ impl Keys {
         };
         let (at, end, more) = (self.ends[place] as usize, self.bytes.len(), suffix.len());
         if end + more > self.bytes.capacity() {
-            self.bytes.reserve_exact(more + end / 4);
+            self.bytes.reserve_exact(more + (end / 4).min(SPARE_BYTES_MAX));
         }
         self.bytes.extend_from_slice(suffix);
         self.bytes.copy_within(at..end, at + more);

@@ -203,6 +203,17 @@ fn shared_prefixes_are_stored_once_and_memory_comes_back() {
 }
 
 #[test]
+fn long_keys_in_any_order_take_little_more_than_their_bytes() {
+    let mut index = Index::new();
+    for n in 0..5000_i64 {
+        let name = crc32c::crc32c(&n.pow(3).to_le_bytes());
+        put(&mut index, n + 2, &format!("{name:x<1000}"));
+    }
+    let per_key = index.memory_bytes() / 5000;
+    assert!(per_key < 1130, "{per_key} bytes");
+}
+
+#[test]
 fn head_of_a_queue_is_found_without_its_tombstones() {
     let mut index = Index::new();
     (0..20_000).for_each(|n| put(&mut index, n + 2, &format!("{n:06}")));
