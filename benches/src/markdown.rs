@@ -46,7 +46,7 @@ fn line(cells: &[String]) -> String {
     line.replace("|  |", "| |")
 }
 
-pub fn escaped(text: &str) -> String {
+fn escaped(text: &str) -> String {
     text.replace('|', "\\|").replace('\n', " ")
 }
 

@@ -1,8 +1,6 @@
 //! Measures the tables and charts of `docs/reference/performance.md` on one build, and writes them
 //! into it. Each part replaces the lines between `<!-- NAME -->` and the next `<!-- end -->`.
 
-mod comparison;
-
 use std::fs;
 use std::path::PathBuf;
 use std::process::{self, Stdio};
@@ -10,7 +8,8 @@ use std::process::{self, Stdio};
 use clap::{Parser, ValueEnum};
 use loadgen::progress::Stop;
 
-use self::comparison::Form;
+use crate::side_by_side::run::all;
+use crate::side_by_side::tables::{self, Form};
 use crate::{Command, Failure};
 
 const END: &str = "<!-- end -->";
@@ -183,7 +182,12 @@ fn measure(args: &Args, line: &str, part: Part, stop: Stop) -> Result<String, Fa
             Part::Runtimes => Form::Runtimes,
             _ => Form::Table,
         };
-        return comparison::measure(&compared, form, stop);
+        let plan = compared.plan()?;
+        let ended = all(&plan, stop);
+        return match ended.early {
+            Some(early) => Err(early.into()),
+            None => Ok(tables::render(&plan, &ended, form)),
+        };
     }
     // The others print Markdown.
     let mut command = process::Command::new(std::env::current_exe()?);

@@ -80,22 +80,16 @@ fn measures_both_servers_on_every_disk() {
         .arg(&dir)
         .arg("--json")
         .arg(file("json"))
-        .arg("--html")
-        .arg(file("html"))
-        .arg("--markdown")
-        .arg(file("md"))
         .output()
         .unwrap();
     assert!(output.status.success(), "{}", said(&output));
     assert!(is_empty(&dir));
     let read = |name: &str| fs::read_to_string(file(name)).unwrap();
     let json: Value = serde_json::from_str(&read("json")).unwrap();
-    assert_eq!(json["command"], "side-by-side");
     assert_eq!(json["is_whole"], true);
     for disk in disks.split(',') {
         is_complete(load(&json, disk));
     }
-    assert_eq!(load(&json, "plain")["bars"].as_array().unwrap().len(), 3);
     for life in json["lives"].as_array().unwrap() {
         let number = |key: &str| life[key].as_f64();
         let disk = life["disk"].as_str().unwrap();
@@ -115,17 +109,8 @@ fn measures_both_servers_on_every_disk() {
         let puts = sample["operations"].as_f64().unwrap();
         assert!(puts <= 64.0 * writes, "{puts} puts: {life:#}");
     }
-    let (html, markdown) = (read("html"), read("md"));
-    for text in ["side by side", "<svg", "put-64", "p99 latency"] {
-        assert!(html.contains(text), "{text}");
-    }
-    assert!(
-        markdown.starts_with("## Side by side with etcd\n"),
-        "{markdown}"
-    );
+    let markdown = String::from_utf8_lossy(&output.stdout);
     assert!(markdown.contains("\n| put-64 | stoa | "), "{markdown}");
-    let shown = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(shown.contains("Targets"), "{shown}");
     // Reports may be published, so they must not contain local paths.
     assert!(!markdown.contains(home.path().to_str().unwrap()));
 }
@@ -150,7 +135,7 @@ fn one_round(flags: &[&str]) -> (Value, String) {
     (json, String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// A baseline Stoa gets its own column and ratio, and busy loops select the shared-host goals.
+/// A baseline Stoa gets its own row and ratio.
 #[test]
 #[ignore = "tests/run release"]
 fn baseline_build_and_busy_host_options() {
@@ -168,12 +153,6 @@ fn baseline_build_and_busy_host_options() {
     let wanted = |f: &&Value| f["figure"] == "operations_per_second";
     let ratio = &figures.iter().find(wanted).unwrap()["ratio_to_before"]["median"];
     assert!((ratio.as_f64().unwrap() - stoa / before).abs() < 1e-9);
-    let bars = load["bars"].as_array().unwrap();
-    let aims = bars.iter().map(|bar| bar["figure"].as_str().unwrap());
-    assert_eq!(
-        aims.collect::<Vec<_>>(),
-        ["operations_per_second", "latency_p50_us", "latency_p99_us"]
-    );
     assert!(shown.contains("stoa / before"), "{shown}");
     assert!(shown.contains("busy loop"), "{shown}");
 }
@@ -253,7 +232,6 @@ fn compares_layouts_without_etcd() {
     let median = |of: &str| load["figures"][0][of]["median"].as_f64().unwrap();
     let ratio = median("stoa-2x5") / median("stoa-1x1");
     assert!((median("ratio_of_stoa-2x5_to_stoa-1x1") - ratio).abs() < 1e-9);
-    assert!(load["bars"].as_array().unwrap().is_empty());
 }
 
 #[test]
@@ -286,7 +264,7 @@ fn interrupt_reports_results_and_cleans_up() {
     assert!(is_empty(&dir));
     let json: Value = serde_json::from_str(&fs::read_to_string(json).unwrap()).unwrap();
     assert_eq!(json["is_whole"], false);
-    let warnings = json["summary"]["warnings"].to_string();
+    let warnings = rest.join("\n");
     assert!(warnings.contains("was interrupted"), "{warnings}");
     assert!(load(&json, "plain")["rounds"][0]["stoa"].is_object());
 }
@@ -308,10 +286,8 @@ fn bad_arguments_give_one_line_error() {
         (&["--before", "/nowhere/at/all"][..], "--before /nowhere"),
         (&["--shards=1,2,3", "--executors=1,2"][..], "one for each"),
         (&["--distance", "2ms"][..], "need --nodes"),
-        (&["--html", "-"][..], "--html takes a file"),
-        (&["--json", "-", "--markdown", "-"][..], "only one of"),
+        (&["--json", "-"][..], "--json takes a file"),
         (&["--json", "/nowhere/at/all"][..], "/nowhere/at/all"),
-        (&["--markdown", "/nowhere/at/all"][..], "/nowhere/at/all"),
     ] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_benches"));
         let output = command.arg("side_by_side").args(args).output().unwrap();

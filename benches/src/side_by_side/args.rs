@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use loadgen::report::Outputs;
 use loadgen::span;
 use testkit::target::{Kind, disk_dir};
 use testkit::{node, peer};
@@ -12,7 +11,7 @@ use testkit::{node, peer};
 use super::distance::Distance;
 use super::results::{ETCD, STOA};
 use super::run::{Plan, Role, Settings, Side};
-use super::workload::{Disk, chosen, named};
+use super::workload::{Disk, chosen, names};
 
 /// Compares Stoa with etcd over several rounds, using the same load generator and disk.
 #[derive(Debug, clap::Args)]
@@ -34,7 +33,7 @@ pub struct Args {
     #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u32).range(1..))]
     pub throttle: u32,
     /// Only these loads, separated by commas [default: all on a plain disk, puts on others]
-    #[arg(long, value_delimiter = ',', value_parser = named)]
+    #[arg(long, value_delimiter = ',', value_parser = names())]
     pub only: Vec<String>,
     /// The etcd to compare with [default: that of STOA_PEER_ETCD, else one found on the PATH]
     #[arg(long, value_name = "PATH")]
@@ -68,9 +67,6 @@ pub struct Args {
     /// Round trip between members, such as 2ms, added by a relay in front of each
     #[arg(long, value_parser = span::parse)]
     pub distance: Option<Duration>,
-    /// One-way delay between members: half of a --distance
-    #[arg(long, value_parser = span::parse, conflicts_with = "distance")]
-    pub peer_delay: Option<Duration>,
     /// Numbers of Stoa shards, separated by commas; each is measured as a server of its own
     /// [default: Stoa's]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
@@ -95,13 +91,9 @@ pub struct Args {
     /// Measures etcd against itself: every ratio should come out near 1
     #[arg(long)]
     pub etcd_twice: bool,
-    /// Output files, in addition to the terminal.
-    #[command(flatten)]
-    pub outputs: Outputs,
-    /// Writes the tables to this file as Markdown, as they go into the manual; - is
-    /// standard output, with the summary on standard error
+    /// Also writes every sample to this file as JSON
     #[arg(long, value_name = "FILE")]
-    pub markdown: Option<PathBuf>,
+    pub json: Option<PathBuf>,
     /// Runs this process as the background writer
     #[arg(long, value_name = "FILE", hide = true)]
     pub write_beside: Option<PathBuf>,
@@ -125,7 +117,7 @@ impl Args {
         if self.nodes == 1 && (self.follower_only || self.distance.is_some()) {
             return Err("--follower-only and --distance need --nodes 2 or more".to_owned());
         }
-        let distance = self.round_trip().map(Distance::calibrate).transpose();
+        let distance = self.distance.map(Distance::calibrate).transpose();
         let dir = self.dir.clone().unwrap_or_else(disk_dir);
         let dir = dir
             .canonicalize()
@@ -164,10 +156,6 @@ impl Args {
         };
         self.add_sides(&mut plan)?;
         Ok(plan)
-    }
-
-    fn round_trip(&self) -> Option<Duration> {
-        self.distance.or(self.peer_delay.map(|one_way| 2 * one_way))
     }
 
     fn add_sides(&self, plan: &mut Plan) -> Result<(), String> {
@@ -249,48 +237,6 @@ impl Args {
             version: etcd.version,
             extra: Vec::new(),
         })
-    }
-
-    /// Returns the command that reproduces this run, with placeholders for local paths.
-    pub fn command(&self) -> String {
-        let span = |span: Duration| match span.subsec_millis() {
-            0 => format!("{}s", span.as_secs()),
-            _ => format!("{}ms", span.as_millis()),
-        };
-        let disks: Vec<&str> = self.disk.iter().map(|disk| disk.name()).collect();
-        let command = format!(
-            "cargo run --release -p stoa-benches -- side_by_side --rounds {} --duration {} \
-             --warm-up {}",
-            self.rounds,
-            span(self.duration),
-            span(self.warm_up)
-        );
-        let text = |is_given: bool, text: &str| is_given.then(|| text.to_owned());
-        let list =
-            |flag, all: &[u16]| text(!all.is_empty(), &format!(" {flag} {}", joined(all, ",")));
-        let more = [
-            (disks != ["plain"]).then(|| format!(" --disk {}", disks.join(","))),
-            (self.throttle != 150).then(|| format!(" --throttle {}", self.throttle)),
-            (!self.only.is_empty()).then(|| format!(" --only {}", self.only.join(","))),
-            (self.nodes != 1).then(|| format!(" --nodes {}", self.nodes)),
-            text(self.leader_only, " --leader-only"),
-            text(self.follower_only, " --follower-only"),
-            self.round_trip()
-                .map(|it| format!(" --distance {}us", it.as_micros())),
-            list("--shards", &self.shards),
-            list("--executors", &self.executors),
-            text(self.tls, " --tls"),
-            text(self.no_etcd, " --no-etcd"),
-            (self.seed != 1).then(|| format!(" --seed {}", self.seed)),
-            text(self.etcd.is_some(), " --etcd PATH"),
-            text(self.stoa.is_some(), " --stoa PATH"),
-            text(self.before.is_some(), " --before PATH"),
-            text(self.runtimes, " --runtimes"),
-            (self.busy_cores != 0).then(|| format!(" --busy-cores {}", self.busy_cores)),
-            text(self.dir.is_some(), " --dir DIR"),
-            text(self.etcd_twice, " --etcd-twice"),
-        ];
-        command + &more.into_iter().flatten().collect::<String>()
     }
 }
 

@@ -21,13 +21,6 @@ const CHUNKS_PER_SYNC: u64 = 16;
 /// Writes after which the file is truncated: 64 MiB.
 const CHUNKS_PER_FILE: u64 = 1024;
 
-pub fn about() -> String {
-    "Another process writes 3 MiB a second to the same file system: 48 buffered appends of 64 \
-     KiB of random bytes to one file outside the data directories, with an fdatasync after each \
-     MiB. The file is truncated at 64 MiB."
-        .to_owned()
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Wrote {
     pub bytes: u64,

@@ -1,4 +1,4 @@
-//! Aggregates the samples of all rounds into medians and ratios and checks them against the goals.
+//! Aggregates the samples of all rounds into medians and ratios.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::repeat::rate;
 
-use super::workload::{ALL, Disk, Figure, Goal, Setup, Workload};
+use super::workload::{ALL, Disk, Figure, Workload};
 
 /// The median, minimum and maximum of a metric over the rounds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
@@ -49,7 +49,6 @@ pub type Round = BTreeMap<usize, Sample>;
 
 #[derive(Debug, Default)]
 pub struct Results {
-    pub setup: Setup,
     rounds: BTreeMap<(Disk, usize), Vec<Round>>,
 }
 
@@ -57,16 +56,7 @@ pub struct Results {
 pub struct Measured<'a> {
     pub disk: Disk,
     pub workload: &'static Workload,
-    pub setup: Setup,
     pub rounds: &'a [Round],
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct Judged {
-    pub bar: Goal,
-    pub ratio: Option<Spread>,
-    /// Whether the median ratio meets the goal; false if there is no ratio.
-    pub is_reached: bool,
 }
 
 impl Results {
@@ -89,7 +79,6 @@ impl Results {
         of_disk.map(move |((_, number), rounds)| Measured {
             disk,
             workload: &ALL[*number],
-            setup: self.setup,
             rounds,
         })
     }
@@ -110,28 +99,6 @@ impl Measured<'_> {
     pub fn ratio(&self, figure: Figure, (of, to): (usize, usize)) -> Option<Spread> {
         let ratio = |round: &Round| Some(figure.of(round.get(&of)?)? / figure.of(round.get(&to)?)?);
         Spread::of(self.rounds.iter().filter_map(ratio))
-    }
-
-    pub fn bars(&self) -> impl Iterator<Item = Goal> + '_ {
-        self.workload.bars_on(self.disk, self.setup)
-    }
-
-    pub fn judged(&self) -> impl Iterator<Item = Judged> + '_ {
-        self.bars().map(|bar| {
-            let ratio = self.ratio(bar.1, (STOA, ETCD));
-            let passes = |ratio: Spread| {
-                if bar.1.is_more_better() {
-                    ratio.median >= bar.2
-                } else {
-                    ratio.median <= bar.2
-                }
-            };
-            Judged {
-                bar,
-                ratio,
-                is_reached: ratio.is_some_and(passes),
-            }
-        })
     }
 }
 

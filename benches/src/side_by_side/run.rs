@@ -24,7 +24,7 @@ use super::distance::Distance;
 use super::kubernetes;
 use super::results::{Results, Sample};
 use super::tls::Tls;
-use super::workload::{Disk, KEYS, RANGE_KEYS, Setup, Shape, VALUE_BYTES, Workload};
+use super::workload::{Disk, KEYS, RANGE_KEYS, Shape, VALUE_BYTES, Workload};
 use crate::{Failure, connect, options};
 
 /// Startup timeouts. Creating the files takes much longer on a throttled disk.
@@ -141,12 +141,6 @@ fn failed(what: impl ToString) -> Early {
 
 pub fn all(plan: &Plan, stop: Stop) -> Ended {
     let mut ended = Ended::default();
-    ended.results.setup = match (plan.settings.busy_cores, plan.settings.nodes) {
-        _ if !plan.has_etcd => Setup::WithoutEtcd,
-        (0, 1) => Setup::OneNode,
-        (0, _) => Setup::Cluster,
-        _ => Setup::BusyHost,
-    };
     ended.early = rounds(plan, stop, &mut ended).err();
     ended
 }

@@ -1,15 +1,14 @@
-//! The workloads and Stoa's performance goals. Sizes follow etcd's published benchmark: 32-byte
-//! keys and 256-byte values.
+//! The workloads. Sizes follow etcd's published benchmark: 32-byte keys and 256-byte values.
 
 use std::time::Duration;
 
 use clap::ValueEnum;
+use clap::builder::{PossibleValue, PossibleValuesParser};
 use loadgen::bench::keys::Space;
 use loadgen::bench::load::{Load, Mix, Operation};
 use loadgen::session::Schedule;
 use loadgen::threads::Share;
 
-use super::beside;
 use super::script::Script;
 use crate::requests::{Read, SWAP_BYTES, Wide};
 
@@ -32,8 +31,6 @@ pub struct Workload {
     pub conns: usize,
     /// Number of clients, each with one request in flight, multiplexed over the connections.
     pub clients: usize,
-    /// A single node's goals relative to etcd.
-    pub bars: &'static [Goal],
 }
 
 /// How a workload departs from the usual sizes.
@@ -74,24 +71,16 @@ impl Figure {
         Figure::Cache,
     ];
 
-    /// The JSON key, the display name and the label with unit.
-    fn names(self) -> [&'static str; 3] {
+    /// The JSON key, and the label with unit.
+    fn names(self) -> [&'static str; 2] {
         match self {
-            Figure::Throughput => ["operations_per_second", "throughput", "per second"],
-            Figure::P50 => ["latency_p50_us", "p50", "p50, us"],
-            Figure::P99 => ["latency_p99_us", "p99", "p99, us"],
-            Figure::ServerCpu => [
-                "server_cpu_us_per_operation",
-                "server CPU",
-                "server CPU each, us",
-            ],
-            Figure::ClientCpu => [
-                "client_cpu_us_per_operation",
-                "client CPU",
-                "client CPU each, us",
-            ],
-            Figure::Memory => ["server_rss_mb", "server memory", "server RSS, MB"],
-            Figure::Cache => ["server_cache_mb", "server cache", "of it cache, MB"],
+            Figure::Throughput => ["operations_per_second", "per second"],
+            Figure::P50 => ["latency_p50_us", "p50, us"],
+            Figure::P99 => ["latency_p99_us", "p99, us"],
+            Figure::ServerCpu => ["server_cpu_us_per_operation", "server CPU each, us"],
+            Figure::ClientCpu => ["client_cpu_us_per_operation", "client CPU each, us"],
+            Figure::Memory => ["server_rss_mb", "server RSS, MB"],
+            Figure::Cache => ["server_cache_mb", "of it cache, MB"],
         }
     }
 
@@ -99,51 +88,9 @@ impl Figure {
         self.names()[0]
     }
 
-    pub fn name(self) -> &'static str {
+    pub fn label(self) -> &'static str {
         self.names()[1]
     }
-
-    pub fn label(self) -> &'static str {
-        self.names()[2]
-    }
-
-    pub fn is_more_better(self) -> bool {
-        self == Figure::Throughput
-    }
-}
-
-/// A goal for the ratio Stoa / etcd: a minimum for throughput, otherwise a maximum.
-#[derive(Clone, Copy, Debug)]
-pub struct Goal(pub Disk, pub Figure, pub f64);
-
-/// Goals for puts on a shared host: no worse than etcd.
-const BUSY_HOST: &[Goal] = &[
-    Goal(Disk::Plain, Figure::Throughput, 1.0),
-    Goal(Disk::Plain, Figure::P50, 1.0),
-    Goal(Disk::Plain, Figure::P99, 1.0),
-];
-
-/// Goals of a cluster, by workload, with the CPU of all members summed.
-const CLUSTER: &[(&str, Goal)] = &[
-    ("put-1", Goal(Disk::Plain, Figure::P50, 1.0)),
-    ("put-64", Goal(Disk::Plain, Figure::Throughput, 3.0)),
-    ("put-64", Goal(Disk::Plain, Figure::P99, 0.5)),
-    ("put-64", Goal(Disk::Plain, Figure::ServerCpu, 0.2)),
-    ("put-512", Goal(Disk::Plain, Figure::Throughput, 3.0)),
-    ("put-512", Goal(Disk::Plain, Figure::P99, 0.5)),
-    ("put-512", Goal(Disk::Plain, Figure::ServerCpu, 0.2)),
-    ("get-64", Goal(Disk::Plain, Figure::Throughput, 5.0)),
-];
-
-/// What runs on the machine, which decides the goals.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Setup {
-    #[default]
-    OneNode,
-    Cluster,
-    /// Busy loops run alongside the servers.
-    BusyHost,
-    WithoutEtcd,
 }
 
 pub const ALL: &[Workload] = &[
@@ -154,7 +101,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Usual,
         conns: 1,
         clients: 1,
-        bars: &[Goal(Disk::Plain, Figure::P50, 1.0)],
     },
     Workload {
         name: "put-8",
@@ -163,7 +109,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Usual,
         conns: 8,
         clients: 8,
-        bars: &[],
     },
     Workload {
         name: "put-64",
@@ -172,12 +117,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Usual,
         conns: 8,
         clients: 64,
-        bars: &[
-            Goal(Disk::Plain, Figure::Throughput, 2.0),
-            Goal(Disk::Plain, Figure::P99, 0.5),
-            Goal(Disk::Plain, Figure::ServerCpu, 0.25),
-            Goal(Disk::Throttled, Figure::Throughput, 3.0),
-        ],
     },
     Workload {
         name: "put-512",
@@ -186,10 +125,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Usual,
         conns: 32,
         clients: 512,
-        bars: &[
-            Goal(Disk::Plain, Figure::Throughput, 2.0),
-            Goal(Disk::Plain, Figure::P99, 0.5),
-        ],
     },
     Workload {
         name: "get-64",
@@ -198,7 +133,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Usual,
         conns: 8,
         clients: 64,
-        bars: &[Goal(Disk::Plain, Figure::ServerCpu, 0.2)],
     },
     Workload {
         name: "txn-64",
@@ -207,7 +141,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Usual,
         conns: 8,
         clients: 64,
-        bars: &[],
     },
     Workload {
         name: "range-1000",
@@ -216,7 +149,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Usual,
         conns: 4,
         clients: 4,
-        bars: &[Goal(Disk::Plain, Figure::ServerCpu, 0.125)],
     },
     Workload {
         name: "watch-64",
@@ -225,7 +157,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Usual,
         conns: 8,
         clients: 8,
-        bars: &[],
     },
     Workload {
         name: "watch-10000",
@@ -234,7 +165,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Watchers(10_000),
         conns: 8,
         clients: 1,
-        bars: &[],
     },
     Workload {
         name: "keep-alive-64",
@@ -243,7 +173,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Usual,
         conns: 8,
         clients: 64,
-        bars: &[],
     },
     Workload {
         name: "txn-4-keys",
@@ -252,7 +181,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Usual,
         conns: 8,
         clients: 64,
-        bars: &[],
     },
     Workload {
         name: "kubernetes",
@@ -261,10 +189,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Kubernetes(2000),
         conns: 2,
         clients: 2,
-        bars: &[
-            Goal(Disk::Plain, Figure::P99, 1.0),
-            Goal(Disk::Plain, Figure::ServerCpu, 0.2),
-        ],
     },
     Workload {
         name: "mutex",
@@ -273,7 +197,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Script(Script::Mutex),
         conns: 8,
         clients: 64,
-        bars: &[],
     },
     Workload {
         name: "lease-life",
@@ -282,7 +205,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Script(Script::LeaseLife),
         conns: 8,
         clients: 64,
-        bars: &[],
     },
     steady("get-steady", "linearizable gets", Operation::Get),
     steady("put-steady", "puts", Operation::Put),
@@ -306,7 +228,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Script(Script::Read(Read::Get)),
         conns: 8,
         clients: 64,
-        bars: &[],
     },
     Workload {
         name: "prefix-5",
@@ -315,7 +236,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Script(Script::Read(Read::Prefix)),
         conns: 8,
         clients: 64,
-        bars: &[],
     },
     Workload {
         name: "page-500",
@@ -324,7 +244,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Script(Script::Read(Read::Page)),
         conns: 4,
         clients: 4,
-        bars: &[],
     },
     Workload {
         name: "page-10000",
@@ -333,7 +252,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Script(Script::Read(Read::LargePage)),
         conns: 1,
         clients: 1,
-        bars: &[],
     },
     Workload {
         name: "swap-2k",
@@ -342,7 +260,6 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Values(SWAP_BYTES),
         conns: 8,
         clients: 64,
-        bars: &[],
     },
 ];
 
@@ -354,7 +271,6 @@ const fn steady(name: &'static str, about: &'static str, operation: Operation) -
         shape: Shape::Steady,
         conns: 4,
         clients: 4,
-        bars: &[],
     }
 }
 
@@ -370,45 +286,15 @@ const fn wide(name: &'static str, wide: Wide, clients: usize) -> Workload {
         shape: Shape::Script(Script::Wide(wide)),
         conns: if clients == 1 { 1 } else { 8 },
         clients,
-        bars: &[Goal(Disk::Plain, Figure::ServerCpu, 0.4)],
     }
 }
 
 impl Workload {
-    /// The goals on `disk`.
-    pub fn bars_on(&self, disk: Disk, setup: Setup) -> impl Iterator<Item = Goal> + '_ {
-        let bars = match (setup, self.operation) {
-            (Setup::OneNode, _) => self.bars.to_vec(),
-            (Setup::Cluster, _) => {
-                let own = CLUSTER.iter().filter(|(name, _)| *name == self.name);
-                own.map(|(_, goal)| *goal).collect()
-            }
-            (Setup::BusyHost, Operation::Put) if self.shape == Shape::Usual => BUSY_HOST.to_vec(),
-            (Setup::BusyHost | Setup::WithoutEtcd, _) => Vec::new(),
-        };
-        bars.into_iter().filter(move |bar| bar.0 == disk)
-    }
-
     /// Rounds the connection count up to a multiple of `nodes`, unless it is 1.
     pub fn conns_to(&self, nodes: usize) -> usize {
         match self.conns {
             1 => 1,
             conns => conns.next_multiple_of(nodes),
-        }
-    }
-
-    pub fn clients_text(&self, nodes: usize) -> String {
-        if let Shape::Kubernetes(_) = self.shape {
-            return format!("{} apiservers", self.clients);
-        }
-        let (clients, conns) = (self.clients, self.conns_to(nodes));
-        if self.shape == Shape::Steady {
-            return format!("{STEADY_RATE} a second on {conns} connections");
-        }
-        let text = format!("{clients} on {conns} connections");
-        match clients % conns {
-            0 => format!("{text}, {} on each", clients / conns),
-            _ => text,
         }
     }
 
@@ -467,12 +353,12 @@ pub fn chosen(disk: Disk, only: &[String]) -> Vec<&'static Workload> {
     ALL.iter().filter(is_chosen).collect()
 }
 
-pub fn named(text: &str) -> Result<String, String> {
-    if ALL.iter().any(|w| w.name == text) {
-        return Ok(text.to_owned());
-    }
-    let names: Vec<&str> = ALL.iter().map(|w| w.name).collect();
-    Err(format!("possible values: {}", names.join(", ")))
+/// Accepts the name of a workload, and describes each in `--help`.
+pub fn names() -> PossibleValuesParser {
+    PossibleValuesParser::new(
+        ALL.iter()
+            .map(|it| PossibleValue::new(it.name).help(it.about)),
+    )
 }
 
 /// The disk condition during a measurement.
@@ -480,9 +366,9 @@ pub fn named(text: &str) -> Result<String, String> {
 pub enum Disk {
     /// No other load on the disk
     Plain,
-    /// The kernel limits the server's write IOPS
+    /// The kernel limits the server's write IOPS; the members of a cluster share one limit
     Throttled,
-    /// Another process writes to the same disk
+    /// Another process appends 3 MiB a second on the same disk, and syncs after each MiB
     Busy,
 }
 
@@ -492,27 +378,6 @@ impl Disk {
             Disk::Plain => "plain",
             Disk::Throttled => "throttled",
             Disk::Busy => "busy",
-        }
-    }
-
-    pub fn title(self) -> &'static str {
-        match self {
-            Disk::Plain => "Plain disk",
-            Disk::Throttled => "Throttled disk",
-            Disk::Busy => "Disk with background writes",
-        }
-    }
-
-    /// Describes the condition for the report. `writes` is the throttle's IOPS limit.
-    pub fn about(self, writes: u32) -> String {
-        match self {
-            Disk::Plain => "The run adds no background writes.".to_owned(),
-            Disk::Throttled => format!(
-                "From its first start, each server runs in its own cgroup, limited to {writes} \
-                 writes a second (blkio throttle, write_iops). The members of a cluster share \
-                 one cgroup."
-            ),
-            Disk::Busy => beside::about(),
         }
     }
 }

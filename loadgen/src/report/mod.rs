@@ -209,25 +209,6 @@ pub enum Plot {
         /// Name and (name, value) bars of each group.
         groups: Vec<(String, Vec<(String, f64)>)>,
     },
-    /// Markers with min-max ranges, such as ratios from interleaved rounds, on a log axis with a
-    /// reference line at 1.
-    #[cfg(any(test, feature = "benches"))]
-    Spreads {
-        title: String,
-        label: String,
-        /// Name and ranges of each series. Ranges with the same name share a row.
-        series: Vec<(String, Vec<Spread>)>,
-    },
-}
-
-/// The range of a repeated measurement. Values must be positive to appear on the log axis.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Spread {
-    pub name: String,
-    pub lowest: f64,
-    pub middle: f64,
-    pub highest: f64,
-    pub aim: Option<f64>,
 }
 
 /// A latency summary for JSON output, in microseconds.

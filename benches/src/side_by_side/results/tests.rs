@@ -71,43 +71,6 @@ fn ratio_is_computed_per_round() {
 }
 
 #[test]
-fn goals_use_their_direction_and_disk() {
-    let rounds = [[(250.0, 30.0), (100.0, 100.0)]; 3];
-    let reached = |disk: Disk| -> Vec<(Figure, bool)> {
-        let results = put_64(disk, &rounds);
-        let measured = results.on(disk).next().unwrap();
-        let judged = measured.judged().map(|j| (j.bar.1, j.is_reached));
-        judged.collect()
-    };
-    assert_eq!(
-        reached(Disk::Plain),
-        [
-            (Figure::Throughput, true),
-            (Figure::P99, false),
-            (Figure::ServerCpu, false)
-        ]
-    );
-    assert_eq!(reached(Disk::Throttled), [(Figure::Throughput, false)]);
-    assert_eq!(reached(Disk::Busy), []);
-}
-
-#[test]
-fn busy_host_has_separate_goals() {
-    let mut results = put_64(Disk::Plain, &[[(90.0, 30.0), (100.0, 100.0)]; 3]);
-    results.setup = Setup::BusyHost;
-    let measured = results.on(Disk::Plain).next().unwrap();
-    let judged = measured.judged().map(|j| (j.bar.1, j.is_reached));
-    assert_eq!(
-        judged.collect::<Vec<_>>(),
-        [
-            (Figure::Throughput, false),
-            (Figure::P50, true),
-            (Figure::P99, true)
-        ]
-    );
-}
-
-#[test]
 fn baseline_build_has_separate_ratio() {
     let mut results = put_64(Disk::Plain, &[[(200.0, 30.0), (100.0, 100.0)]; 2]);
     let at = (Disk::Plain, workload("put-64"));
@@ -118,14 +81,13 @@ fn baseline_build_has_separate_ratio() {
 }
 
 #[test]
-fn missing_samples_meet_no_goal() {
+fn missing_samples_give_no_ratio() {
     let mut results = Results::default();
     let at = (Disk::Plain, workload("put-64"));
     results.add(at, 0, 0, sample(250.0, 30.0));
     results.add(at, 2, 1, sample(100.0, 100.0));
     let measured = results.on(Disk::Plain).next().unwrap();
     assert_eq!(measured.rounds.len(), 3);
-    assert_eq!(measured.judged().filter(|j| j.is_reached).count(), 0);
     assert_eq!(measured.ratio(Figure::Throughput, (STOA, ETCD)), None);
     // A missing measurement is not reported as zero.
     assert_eq!(measured.side(0, Figure::Memory), None);

@@ -9,8 +9,6 @@ mod axis;
 mod bars;
 mod percentiles;
 mod rates;
-#[cfg(any(test, feature = "benches"))]
-mod spreads;
 mod svg;
 mod timeline;
 
@@ -105,15 +103,6 @@ impl Plot {
                 |form| bars::draw(form, title, label, groups),
                 Vec::new(),
             ),
-            #[cfg(any(test, feature = "benches"))]
-            Plot::Spreads {
-                title,
-                label,
-                series,
-            } => {
-                let draw = |form| spreads::draw(form, title, label, series);
-                Figure::new(title, draw, spreads::legend(series))
-            }
         }
     }
 }

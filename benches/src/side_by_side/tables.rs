@@ -1,16 +1,13 @@
-//! A side by side in brief: one row of ratios for each load and other server.
+//! The results of a run as Markdown: in full, or in one of the manual's brief forms.
 
-use loadgen::progress::Stop;
+use loadgen::machine::Machine;
 use loadgen::report::{Run, Table, number};
+use tuning::device::Device;
 
-use crate::Failure;
+use super::results::{ETCD, Measured, STOA};
+use super::run::{Ended, Plan, Side};
+use super::workload::{Disk, Figure};
 use crate::markdown::{self, Chart};
-use crate::side_by_side::args::Args;
-use crate::side_by_side::markdown::machine;
-use crate::side_by_side::results::{ETCD, Measured, STOA};
-use crate::side_by_side::run::{Ended, Plan, all};
-use crate::side_by_side::show;
-use crate::side_by_side::workload::{Disk, Figure};
 
 type Column = (&'static str, Figure);
 
@@ -30,6 +27,9 @@ const COMPARED: [Column; 4] = [
 ];
 
 pub enum Form {
+    /// The machine, and every figure of every server and ratio.
+    Full,
+    /// Stoa's main figures, and their ratios to etcd's.
     Table,
     /// The table and the median latency.
     WithMedian,
@@ -43,31 +43,57 @@ pub enum Form {
     Latency,
 }
 
-pub fn measure(args: &Args, form: Form, stop: Stop) -> Result<String, Failure> {
-    let plan = args.plan()?;
-    let ended = all(&plan, stop);
-    if let Some(early) = ended.early {
-        return Err(early.into());
-    }
+pub fn render(plan: &Plan, ended: &Ended, form: Form) -> String {
     let disks = plan.disks.iter();
     let measured: Vec<_> = disks
         .flat_map(|(disk, _)| ended.results.on(*disk))
         .collect();
-    let layout = show::layout(&ended, &plan.sides[STOA].name).unwrap_or_default();
+    let layout = layout(ended, &plan.sides[STOA].name).unwrap_or_default();
     let ran = |table| format!("Stoa ran {layout}.\n\n{}", markdown::table(&table));
-    Ok(match form {
+    match form {
+        Form::Full => about(plan) + &ran(full(plan, &measured)),
         Form::Table => ran(table(&measured, &[])),
         Form::WithMedian => ran(table(&measured, &[("p50", Figure::P50)])),
-        Form::Headline => headline(&plan, &measured, ran(table(&measured, &[]))),
-        Form::Layouts => markdown::table(&layouts(&plan, &ended, &measured)),
-        Form::Latency => markdown::table(&latency(&plan, &measured)),
-        Form::Runtimes => ran(runtimes(&plan, &measured)),
-    })
+        Form::Headline => headline(plan, &measured, ran(table(&measured, &[]))),
+        Form::Layouts => markdown::table(&layouts(plan, ended, &measured)),
+        Form::Latency => markdown::table(&latency(plan, &measured)),
+        Form::Runtimes => ran(runtimes(plan, &measured)),
+    }
+}
+
+/// Names the servers, the machine and the disk.
+fn about(plan: &Plan) -> String {
+    let named = |side: &Side| format!("{} {}", side.name, side.version);
+    let servers = Vec::from_iter(plan.sides.iter().map(named)).join(" and ");
+    let host = machine(&Run::now(false).machine);
+    let disk = Device::behind(&plan.settings.dir).map_or("unknown".to_owned(), |it| it.summary());
+    let busy = match plan.settings.busy_cores {
+        0 => String::new(),
+        loops => format!("; busy loops beside each server: {loops}"),
+    };
+    markdown::paragraph(&format!("{servers} on {host}; {disk}{busy}."))
+}
+
+fn full(plan: &Plan, measured: &[Measured<'_>]) -> Table {
+    let mut rows = Vec::new();
+    for load in measured {
+        for (at, side) in plan.sides.iter().enumerate() {
+            let mut row = vec![name(load), side.name.clone()];
+            row.extend(Figure::ALL.map(|it| markdown::spread(load.side(at, it))));
+            rows.push(row);
+        }
+        for &(of, to) in &plan.ratios {
+            let pair = format!("{} / {}", plan.sides[of].name, plan.sides[to].name);
+            let mut row = vec![name(load), pair];
+            row.extend(Figure::ALL.map(|it| markdown::spread(load.ratio(it, (of, to)))));
+            rows.push(row);
+        }
+    }
+    let figures = Figure::ALL.map(Figure::label);
+    Table::new("", ["load", "server"].into_iter().chain(figures), rows)
 }
 
 fn headline(plan: &Plan, measured: &[Measured<'_>], table: String) -> String {
-    let (servers, host) = (show::names(plan).join(" and "), Run::now(false).machine);
-    let about = format!("{servers} on {}; {}.", machine(&host), show::disk(plan));
     let bar =
         |it: &Measured<'_>| Some((name(it), it.ratio(Figure::Throughput, (STOA, ETCD))?.median));
     let chart = markdown::chart(&Chart {
@@ -75,13 +101,13 @@ fn headline(plan: &Plan, measured: &[Measured<'_>], table: String) -> String {
         label: "Stoa / etcd",
         bars: measured.iter().filter_map(bar).collect(),
     });
-    [markdown::paragraph(&about), table, chart].concat()
+    [about(plan), table, chart].concat()
 }
 
 fn layouts(plan: &Plan, ended: &Ended, measured: &[Measured<'_>]) -> Table {
     let mut columns = vec!["CPU ratio".to_owned()];
     let names = plan.ratios.iter().map(|(of, _)| &plan.sides[*of].name);
-    columns.extend(names.map(|it| show::layout(ended, it).unwrap_or(it.clone())));
+    columns.extend(names.map(|it| layout(ended, it).unwrap_or(it.clone())));
     let row = |load: &Measured<'_>| {
         let cost = |pair: &_| markdown::spread(load.ratio(Figure::ServerCpu, *pair));
         let mut row = vec![name(load)];
@@ -158,4 +184,28 @@ fn runtimes(plan: &Plan, measured: &[Measured<'_>]) -> Table {
     }
     let ratios = COMPARED.map(|it| it.0);
     Table::new("", ["load", "divided by"].into_iter().chain(ratios), rows)
+}
+
+/// Such as `1 executor and 8 shards`, if `server` is a Stoa.
+fn layout(ended: &Ended, server: &str) -> Option<String> {
+    let life = ended.lives.iter().find(|life| life.server == server)?;
+    let some = |count, what| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
+    let executors = some(life.executors? as u64, "executor");
+    Some(format!("{executors} and {}", some(life.shards?, "shard")))
+}
+
+fn machine(machine: &Machine) -> String {
+    let kind = match machine.is_virtual {
+        Some(true) => "a virtual machine",
+        Some(false) | None => "a machine",
+    };
+    let mut text = format!("{kind} with {} CPUs", machine.cpus);
+    if let Some(model) = &machine.cpu_model {
+        text += &format!(" ({model})");
+    }
+    if let Some(bytes) = machine.memory_bytes {
+        text += &format!(" and {} of memory", number::bytes(bytes));
+    }
+    let kernel = machine.kernel.split('-').next().unwrap_or_default();
+    text + &format!(", kernel {kernel}")
 }
