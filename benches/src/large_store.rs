@@ -3,7 +3,6 @@
 
 pub mod loads;
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::time::{Duration, Instant};
 
@@ -39,46 +38,12 @@ pub struct Args {
     stoa_only: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Figure {
-    EmptyDisk,
-    Disk,
-    Memory,
-    Cache,
-    EmptyPuts,
-    Puts,
-    Restart,
-    FirstHash,
-    Gets,
-    WatchDelay,
-}
-
-impl Figure {
-    fn label(self) -> &'static str {
-        match self {
-            Self::EmptyDisk => "disk when empty, MB",
-            Self::Disk => "disk when filled, MB",
-            Self::Memory => "resident memory when filled, MB",
-            Self::Cache => "of it cache, MB",
-            Self::EmptyPuts => "puts a second when empty",
-            Self::Puts => "puts a second when filled",
-            Self::Restart => "restart, ms",
-            Self::FirstHash => "first HashKV after that, ms",
-            Self::Gets => "gets of random keys a second",
-            Self::WatchDelay => "worst delay of a watch beside large ranges, ms",
-        }
-    }
-}
-
-type Round = BTreeMap<Figure, f64>;
-
 /// What one round measured, with labels.
 pub type Figures = Vec<(String, f64)>;
 
 pub fn run(args: &Args) -> Result<(), Failure> {
     compare(args.rounds, args.stoa_only, |kind| {
-        let round = measure(args, kind.clone())?.into_iter();
-        Ok(round.map(|it| (it.0.label().to_owned(), it.1)).collect())
+        measure(args, kind.clone())
     })
 }
 
@@ -118,7 +83,7 @@ pub fn compare(
     Ok(())
 }
 
-fn measure(args: &Args, kind: Kind) -> Result<Round, Failure> {
+fn measure(args: &Args, kind: Kind) -> Result<Figures, Failure> {
     let cache = format!("--page-cache-bytes={}", args.page_cache_bytes);
     let flags = match kind {
         Kind::StoaByDefault => vec!["--quota-backend-bytes=-1", &cache],
@@ -129,29 +94,36 @@ fn measure(args: &Args, kind: Kind) -> Result<Round, Failure> {
     let (addr, time) = (target.addr(), args.duration);
     let keys = Keys::new(args.keys, args.value_size);
     let disk_mb = |target: &Target| disk_bytes(&target.data_dir()).map(|it| it as f64 / 1e6);
-    let mut round = Round::new();
+    let mut round = Figures::new();
+    let mut note = |label: &str, figure| round.push((label.to_owned(), figure));
     // Stoa prepares its spare WAL segments in the background, here and after the fill.
     std::thread::sleep(time);
-    round.insert(Figure::EmptyDisk, disk_mb(&target)?);
-    round.insert(Figure::EmptyPuts, keys.put_rate(addr, time)?);
+    note("disk when empty, MB", disk_mb(&target)?);
+    note("puts a second when empty", keys.put_rate(addr, time)?);
     // Those puts must not count towards the size.
     target.kill();
     fs::remove_dir_all(target.data_dir())?;
     target.restart()?;
     keys.fill(addr)?;
     std::thread::sleep(time);
-    round.insert(Figure::Disk, disk_mb(&target)?);
+    note("disk when filled, MB", disk_mb(&target)?);
     let rss_bytes = target.process().usage()?.rss_bytes;
-    round.insert(Figure::Memory, rss_bytes as f64 / 1e6);
-    round.insert(Figure::Cache, cache_bytes(&target)? as f64 / 1e6);
+    note("resident memory when filled, MB", rss_bytes as f64 / 1e6);
+    note("of it cache, MB", cache_bytes(&target)? as f64 / 1e6);
     target.stop()?;
     let began = Instant::now();
     target.restart()?;
-    round.insert(Figure::Restart, millis(began.elapsed()));
-    round.insert(Figure::FirstHash, millis(wait(loads::hash_time(addr))?));
-    round.insert(Figure::Gets, keys.get_rate(addr, time)?);
-    round.insert(Figure::WatchDelay, millis(keys.watch_delay(addr, time)?));
-    round.insert(Figure::Puts, keys.put_rate(addr, time)?);
+    note("restart, ms", millis(began.elapsed()));
+    note(
+        "first HashKV after that, ms",
+        millis(wait(loads::hash_time(addr))?),
+    );
+    note("gets of random keys a second", keys.get_rate(addr, time)?);
+    note(
+        "worst delay of a watch beside large ranges, ms",
+        millis(keys.watch_delay(addr, time)?),
+    );
+    note("puts a second when filled", keys.put_rate(addr, time)?);
     Ok(round)
 }
 
