@@ -92,13 +92,8 @@ fn stoas() -> Vec<Entrant> {
     [1, 2, 5, 16].map(Entrant::Stoa).to_vec()
 }
 
-fn etcd(version: &str) -> Entrant {
-    Entrant::etcd(version).unwrap()
-}
-
-/// An etcd and all Stoa variants.
-fn beside(version: &str) -> Vec<Entrant> {
-    [vec![etcd(version)], stoas()].concat()
+fn etcd() -> Entrant {
+    Entrant::etcd("3.7.").unwrap()
 }
 
 #[test]
@@ -110,7 +105,7 @@ fn shard_counts_give_same_responses() {
 #[test]
 #[ignore = "tests/run compat"]
 fn stoa_matches_etcd_3_7() {
-    let report = same(beside("3.7."), 6_000, 1_500);
+    let report = same([vec![etcd()], stoas()].concat(), 6_000, 1_500);
     let missing = MET.iter().filter(|what| !report.seen.contains_key(**what));
     let missing: Vec<_> = missing.collect();
     // Another seed or length may not cover everything.
@@ -152,7 +147,7 @@ fn long_histories_are_cut_as_by_etcd() {
         option(&mut create);
         steps.push(Step::Watch(0, create));
     }
-    let entrants = vec![etcd("3.7."), Entrant::Stoa(1), Entrant::Stoa(16)];
+    let entrants = vec![etcd(), Entrant::Stoa(1), Entrant::Stoa(16)];
     let report = run(shrink::replay(&entrants, &steps)).unwrap();
     assert!(report.differences.is_empty(), "{}", shrink::text(&report));
     assert!(report.explained.is_empty(), "{:?}", report.explained);
@@ -178,7 +173,7 @@ const MET_BY_USERS: &[&str] = &[
 #[ignore = "tests/run compat"]
 fn permissions_match_etcd() {
     let entrants = vec![
-        etcd("3.7."),
+        etcd(),
         Entrant::Stoa(1),
         Entrant::Stoa(3),
         Entrant::Follower(2),
@@ -193,21 +188,8 @@ fn permissions_match_etcd() {
 #[test]
 #[ignore = "tests/run compat"]
 fn follower_matches_etcd() {
-    let report = same(vec![etcd("3.7."), Entrant::Follower(2)], 3_000, 1_000);
+    let report = same(vec![etcd(), Entrant::Follower(2)], 3_000, 1_000);
     assert!(report.seen.contains_key("a killed leader") || !is_fixed());
-}
-
-/// Older versions may differ only in the known ways.
-#[test]
-#[ignore = "tests/run release"]
-fn stoa_matches_etcd_3_5() {
-    same(beside("3.5."), 2_500, 1_000);
-}
-
-#[test]
-#[ignore = "tests/run release"]
-fn stoa_matches_etcd_3_4() {
-    same(beside("3.4."), 2_500, 1_000);
 }
 
 /// A server with a lower operation limit is detected, and the script shrinks to a few steps.

@@ -10,7 +10,6 @@ use futures::future::join_all;
 use testkit::client::pb;
 use testkit::target::Target;
 
-use super::known::{self, Case, Row};
 use super::outcome::{Outcome, Setting};
 use super::peers::Entrant;
 use super::queues::Queues;
@@ -35,9 +34,7 @@ pub struct Known {
 #[derive(Clone, Debug)]
 pub struct Watched {
     pub create: pb::WatchCreateRequest,
-    /// The compact revision when the watch was created.
-    pub compacted: i64,
-    /// The store's revision then. What the watch is told up to it is history.
+    /// The store's revision when the watch was created. Events up to it are history.
     pub revision: i64,
     /// Event batching is nondeterministic: the watch starts in the past, and a future watch on its
     /// stream hides when it has caught up.
@@ -51,7 +48,7 @@ pub struct Contest {
     /// One per entrant; responses are compared with the first's.
     pub sessions: Vec<Session>,
     pub known: Known,
-    /// Counts of known differences, by table row.
+    /// Counts of known differences, by name.
     pub explained: BTreeMap<&'static str, usize>,
     /// Unexplained differences.
     pub differences: Vec<String>,
@@ -77,7 +74,6 @@ impl Contest {
         let setting = Setting {
             opened: Instant::now(),
             settles_ties: entrants.iter().any(Entrant::is_etcd),
-            old_peer: entrants.iter().any(Entrant::is_old),
         };
         let (mut targets, mut sessions) = (Vec::new(), Vec::new());
         for entrant in entrants {
@@ -217,16 +213,12 @@ impl Contest {
                 continue;
             }
             self.lost |= answer.is_missing() || first.is_missing();
-            let (version, swapped) = self.etcd_beside(at);
-            let (mut ours, mut theirs) = (&first, answer);
-            if swapped {
-                (ours, theirs) = (theirs, ours);
-            }
-            let row = known::explain(version, &Case::Answer { step, ours, theirs });
-            self.judge(row, || {
-                let (a, b) = (first.to_string(), answer.to_string());
-                (step.to_string(), at, a, b)
-            });
+            self.differ(
+                &step.to_string(),
+                at,
+                &first.to_string(),
+                &answer.to_string(),
+            );
         }
         if let Some(revision) = first.revision() {
             self.known.revision = self.known.revision.max(revision);
@@ -240,28 +232,8 @@ impl Contest {
         first
     }
 
-    /// If exactly one of sessions 0 and `at` is an etcd, returns its version and whether it is
-    /// session 0.
-    pub(super) fn etcd_beside(&self, at: usize) -> (Option<&str>, bool) {
-        let etcd = |at: usize| self.sessions[at].party.etcd.as_deref();
-        match (etcd(0), etcd(at)) {
-            (Some(version), None) => (Some(version), true),
-            (None, Some(version)) => (Some(version), false),
-            _ => (None, false),
-        }
-    }
-
-    /// Counts an explained difference, or keeps an unexplained one.
-    pub(super) fn judge(
-        &mut self,
-        row: Option<&'static Row>,
-        told: impl FnOnce() -> (String, usize, String, String),
-    ) {
-        if let Some(row) = row {
-            *self.explained.entry(row.what).or_default() += 1;
-            return;
-        }
-        let (step, at, ours, theirs) = told();
+    /// Records an unexplained difference between sessions 0 and `at`.
+    pub(super) fn differ(&mut self, step: &str, at: usize, ours: &str, theirs: &str) {
         let (a, b) = (&self.sessions[0].party.name, &self.sessions[at].party.name);
         let place = ours
             .bytes()
@@ -286,8 +258,8 @@ impl Contest {
             "step {}: {:.3000}\n  {a}: {}\n  {b}: {}",
             self.number,
             step,
-            shown(&ours),
-            shown(&theirs)
+            shown(ours),
+            shown(theirs)
         ));
     }
 

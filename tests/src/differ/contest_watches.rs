@@ -36,7 +36,6 @@ impl Contest {
         let at = (stream, created.watch_id);
         let watched = Watched {
             create: create.clone(),
-            compacted: self.known.compacted,
             revision: self.known.revision,
             loose,
         };
@@ -48,7 +47,7 @@ impl Contest {
         outcome
     }
 
-    /// Whether a recent server sends progress on this stream, that is, no watch on it starts in the
+    /// Whether a server sends progress on this stream, that is, no watch on it starts in the
     /// future.
     fn sends_progress(&self, stream: usize) -> bool {
         let revision = self.known.revision;
@@ -68,7 +67,7 @@ impl Contest {
 
     /// Tolerates etcd's missing progress notification (see `known::STALLED`).
     fn leave_out_stalled(&mut self, answers: &mut [Outcome]) {
-        let is_etcd = |at: usize| self.sessions[at].party.etcd.is_some();
+        let is_etcd = |at: usize| self.sessions[at].party.is_etcd;
         let Some(ours) = (0..answers.len()).find(|at| !is_etcd(*at)) else {
             return;
         };
@@ -156,29 +155,31 @@ impl Contest {
         ours: &[pb::WatchResponse],
         theirs: &[pb::WatchResponse],
     ) {
-        let (version, swapped) = self.etcd_beside(number);
-        let row = watched.and_then(|watched| {
+        let swapped = self.sessions[0].party.is_etcd && !self.sessions[number].party.is_etcd;
+        let known = watched.and_then(|watched| {
             let (ours, theirs) = if swapped {
                 (theirs, ours)
             } else {
                 (ours, theirs)
             };
-            let case = Case::Watch {
+            let case = Case {
                 watched,
                 ours,
                 theirs,
             };
-            known::explain(version, &case)
+            known::explain(&case)
         });
+        if let Some(known) = known {
+            *self.explained.entry(known).or_default() += 1;
+            return;
+        }
         let same = ours.iter().zip(theirs).take_while(|(a, b)| a == b).count();
         let text = |told: &[pb::WatchResponse]| match told.get(same) {
             Some(t) => super::text::answer(WATCH, &t.encode_to_vec()),
             None => "nothing more".into(),
         };
-        self.judge(row, || {
-            let step = format!("what {at:?} {watched:?} is told, response {same}");
-            (step, number, text(ours), text(theirs))
-        });
+        let step = format!("what {at:?} {watched:?} is told, response {same}");
+        self.differ(&step, number, &text(ours), &text(theirs));
     }
 
     /// Updates the coverage counts for a watch response.

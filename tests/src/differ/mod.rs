@@ -2,7 +2,7 @@
 //! identically, field by field. Used by the `same_answers` test and the `differ` command.
 //!
 //! `script` generates the steps, `contest` sends them to all servers in lockstep, `session` talks
-//! to one server, and `known` lists the differences of older etcds. `shrink` minimizes a failing
+//! to one server, and `known` lists the known differences from etcd. `shrink` minimizes a failing
 //! run and prints it in the format of `step`. Fixed bugs are kept as `golden` scripts, which need
 //! no etcd.
 

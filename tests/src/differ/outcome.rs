@@ -86,8 +86,6 @@ pub struct Setting {
     pub opened: Instant,
     /// Whether to normalize the order of ties in a sort (see `ties`).
     pub settles_ties: bool,
-    /// Whether to drop the fields that differ in old etcds.
-    pub old_peer: bool,
 }
 
 /// Removes the server-specific parts of a response.
@@ -105,6 +103,7 @@ tidy_already! {
     pb::CompactionRequest => pb::CompactionResponse,
     pb::LeaseGrantRequest => pb::LeaseGrantResponse,
     pb::LeaseRevokeRequest => pb::LeaseRevokeResponse,
+    pb::HashKvRequest => pb::HashKvResponse,
     pb::AlarmRequest => pb::AlarmResponse,
     pb::DefragmentRequest => pb::DefragmentResponse,
     el::ProclaimRequest => el::ProclaimResponse,
@@ -132,9 +131,6 @@ tidy_already! {
 
 impl Normalize<pb::RangeResponse> for pb::RangeRequest {
     fn tidy(&self, answer: &mut pb::RangeResponse, setting: Setting) {
-        if setting.old_peer {
-            ties::drop_leases(self, answer);
-        }
         if setting.settles_ties {
             ties::settle(self, answer);
         }
@@ -143,9 +139,6 @@ impl Normalize<pb::RangeResponse> for pb::RangeRequest {
 
 impl Normalize<pb::TxnResponse> for pb::TxnRequest {
     fn tidy(&self, answer: &mut pb::TxnResponse, setting: Setting) {
-        if setting.old_peer {
-            ties::each_range(self, answer, ties::drop_leases);
-        }
         if setting.settles_ties {
             ties::each_range(self, answer, ties::settle);
         }
@@ -190,14 +183,5 @@ impl Normalize<pb::HashResponse> for pb::HashRequest {
     /// The hash covers all of a member's tables, including names and members, which differ.
     fn tidy(&self, answer: &mut pb::HashResponse, _: Setting) {
         answer.hash = 0;
-    }
-}
-
-impl Normalize<pb::HashKvResponse> for pb::HashKvRequest {
-    fn tidy(&self, answer: &mut pb::HashKvResponse, setting: Setting) {
-        if setting.old_peer {
-            // Added in 3.6.
-            answer.hash_revision = 0;
-        }
     }
 }

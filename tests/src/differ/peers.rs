@@ -35,11 +35,6 @@ impl Entrant {
         matches!(self, Entrant::Etcd(_))
     }
 
-    /// Whether this is an etcd before 3.7 (see `known`).
-    pub fn is_old(&self) -> bool {
-        matches!(self, Entrant::Etcd(tool) if version(&tool.version) < [3, 7, 0])
-    }
-
     /// Starts the servers. Requests go to the first.
     pub(super) async fn start(&self) -> io::Result<Vec<Target>> {
         let (kind, flags) = match self {
@@ -59,22 +54,17 @@ impl Entrant {
     }
 
     pub(super) fn party(&self, addr: SocketAddr) -> Party {
-        let (name, etcd) = match self {
-            Entrant::Etcd(tool) => {
-                let version = tool.version.clone();
-                (format!("etcd {version}"), Some(version))
-            }
-            Entrant::Other(flags) => (format!("Stoa {}", flags.join(" ")), None),
-            Entrant::Follower(shards) => (format!("a follower with {shards} shards"), None),
-            Entrant::Stoa(1) => ("1 shard".into(), None),
-            Entrant::Stoa(shards) => (format!("{shards} shards"), None),
+        let name = match self {
+            Entrant::Etcd(tool) => format!("etcd {}", tool.version),
+            Entrant::Other(flags) => format!("Stoa {}", flags.join(" ")),
+            Entrant::Follower(shards) => format!("a follower with {shards} shards"),
+            Entrant::Stoa(1) => "1 shard".into(),
+            Entrant::Stoa(shards) => format!("{shards} shards"),
         };
-        Party { name, etcd, addr }
+        Party {
+            name,
+            is_etcd: self.is_etcd(),
+            addr,
+        }
     }
-}
-
-pub(super) fn version(text: &str) -> [u64; 3] {
-    let parts = text.trim().split(['.', '-']);
-    let mut parts = parts.map(|part| part.parse().unwrap_or(0));
-    [(); 3].map(|()| parts.next().unwrap_or(0))
 }

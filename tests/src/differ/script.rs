@@ -25,8 +25,6 @@ pub struct Script {
     pub(super) random: Random,
     /// Omit requests that cannot be sent to any etcd (see `known`).
     pub any_etcd: bool,
-    /// Omit requests that cannot be sent to an old etcd.
-    pub old_peer: bool,
     /// Average steps between restarts; 0 for none.
     restart_every: u64,
     /// Some entrants are clusters, so generate leadership transfers.
@@ -45,7 +43,6 @@ impl Script {
         Script {
             random: Random(seed),
             any_etcd: false,
-            old_peer: false,
             restart_every,
             has_clusters: false,
             has_users: false,
@@ -176,13 +173,7 @@ impl Script {
 
     pub(super) fn lease(&mut self) -> i64 {
         let all = [0, 1, 7, 70, 71, 72, 1 << 40, i64::MAX, -5];
-        let kept = if self.old_peer && self.restart_every > 0 {
-            // Old releases lose the last two ids on restart.
-            all.len() - 2
-        } else {
-            all.len()
-        };
-        self.random.pick(&all[..kept])
+        self.random.pick(&all)
     }
 
     /// A revision near now, near the compaction, or anywhere.

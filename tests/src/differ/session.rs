@@ -30,8 +30,7 @@ const RESPONSES: usize = 1 << 16;
 pub struct Party {
     /// How reports name this server.
     pub name: String,
-    /// The version, if it is an etcd.
-    pub etcd: Option<String>,
+    pub is_etcd: bool,
     pub addr: SocketAddr,
 }
 

@@ -59,7 +59,6 @@ pub async fn run(plan: &Plan) -> io::Result<Report> {
     let mut script = Script::new(plan.seed, plan.restart_every);
     script.any_etcd = plan.entrants.iter().any(Entrant::is_etcd);
     script.has_clusters = plan.entrants.iter().any(Entrant::is_cluster);
-    script.old_peer = plan.entrants.iter().any(Entrant::is_old);
     script.has_users = plan.has_users;
     let mut taken = Vec::new();
     for step in script.first_steps() {

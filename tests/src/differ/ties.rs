@@ -54,13 +54,6 @@ pub fn settle(request: &pb::RangeRequest, response: &mut pb::RangeResponse) {
     }
 }
 
-/// Leaves the leases out where 3.7 does (see `known`).
-pub fn drop_leases(request: &pb::RangeRequest, response: &mut pb::RangeResponse) {
-    if request.keys_only && request.sort_target() != SortTarget::Value {
-        response.kvs.iter_mut().for_each(|kv| kv.lease = 0);
-    }
-}
-
 /// Applies `tidy` to every range in a transaction, recursively.
 pub fn each_range(
     request: &pb::TxnRequest,

@@ -155,10 +155,10 @@ impl Session {
 
     /// Waits until a historical watch has caught up or, if `ends`, was cancelled.
     pub async fn caught_up(&mut self, at: (usize, i64), ends: bool) {
-        let result = match &self.party.etcd {
+        let result = match self.party.is_etcd {
             _ if ends => self.ended(at).await,
-            Some(_) => self.etcd_caught_up().await,
-            None => self.notified(at.0).await,
+            true => self.etcd_caught_up().await,
+            false => self.notified(at.0).await,
         };
         if let Err(why) = result {
             self.faults
@@ -169,7 +169,7 @@ impl Session {
     /// Waits until no watch on these streams lags. A Stoa watch falls behind once its stream has 8
     /// MiB unread.
     pub async fn all_up(&mut self, streams: &[usize]) {
-        if self.party.etcd.is_some() {
+        if self.party.is_etcd {
             return;
         }
         for stream in streams {
@@ -210,7 +210,7 @@ impl Session {
         Err("no progress".into())
     }
 
-    /// Polls etcd's slow-watcher metric, since old releases report progress too early.
+    /// Polls etcd's slow-watcher metric, since it may report no progress (see `known::STALLED`).
     async fn etcd_caught_up(&mut self) -> Result<(), String> {
         let end = tokio::time::Instant::now() + LIMIT;
         while tokio::time::Instant::now() < end {

@@ -53,9 +53,6 @@ impl Script {
 
     pub(super) fn range(&mut self, known: Known) -> pb::RangeRequest {
         let mut range = self.known_sort_range(known);
-        if self.old_peer {
-            return range;
-        }
         // Unknown enum values are rare: their error would hide the rest.
         if self.random.one_in(40) {
             range.sort_order = self.random.pick(&[3, 9, -1]);
@@ -143,22 +140,12 @@ impl Script {
         let request = match self.random.below(40) {
             0 => None,
             1..=5 if depth > 0 => Some(Request::RequestTxn(self.txn(known, depth - 1))),
-            6..=15 => Some(Request::RequestRange(self.inner_range(known))),
-            _ if reads_only => Some(Request::RequestRange(self.inner_range(known))),
+            6..=15 => Some(Request::RequestRange(self.range(known))),
+            _ if reads_only => Some(Request::RequestRange(self.range(known))),
             16..=22 => Some(Request::RequestDeleteRange(self.delete())),
             _ => Some(Request::RequestPut(self.put())),
         };
         pb::RequestOp { request }
-    }
-
-    /// A read in a transaction. On restart, old etcds apply transactions that they had rejected for
-    /// a read's revision (see `known`).
-    fn inner_range(&mut self, known: Known) -> pb::RangeRequest {
-        let mut range = self.range(known);
-        if self.old_peer && self.restart_every > 0 {
-            range.revision = 0;
-        }
-        range
     }
 
     fn compare(&mut self, known: Known) -> pb::Compare {

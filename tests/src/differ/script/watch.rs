@@ -32,7 +32,7 @@ impl Script {
             6 => known.compacted,
             7 => known.compacted - 1,
             8 => known.revision,
-            9 if !self.old_peer => -1,
+            9 => -1,
             _ => self.between(known) + 1,
         };
         let filters = match self.random.below(8) {
@@ -57,11 +57,7 @@ impl Script {
         let create = pb::WatchCreateRequest {
             key,
             range_end,
-            start_revision: if self.old_peer {
-                start_revision.max(0)
-            } else {
-                start_revision
-            },
+            start_revision,
             filters,
             prev_kv: self.random.one_in(2),
             watch_id,
