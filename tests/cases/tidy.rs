@@ -1,4 +1,4 @@
-//! Enforces the style rules on the whole source tree. There is no exception list.
+//! Enforces the style rules that clippy does not, on the whole tree. There is no exception list.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 #[path = "tidy/cited.rs"]
@@ -265,35 +265,11 @@ fn scanner_skips_declarations_and_fn_pointers() {
 
 #[test]
 fn detects_leftover_markers_outside_strings() {
-    let source = "//! A.\n// FIXME later\nfn f() {\n    dbg!(1); todo!()\n}\n/* XXX */\n";
-    let expected = [
-        "2: leftover FIXME",
-        "4: leftover dbg!",
-        "4: leftover todo!",
-        "6: leftover XXX",
-    ];
+    let source = "//! A.\n// FIXME later\nfn f() {\n    g()\n}\n/* XXX */\n";
+    let expected = ["2: leftover FIXME", "6: leftover XXX"];
     assert_eq!(whats("server/src/a.rs", source), expected);
     let innocent = "//! A.\nconst T: &str = \"FIXME todo!\";\nfn todo() {}\n";
     assert!(whats("server/src/a.rs", innocent).is_empty());
-}
-
-#[test]
-fn detects_unsafe_without_safety_comment() {
-    let bare = "//! A.\nfn f() {\n    // It is fine.\n    unsafe { g() }\n}\n";
-    assert_eq!(
-        whats("server/src/a.rs", bare),
-        ["4: unsafe without a SAFETY comment"]
-    );
-    let far = "//! A.\nfn f() {\n    // SAFETY: fine.\n    a();\n    unsafe { g() }\n}\n";
-    assert_eq!(whats("server/src/a.rs", far).len(), 1);
-    for good in [
-        "//! A.\nfn f() {\n    // SAFETY: fine,\n    // really.\n    unsafe { g() }\n}\n",
-        "//! A.\nfn f() {\n    // SAFETY: fine.\n    let a =\n        unsafe { g() };\n}\n",
-        "//! A.\n/// # Safety\n/// Call me right.\n#[inline]\npub unsafe fn g() {}\n",
-        "//! A.\n#![deny(unsafe_code, unsafe_op_in_unsafe_fn)]\nconst A: &str = \"unsafe\";\n",
-    ] {
-        assert!(whats("server/src/a.rs", good).is_empty(), "{good}");
-    }
 }
 
 #[test]
@@ -402,10 +378,10 @@ fn engine_imports_downward_only() {
 
 #[test]
 fn engine_has_no_ambient_inputs() {
-    let source = "//! A.\nfn f() {\n    let t = Instant::now();\n    std::fs::read(\"a\");\n}\n";
+    let source = "//! A.\nfn f() {\n    std::thread::park();\n    std::fs::read(\"a\");\n}\n";
     assert_eq!(whats("engine/src/wal/a.rs", source).len(), 2);
     assert!(whats("server/src/a.rs", source).is_empty());
-    assert!(whats("engine/src/wal/a.rs", "//! A.\nfn tokio_like() {}\n").is_empty());
+    assert!(whats("engine/src/wal/a.rs", "//! A.\nuse my_std::fs;\n").is_empty());
 }
 
 #[test]

@@ -40,6 +40,8 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
+/// # Safety
+/// Each pointer must have `len` readable bytes behind it.
 // SAFETY: it keeps the contract of the C function that it replaces.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn memcmp(one: *const u8, other: *const u8, len: usize) -> c_int {
@@ -56,6 +58,8 @@ unsafe extern "C" fn memcmp(one: *const u8, other: *const u8, len: usize) -> c_i
     0
 }
 
+/// # Safety
+/// As for [`memcmp`].
 // SAFETY: it keeps the contract of the C function, which optimized code calls for equality.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn bcmp(one: *const u8, other: *const u8, len: usize) -> c_int {

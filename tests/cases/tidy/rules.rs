@@ -29,18 +29,9 @@ const RANKS: [(&str, u8); 16] = [
     ("node", 4),
 ];
 
-/// Names banned in the engine because they are machine-dependent or nondeterministic.
-const AMBIENT: [&str; 9] = [
-    "std::fs",
-    "std::thread",
-    "std::net",
-    "Instant::now",
-    "SystemTime::now",
-    "RandomState",
-    "glommio",
-    "tokio",
-    "flume",
-];
+/// Modules banned in the engine. `engine/clippy.toml` bans clocks and random hashers, but clippy
+/// cannot ban a whole module.
+const AMBIENT: [&str; 3] = ["std::fs", "std::thread", "std::net"];
 
 /// A violation and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +71,6 @@ pub fn check(path: &str, source: &str) -> Vec<Finding> {
         }
     }
     leftovers(&lines, &mut found);
-    unsafe_without_reason(&lines, &mut found);
     if !is_test(path) {
         long_functions(&lines, &mut found);
         ends_of_process(path, &lines, &mut found);
@@ -117,47 +107,6 @@ fn leftovers(lines: &[Line], found: &mut Vec<(usize, String)>) {
             if matches!(word, "FIXME" | "XXX" | "TODO") {
                 found.push((i + 1, format!("leftover {word}")));
             }
-        }
-        for (at, word) in scan::words(&line.code) {
-            let is_macro = line.code[at + word.len()..].starts_with('!');
-            if is_macro && matches!(word, "dbg" | "todo" | "unimplemented") {
-                found.push((i + 1, format!("leftover {word}!")));
-            }
-        }
-    }
-}
-
-/// Every `unsafe` needs a safety comment on its line or directly above its statement.
-fn unsafe_without_reason(lines: &[Line], found: &mut Vec<(usize, String)>) {
-    const REACH: usize = 4;
-    for (i, line) in lines.iter().enumerate() {
-        let is_lint = line.code.trim_start().starts_with('#');
-        if is_lint || !scan::words(&line.code).any(|(_, word)| word == "unsafe") {
-            continue;
-        }
-        let has_reason =
-            |line: &Line| line.comment.contains("SAFETY:") || line.comment.contains("# Safety");
-        // Search upwards through a few lines of the same statement, then through the comment.
-        let mut above = i;
-        let mut code_lines = 0;
-        let explained = loop {
-            if has_reason(&lines[above]) {
-                break true;
-            }
-            let Some(next) = above.checked_sub(1) else {
-                break false;
-            };
-            above = next;
-            let is_code = !lines[above].code.trim().is_empty();
-            code_lines += usize::from(is_code);
-            let is_blank = !is_code && lines[above].comment.is_empty();
-            let ends_statement = lines[above].code.trim_end().ends_with(['}', ';']);
-            if is_blank || ends_statement || code_lines > REACH {
-                break false;
-            }
-        };
-        if !explained {
-            found.push((i + 1, "unsafe without a SAFETY comment".to_owned()));
         }
     }
 }
