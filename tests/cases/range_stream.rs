@@ -7,43 +7,51 @@ use testkit::client::{Client, Status, create, pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::{Kind, Target};
 
-/// Returns each message of a streamed range, or the error, without cluster-specific fields.
-async fn streamed(client: &Client, request: &pb::RangeRequest) -> Vec<String> {
+/// Returns the messages of a streamed range, and the error that ended it, if any.
+async fn parts(
+    client: &Client,
+    request: &pb::RangeRequest,
+) -> (Vec<pb::RangeResponse>, Option<Status>) {
     let path = "/etcdserverpb.KV/RangeStream";
-    let parts = client.server_stream::<_, pb::RangeStreamResponse>(path, request);
-    let mut parts = parts.await.unwrap();
-    let mut told = Vec::new();
+    let stream = client.server_stream::<_, pb::RangeStreamResponse>(path, request);
+    let mut stream = stream.await.unwrap();
+    let mut parts = Vec::new();
     loop {
-        match parts.next_within(WAIT_TIMEOUT).await {
-            Ok(None) => return told,
-            Ok(Some(part)) => {
-                let part = part.range_response.unwrap();
-                let header = part.header.as_ref().map(|header| header.revision);
-                let has_term = part.header.is_some_and(|header| header.raft_term > 0);
-                let pair = |kv: &pb::KeyValue| {
-                    let key = String::from_utf8_lossy(&kv.key).into_owned();
-                    format!("{key}@{}:{}", kv.mod_revision, kv.value.len())
-                };
-                let kvs: Vec<String> = part.kvs.iter().map(pair).collect();
-                let (more, count) = (part.more, part.count);
-                told.push(format!(
-                    "{kvs:?} more {more} of {count} at {header:?} {has_term}"
-                ));
-            }
-            Err(Status { code, message }) => {
-                told.push(format!("{code} {message}"));
-                return told;
-            }
+        match stream.next_within(WAIT_TIMEOUT).await {
+            Ok(Some(part)) => parts.push(part.range_response.unwrap()),
+            end => return (parts, end.err()),
         }
     }
 }
 
-fn requests() -> Vec<pb::RangeRequest> {
-    let base = pb::RangeRequest {
+/// Describes the [`parts`], without cluster-specific fields.
+async fn streamed(client: &Client, request: &pb::RangeRequest) -> Vec<String> {
+    let describe = |part: &pb::RangeResponse| {
+        let header = part.header.as_ref().map(|header| header.revision);
+        let has_term = part.header.is_some_and(|header| header.raft_term > 0);
+        let pair = |kv: &pb::KeyValue| {
+            let key = String::from_utf8_lossy(&kv.key).into_owned();
+            format!("{key}@{}:{}", kv.mod_revision, kv.value.len())
+        };
+        let kvs: Vec<String> = part.kvs.iter().map(pair).collect();
+        let (more, count) = (part.more, part.count);
+        format!("{kvs:?} more {more} of {count} at {header:?} {has_term}")
+    };
+    let (parts, error) = parts(client, request).await;
+    let error = error.map(|it| it.to_string());
+    parts.iter().map(describe).chain(error).collect()
+}
+
+fn all_keys() -> pb::RangeRequest {
+    pb::RangeRequest {
         key: Bytes::from_static(b"k"),
         range_end: Bytes::from_static(b"l"),
         ..Default::default()
-    };
+    }
+}
+
+fn requests() -> Vec<pb::RangeRequest> {
+    let base = all_keys();
     let mut all = Vec::new();
     for sort_order in 0..=3 {
         for sort_target in 0..=5 {
@@ -166,6 +174,32 @@ fn streamed_ranges_match_etcd() {
             assert_eq!(stoa, etcd, "{request:?}");
         }
     }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn parts_add_up_to_the_unary_response() {
+    let target = Target::start(Kind::Stoa(3), &[]).unwrap();
+    run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        for n in 0..300 {
+            let put = client.put_pair(format!("k{n:03}"), vec![b'v'; n]);
+            put.await.unwrap();
+        }
+        for limit in [0, 1, 77, 300, 1000] {
+            let request = pb::RangeRequest {
+                limit,
+                ..all_keys()
+            };
+            let whole = client.range(&request).await.unwrap();
+            let (parts, error) = parts(&client, &request).await;
+            assert_eq!(error, None);
+            let kvs = Vec::from_iter(parts.iter().flat_map(|part| part.kvs.clone()));
+            assert!(kvs == whole.kvs, "limit {limit}: {} pairs", kvs.len());
+            let totals = |it: &pb::RangeResponse| (it.count, it.more, it.header.unwrap().revision);
+            assert_eq!(totals(parts.last().unwrap()), totals(&whole));
+        }
+    });
 }
 
 /// Watches the history of ten large values. Returns each response's event count and fragment flag.

@@ -204,50 +204,6 @@ fn expiry(kind: Kind) {
     });
 }
 
-/// etcd 3.7's RangeStream: the concatenated parts equal the unary response.
-#[test]
-#[ignore = "tests/run system"]
-fn stoa_range_stream() {
-    let target = Target::start(Kind::Stoa(3), &[]).unwrap();
-    run(async {
-        let client = Client::connect(target.addr()).await.unwrap();
-        for n in 0..300 {
-            client
-                .put_pair(format!("k{n:03}"), vec![b'v'; n])
-                .await
-                .unwrap();
-        }
-        for limit in [0, 1, 77, 300, 1000] {
-            let request = pb::RangeRequest {
-                key: Bytes::from_static(b"k"),
-                range_end: Bytes::from_static(b"l"),
-                limit,
-                ..Default::default()
-            };
-            let whole = client.range(&request).await.unwrap();
-            let path = "/etcdserverpb.KV/RangeStream";
-            let mut parts = client
-                .server_stream::<_, pb::RangeStreamResponse>(path, &request)
-                .await
-                .unwrap();
-            let mut kvs = Vec::new();
-            let mut last = None;
-            while let Some(part) = parts.next_within(LIMIT).await.unwrap() {
-                let part = part.range_response.unwrap();
-                kvs.extend(part.kvs.clone());
-                last = Some(part);
-            }
-            let last = last.expect("at least one part");
-            assert!(kvs == whole.kvs, "limit {limit}: {} pairs", kvs.len());
-            assert_eq!((last.count, last.more), (whole.count, whole.more));
-            assert_eq!(
-                last.header.unwrap().revision,
-                whole.header.unwrap().revision
-            );
-        }
-    });
-}
-
 macro_rules! cases {
     ($($name:ident),* $(,)?) => {
         mod etcd {$(
