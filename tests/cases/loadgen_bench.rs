@@ -2,7 +2,6 @@
 //! returns wrong data.
 #![allow(clippy::unwrap_used)]
 
-use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -12,6 +11,7 @@ use serde_json::Value;
 use testkit::client::{self, Client};
 use testkit::limit::Deadline;
 use testkit::node::loadgen;
+use testkit::proxy::{Direction, intercept};
 use testkit::target::{Kind, Target};
 
 use crate::loadgen_guard::{keys_at, status};
@@ -418,35 +418,19 @@ fn ctrl_c_reports_partial_results() {
 fn corrupting_proxy(behind: SocketAddr, from: &'static [u8], to: &'static [u8]) -> SocketAddr {
     use std::io::{Read, Write};
     assert_eq!(from.len(), to.len());
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let addr = listener.local_addr().unwrap();
-    std::thread::spawn(move || {
-        for client in listener.incoming().map_while(Result::ok) {
-            let server = std::net::TcpStream::connect(behind).unwrap();
-            let (mut reads, mut writes) =
-                (client.try_clone().unwrap(), server.try_clone().unwrap());
-            std::thread::spawn(move || std::io::copy(&mut reads, &mut writes));
-            let (mut server, mut client) = (server, client);
-            std::thread::spawn(move || {
-                let mut buffer = vec![0; 1 << 16];
-                let lies = Cell::new(0);
-                while let Ok(n @ 1..) = server.read(&mut buffer) {
-                    let mut at = 0;
-                    while at + from.len() <= n {
-                        if buffer[at..].starts_with(from) {
-                            buffer[at..at + from.len()].copy_from_slice(to);
-                            lies.set(lies.get() + 1);
-                        }
-                        at += 1;
-                    }
-                    if client.write_all(&buffer[..n]).is_err() {
-                        break;
-                    }
+    let proxy = intercept(behind, move |direction, mut source, mut sink| {
+        let mut buffer = vec![0; 1 << 16];
+        while let len @ 1.. = source.read(&mut buffer)? {
+            for at in 0..len {
+                if direction == Direction::Responses && buffer[at..len].starts_with(from) {
+                    buffer[at..at + to.len()].copy_from_slice(to);
                 }
-            });
+            }
+            sink.write_all(&buffer[..len])?;
         }
+        Ok(())
     });
-    addr
+    proxy.unwrap()
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Members connect wherever etcd's do: through proxies, over Unix sockets and on slow links.
 
 mod one_way;
-mod relay;
 mod versions;
 
 use std::path::Path;
@@ -12,6 +11,7 @@ use testkit::client::{pair, pb, put_op, range_op, run, txn};
 use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::page::samples;
 use testkit::process::{Process, free_port};
+use testkit::proxy::Proxy;
 use testkit::target::{Kind, Launch, Target};
 use tests::authority::TestCa;
 
@@ -19,7 +19,6 @@ use super::members::admit;
 use super::secured::{flags, secured, words};
 use super::unstarted::{assert_has, write};
 use super::{connect, put};
-use relay::Relay;
 
 const NGINX: &str = "/usr/sbin/nginx";
 const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
@@ -35,14 +34,21 @@ fn prepare(flags: &[&str], launch: &Launch, change: impl FnMut(&mut Target)) -> 
     targets
 }
 
+/// Starts a relay to the peer port of `target`, and has `target` advertise it.
+fn relay_before(target: &mut Target) -> Proxy {
+    let relay = Proxy::start(target.peer_addr(), Duration::ZERO).unwrap();
+    target.advertise(format!("http://{}", relay.addr()));
+    relay
+}
+
 /// Three running members, each behind a relay. The last relay is passed to `change` first.
 fn relayed(
     flags: &[&str],
-    change: impl FnOnce(&Relay, &mut [Target]),
-) -> (Vec<Target>, Vec<Relay>) {
+    change: impl FnOnce(&Proxy, &mut [Target]),
+) -> (Vec<Target>, Vec<Proxy>) {
     let mut relays = Vec::new();
     let mut targets = prepare(flags, &Launch::default(), |it| {
-        relays.push(Relay::before(it))
+        relays.push(relay_before(it))
     });
     change(&relays[2], &mut targets);
     Target::restart_all(&mut targets).unwrap();

@@ -1,9 +1,9 @@
 //! A relay between a command and a server, which breaks at the calls that a test chooses.
 
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
+use std::net::TcpStream;
 
+use testkit::proxy::{Direction, intercept};
 use testkit::target::Target;
 
 const PREFACE_BYTES: u64 = 24;
@@ -27,28 +27,10 @@ pub enum Fate {
 
 /// Returns an endpoint that leads to `server`, as far as `decide` lets it.
 pub fn relay(server: &Target, decide: impl Fn(Seen) -> Fate + Send + Sync + 'static) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, to) = (listener.local_addr().unwrap(), server.addr());
-    let decide = Arc::new(decide);
-    std::thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            let Ok(server) = TcpStream::connect(to) else {
-                continue;
-            };
-            let ends = Arc::new([client, server]);
-            for is_request in [true, false] {
-                let (ends, decide) = (ends.clone(), decide.clone());
-                std::thread::spawn(move || {
-                    let (from, to) = (usize::from(!is_request), usize::from(is_request));
-                    let _ = forward(&ends[from], &ends[to], is_request, &*decide);
-                    for end in ends.iter() {
-                        let _ = end.shutdown(Shutdown::Both);
-                    }
-                });
-            }
-        }
+    let relay = intercept(server.addr(), move |direction, from, to| {
+        forward(from, to, direction == Direction::Requests, &decide)
     });
-    address.to_string()
+    relay.unwrap().to_string()
 }
 
 fn forward(

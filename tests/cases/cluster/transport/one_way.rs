@@ -3,11 +3,11 @@
 use testkit::client::{pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::process::{Process, READY};
+use testkit::proxy::Mode;
 use testkit::target::{Kind, Target};
 use tests::authority::TestCa;
 
-use super::relay::{Mode, Relay};
-use super::relayed;
+use super::{relay_before, relayed};
 use crate::cluster::connect;
 use crate::cluster::members::{admit, change, id, of_one};
 use crate::cluster::mistakes::{copy_data, has_to_end};
@@ -44,7 +44,7 @@ fn outbound_only_member_serves_votes_and_leads() {
 fn new_member_serves_before_it_is_reachable() {
     let mut targets = of_one(&Kind::Stoa(2), 1);
     write(&targets[0], "first");
-    let relay = Relay::before(&mut targets[1]);
+    let relay = relay_before(&mut targets[1]);
     relay.set(Mode::Close);
     admit(&mut targets, 1);
     assert_has(&targets[1], "first");

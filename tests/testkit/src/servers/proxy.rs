@@ -1,14 +1,27 @@
-//! An in-process TCP proxy that adds latency and can break connections.
+//! In-process TCP proxies: one for slow, distant and broken links, and one whose caller forwards
+//! the bytes itself.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::sleep;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
 /// Read buffer size.
 const PIECE_BYTES: usize = 64 << 10;
+/// A slow link takes so little at once that it neither buffers much nor falls silent.
+const SLOW_PIECE_BYTES: usize = 4 << 10;
+
+/// What a proxy does with a new connection.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    #[default]
+    Pass,
+    Close,
+    /// Keeps it open without a word, and also those whose server goes away.
+    Silent,
+}
 
 /// On drop, closes all connections and stops accepting.
 #[derive(Debug)]
@@ -23,7 +36,14 @@ struct Shared {
     to: SocketAddr,
     /// One-way latency.
     delay: Duration,
-    open: Mutex<Vec<TcpStream>>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    mode: Mode,
+    bytes_per_second: Option<usize>,
+    open: Vec<TcpStream>,
 }
 
 /// A delivery time and the bytes to deliver.
@@ -37,10 +57,10 @@ impl Proxy {
         let shared = Arc::new(Shared {
             to,
             delay,
-            open: Mutex::default(),
+            state: Mutex::default(),
         });
         let (theirs, accepting) = (shared.clone(), listener.try_clone()?);
-        std::thread::spawn(move || {
+        spawn(move || {
             while let Ok((near, _)) = accepting.accept() {
                 // If the upstream is down, this closes the accepted connection.
                 let _ = theirs.connect(near);
@@ -58,10 +78,18 @@ impl Proxy {
         self.addr
     }
 
+    pub fn set(&self, mode: Mode) {
+        self.shared.state().mode = mode;
+    }
+
+    /// Limits each direction of each connection.
+    pub fn slow_to(&self, bytes_per_second: usize) {
+        self.shared.state().bytes_per_second = Some(bytes_per_second);
+    }
+
     /// Closes all connections, discarding data in flight.
     pub fn cut(&self) {
-        let mut open = self.shared.open();
-        for stream in open.drain(..) {
+        for stream in self.shared.state().open.drain(..) {
             let _ = stream.shutdown(Shutdown::Both);
         }
     }
@@ -76,49 +104,98 @@ impl Drop for Proxy {
 }
 
 impl Shared {
-    fn open(&self) -> std::sync::MutexGuard<'_, Vec<TcpStream>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn connect(&self, near: TcpStream) -> io::Result<()> {
-        let far = TcpStream::connect(self.to)?;
-        for stream in [&near, &far] {
-            stream.set_nodelay(true)?;
-            self.open().push(stream.try_clone()?);
+    fn connect(self: &Arc<Self>, near: TcpStream) -> io::Result<()> {
+        let mode = self.state().mode;
+        match mode {
+            Mode::Pass => {
+                let far = TcpStream::connect(self.to)?;
+                self.carry(near.try_clone()?, far.try_clone()?)?;
+                self.carry(far, near)?;
+            }
+            Mode::Close => {}
+            Mode::Silent => self.state().open.push(near),
         }
-        self.carry(near.try_clone()?, far.try_clone()?);
-        self.carry(far, near);
         Ok(())
     }
 
     /// Forwards one direction of a connection.
-    fn carry(&self, from: TcpStream, to: TcpStream) {
+    fn carry(self: &Arc<Self>, from: TcpStream, to: TcpStream) -> io::Result<()> {
+        to.set_nodelay(true)?;
+        self.state().open.push(to.try_clone()?);
         let (sender, receiver) = channel();
-        let delay = self.delay;
-        std::thread::spawn(move || receive(from, delay, &sender));
-        std::thread::spawn(move || send(to, &receiver));
+        let (receiving, sending) = (self.clone(), self.clone());
+        spawn(move || receiving.receive(from, &sender));
+        spawn(move || sending.send(to, &receiver));
+        Ok(())
+    }
+
+    fn receive(&self, mut from: TcpStream, to: &Sender<Piece>) {
+        let mut bytes = vec![0; PIECE_BYTES];
+        let mut most = PIECE_BYTES;
+        'open: while let Ok(len @ 1..) = from.read(&mut bytes[..most]) {
+            let rate = self.state().bytes_per_second;
+            most = rate.map_or(PIECE_BYTES, |_| SLOW_PIECE_BYTES);
+            for piece in bytes[..len].chunks(most) {
+                if let Some(rate) = rate {
+                    sleep(Duration::from_secs_f64(piece.len() as f64 / rate as f64));
+                }
+                let due = Instant::now() + self.delay;
+                if to.send((due, piece.to_vec())).is_err() {
+                    break 'open;
+                }
+            }
+        }
+        let _ = from.shutdown(Shutdown::Read);
+    }
+
+    fn send(&self, mut to: TcpStream, from: &Receiver<Piece>) {
+        for (due, bytes) in from {
+            sleep(due.saturating_duration_since(Instant::now()));
+            if to.write_all(&bytes).is_err() {
+                break;
+            }
+        }
+        if self.state().mode != Mode::Silent {
+            let _ = to.shutdown(Shutdown::Both);
+        }
     }
 }
 
-fn receive(mut from: TcpStream, delay: Duration, to: &Sender<Piece>) {
-    let mut bytes = vec![0; PIECE_BYTES];
-    while let Ok(len @ 1..) = from.read(&mut bytes) {
-        if to
-            .send((Instant::now() + delay, bytes[..len].to_vec()))
-            .is_err()
-        {
-            break;
-        }
-    }
-    let _ = from.shutdown(Shutdown::Read);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    Requests,
+    Responses,
 }
 
-fn send(mut to: TcpStream, from: &Receiver<Piece>) {
-    for (due, bytes) in from {
-        sleep(due.saturating_duration_since(Instant::now()));
-        if to.write_all(&bytes).is_err() {
-            break;
+/// Returns an address that leads to `server` until the process ends. `forward` copies one direction
+/// of a connection from its first stream to its second. When it returns, both are closed.
+pub fn intercept(
+    server: SocketAddr,
+    forward: impl Fn(Direction, &TcpStream, &TcpStream) -> io::Result<()> + Send + Sync + 'static,
+) -> io::Result<SocketAddr> {
+    let listener = TcpListener::bind(("127.0.0.1", 0))?;
+    let (addr, forward) = (listener.local_addr()?, Arc::new(forward));
+    spawn(move || {
+        for near in listener.incoming().flatten() {
+            let Ok(far) = TcpStream::connect(server) else {
+                continue;
+            };
+            let ends = Arc::new([near, far]);
+            for (direction, from, to) in [(Direction::Requests, 0, 1), (Direction::Responses, 1, 0)]
+            {
+                let (ends, forward) = (ends.clone(), forward.clone());
+                spawn(move || {
+                    let _ = forward(direction, &ends[from], &ends[to]);
+                    for end in ends.iter() {
+                        let _ = end.shutdown(Shutdown::Both);
+                    }
+                });
+            }
         }
-    }
-    let _ = to.shutdown(Shutdown::Both);
+    });
+    Ok(addr)
 }
