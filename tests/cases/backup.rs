@@ -5,12 +5,13 @@ use std::process::Command;
 
 use testkit::client::{delete_op, pair, pb, put_op, run, txn};
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::authority::{TestCa, TlsServer};
 use tests::damage::open_to_others;
 use tests::snapshots::said;
 use tests::users::{connect, log_in, secure, with_token};
 
-use self::tool::{Backup, State, put, refused, server, state, stoa, until};
+use self::tool::{Backup, State, put, refused, server, state, stoa};
 
 mod clock;
 mod faults;
@@ -87,7 +88,7 @@ fn every_revision_has_its_hash(source: &Target) {
     let flags = format!("--revision {} --compact-revision 0", uncompacted.revision);
     assert_eq!(state(&backup.restored(&flags)), uncompacted);
     backup.start(&["--interval", "1s"]);
-    until(|| backup.files("db").len() > 1);
+    wait::until(|| backup.files("db").len() > 1);
     assert_eq!(backup.windows(), [(1, 2, 11)]);
     let report = said(backup.command("verify")).unwrap();
     assert!(report.contains(&state(source).hash.to_string()), "{report}");
@@ -178,7 +179,7 @@ fn later_leases_and_users_are_restored_over_tls() {
         refused(command, 10, why);
     }
     backup.start(&[&trust, "--user=root:root"]);
-    until(|| backup.files("db").len() > before);
+    wait::until(|| backup.files("db").len() > before);
     run(async {
         let (client, lease) = (root(&target).await, 7);
         let grant = pb::LeaseGrantRequest {
@@ -242,7 +243,7 @@ fn catches_up_on_a_backlog(source: &Target, mebibytes: u8) -> Backup {
         }
     });
     backup.spawn(&[]);
-    until(|| {
+    wait::until(|| {
         backup.metric("archived_revision") == last as f64 || backup.metric("failures_total") > 0.0
     });
     assert_eq!(backup.metric("failures_total"), 0.0);

@@ -3,6 +3,7 @@
 
 use testkit::client::{Client, pb, run};
 use testkit::target::{Kind, Target};
+use testkit::wait;
 
 /// Restore tools use the Raft index to bump the revision past any that clients have seen.
 #[test]
@@ -56,15 +57,8 @@ fn peer_connection_log_matches_etcd() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
         targets[0].stop().unwrap();
         targets[0].restart().unwrap();
-        let begun = std::time::Instant::now();
         let words = "established TCP streaming connection with remote peer";
-        while !targets[0].process().log_text().contains(words) {
-            assert!(
-                begun.elapsed() < testkit::limit::WAIT_TIMEOUT,
-                "never {words}"
-            );
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
+        wait::until(|| targets[0].process().log_text().contains(words));
     }
 }
 

@@ -4,7 +4,6 @@
 mod changes;
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use proto::v3lockpb as lo;
@@ -12,18 +11,14 @@ use testkit::client::{Client, Status, create, pair, pb, progress, put_op, range_
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::page::samples;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 
 /// Polls a metric until `holds` is true. Cores publish their counters within half a second.
 fn wait_for(addr: SocketAddr, name: &str, holds: impl Fn(f64) -> bool) -> f64 {
-    let began = Instant::now();
-    loop {
+    wait::until(|| {
         let value = samples(addr)[name];
-        if holds(value) {
-            return value;
-        }
-        assert!(began.elapsed() < WAIT_TIMEOUT, "{name} stays at {value}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        wait::check(holds(value), format!("{name} stays at {value}")).map(|()| value)
+    })
 }
 
 async fn fill(client: &Client, keys: usize) {

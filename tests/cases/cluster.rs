@@ -11,6 +11,7 @@ use testkit::client::{Client, Status, create, pair, pb, put_op, run, txn};
 use testkit::env::number;
 use testkit::limit::Deadline;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::clients::{Clients, check};
 use tests::history::all_keys;
 
@@ -297,11 +298,7 @@ fn wiped_member_rejoins_only_with_state_existing() {
             let told: pb::MemberListResponse = ask(&client, "Cluster/MemberList", &list).await;
             told.members.iter().all(|it| it.client_urls.len() == 1)
         };
-        let deadline = Deadline::start();
-        while !is_known().await {
-            deadline.check();
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        wait::until_async(async || is_known().await).await;
         targets[lost].kill();
         std::fs::remove_dir_all(targets[lost].data_dir()).unwrap();
         let (status, output) = targets[lost].refused().unwrap();

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use testkit::client::{Client, Status, create, pb, run};
-use testkit::limit::Deadline;
 use testkit::random::Random;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::damage::{files, flip_bit, written_end};
 use tests::history::all_keys;
 
@@ -139,11 +139,7 @@ fn scrubber_replaces_a_damaged_index() {
     target.restart().unwrap();
     let file = found(&target, |name| name.ends_with(".index")).remove(0);
     flip_bit(&file, 100, 1000, &mut Random(3)).unwrap();
-    let deadline = Deadline::start();
-    while file.exists() {
-        deadline.check();
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait::until(|| !file.exists());
     target.restart().unwrap();
     let all = run(async {
         Client::connect(target.addr())

@@ -3,13 +3,14 @@
 #![allow(clippy::unwrap_used)]
 
 use std::fmt::Debug;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use proto::v3electionpb as el;
 use proto::v3lockpb as lo;
 use testkit::client::{Client, Receiver, Status, pb, run};
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tokio::task::JoinHandle;
 
 use crate::recorded::{assert_recorded, on_stoa_and_etcd};
@@ -119,10 +120,7 @@ async fn revoke(client: &Client, id: i64) {
 
 /// Polls until the key's existence equals `there`.
 async fn until(client: &Client, key: &str, there: bool) {
-    let began = Instant::now();
-    while (client.get(key, "").await.unwrap().count == 1) != there {
-        assert!(began.elapsed() < LIMIT, "{key} there: never {there}");
-    }
+    wait::until_async(async || (client.get(key, "").await.unwrap().count == 1) == there).await;
 }
 
 async fn told(observed: &mut Receiver<el::LeaderResponse>) -> el::LeaderResponse {

@@ -14,6 +14,7 @@ use testkit::limit::WAIT_TIMEOUT;
 use testkit::page::page;
 use testkit::target::{Kind, Launch, Target};
 use testkit::volume::Volume;
+use testkit::wait;
 
 /// Value size, close to the usual request limit.
 const VALUE_BYTES: usize = 1 << 20;
@@ -64,14 +65,10 @@ async fn fill(client: &Client) -> usize {
 
 /// Polls an HTTP endpoint until `wanted` holds; the server checks the disk only periodically.
 fn wait_for_page(target: &Target, path: &str, wanted: impl Fn(u16, &str) -> bool) {
-    let begun = Instant::now();
-    loop {
+    wait::until(|| {
         let (status, body) = page(target.addr(), path).unwrap();
-        if wanted(status, &body) {
-            return;
-        }
-        assert!(begun.elapsed() < WAIT_TIMEOUT, "{path}: {status} {body}");
-    }
+        wait::check(wanted(status, &body), format!("{path}: {status} {body}"))
+    });
 }
 
 /// Status, metrics, alarms and health all show that the disk is full.

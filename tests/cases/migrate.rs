@@ -19,6 +19,7 @@ use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::peer;
 use testkit::process::Process;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::migration::{Migration, wait_following};
 use tests::snapshots::{command, said};
 
@@ -83,14 +84,6 @@ fn ctl(server: &Target, words: &str) -> std::io::Result<String> {
 
 fn with<T>(server: &Target, work: impl AsyncFnOnce(Client) -> T) -> T {
     client::run(async { work(Client::connect(server.addr()).await.unwrap()).await })
-}
-
-fn eventually(holds: impl Fn() -> bool) {
-    let deadline = Deadline::start();
-    while !holds() {
-        deadline.check();
-        std::thread::sleep(Duration::from_millis(100));
-    }
 }
 
 #[track_caller]
@@ -205,7 +198,7 @@ fn keys_history_and_leases_carry_over_from_every_release() {
         let mut start = it.start().unwrap();
         // etcd compacts what the snapshot lacks before the standby runs.
         let compacted = change(&it.etcd[0], 20);
-        eventually(|| ctl(&it.etcd[0], "put more 1").is_ok() && kept_until(&start) > compacted);
+        wait::until(|| ctl(&it.etcd[0], "put more 1").is_ok() && kept_until(&start) > compacted);
         ctl(&it.etcd[0], &format!("compact {compacted}")).unwrap();
         it.restore(&SHARDS).unwrap();
         wait_following(&mut start).unwrap();
@@ -306,7 +299,7 @@ fn a_standby_only_reads_and_its_leases_wait_for_the_cut() {
             .unwrap()
             .contains("remaining(9000s)")
     };
-    eventually(|| is_full(&it.stoa[0]));
+    wait::until(|| is_full(&it.stoa[0]));
     ctl(&it.stoa[0], "alarm disarm").unwrap();
     // From a checkpoint.
     ctl(&it.stoa[0], "defrag").unwrap();
@@ -331,13 +324,13 @@ fn a_standby_only_reads_and_its_leases_wait_for_the_cut() {
         .unwrap()
     };
     assert!(page("/stoa/").contains("is a standby"));
-    eventually(|| page("/metrics").contains("\nstoa_standby 1\n"));
+    wait::until(|| page("/metrics").contains("\nstoa_standby 1\n"));
     ctl(stoa, "endpoint health").unwrap();
     assert_eq!(ctl(stoa, "alarm list").unwrap(), "");
     ctl(&it.etcd[0], "put later seen").unwrap();
-    eventually(|| ctl(stoa, "get later").unwrap().contains("seen"));
+    wait::until(|| ctl(stoa, "get later").unwrap().contains("seen"));
     ctl(&it.etcd[0], "compact 4").unwrap();
-    eventually(|| ctl(stoa, "get later --rev 3").is_err());
+    wait::until(|| ctl(stoa, "get later --rev 3").is_err());
     assert!(is_full(stoa));
     it.run(&CUT).unwrap();
     assert!(!is_full(stoa));

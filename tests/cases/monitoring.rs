@@ -8,24 +8,10 @@ mod slow_requests;
 mod status_page;
 
 use std::process::Command;
-use std::time::Duration;
 
 use testkit::client::{Client, pb, run};
-use testkit::limit::Deadline;
 use testkit::target::Target;
-
-/// Polls until `look` finds something.
-#[track_caller]
-fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Deadline::start();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        deadline.check();
-        std::thread::sleep(Duration::from_millis(200));
-    }
-}
+use testkit::wait::until;
 
 fn on<T>(target: &Target, calls: impl AsyncFnOnce(Client) -> T) -> T {
     run(async { calls(Client::connect(target.addr()).await.unwrap()).await })

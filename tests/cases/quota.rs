@@ -2,13 +2,11 @@
 //! Every member logs the alarms.
 #![allow(clippy::unwrap_used)]
 
-use std::time::{Duration, Instant};
-
 use serde_json::Value;
 use testkit::client::{Client, pb, run};
-use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::{Kind, Launch, Target};
 use testkit::volume::Volume;
+use testkit::wait;
 use tests::damage::files;
 
 const QUOTA_BYTES: i64 = 4 << 20;
@@ -29,18 +27,15 @@ fn start(shards: u16) -> (Target, Volume) {
 }
 
 async fn wait_until_files_fit(target: &Target) {
-    let begun = Instant::now();
-    loop {
+    wait::until_async(async || {
         let pages = files(&target.data_dir(), |name| name.ends_with(".pages")).unwrap();
         let sizes = pages.iter().filter_map(|file| file.metadata().ok());
         let on_disk = sizes.map(|about| about.len() as i64).sum::<i64>();
         let reported = target.status().await.unwrap().db_size;
-        if on_disk.max(reported) < QUOTA_BYTES {
-            return;
-        }
-        assert!(begun.elapsed() < WAIT_TIMEOUT, "{on_disk} and {reported}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        let fits = on_disk.max(reported) < QUOTA_BYTES;
+        wait::check(fits, format!("{on_disk} and {reported}"))
+    })
+    .await;
 }
 
 #[test]
@@ -119,16 +114,12 @@ fn quota_is_independent_of_shards_and_restarts() {
 
 /// Waits until `target` has logged `message` `count` times, and returns the last such line.
 async fn logged(target: &Target, message: &str, count: usize) -> Value {
-    let begun = Instant::now();
-    loop {
+    wait::until_async(async || {
         let log = target.process().log_text();
         let mut lines = log.lines().filter(|line| line.contains(message));
-        if let Some(Ok(line)) = lines.nth(count - 1).map(serde_json::from_str) {
-            return line;
-        }
-        assert!(begun.elapsed() < WAIT_TIMEOUT, "no {message} in {log}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        serde_json::from_str::<Value>(lines.nth(count - 1)?).ok()
+    })
+    .await
 }
 
 #[test]

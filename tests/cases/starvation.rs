@@ -10,10 +10,10 @@ use proto::{v3electionpb as election, v3lockpb as lock};
 use testkit::client::{
     Client, Receiver, Sender, Windows, create, frame, pair, pb, put_op, range_op, run, txn,
 };
-use testkit::limit::Deadline;
 use testkit::page::samples;
 use testkit::raw::{END_STREAM, Raw, kind, setting};
 use testkit::target::{Kind, Target};
+use testkit::wait;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const RANGE_STREAM: &str = "/etcdserverpb.KV/RangeStream";
@@ -83,11 +83,10 @@ async fn cuts(watch: &mut Watch, events: usize) -> Vec<usize> {
 
 /// Waits until the server has queued `mb` of responses since its start.
 async fn has_queued(addr: SocketAddr, mb: usize) {
-    let deadline = Deadline::start();
-    while samples(addr)["etcd_network_client_grpc_sent_bytes_total"] < (mb * MB) as f64 {
-        deadline.check();
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    wait::until_async(async || {
+        samples(addr)["etcd_network_client_grpc_sent_bytes_total"] >= (mb * MB) as f64
+    })
+    .await;
 }
 
 /// Makes every kind of call whose response is small.

@@ -16,13 +16,13 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
 
 use loadgen::client::{Channel, Options};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose};
 use testkit::client::run;
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::authority::{TestCa, TlsServer};
 use tests::history::all_keys;
 use tests::snapshots::{LEVEL, command, text, tools};
@@ -191,10 +191,7 @@ fn reloaded_ca_and_crl_apply_to_new_connections() {
     let server = TlsServer::start(&Kind::Stoa(2), &first, flags);
     run(put(&server));
     let until = |authority: &TestCa, is_let_in: bool| {
-        let begun = Instant::now();
-        while gets(&etcdctl, &server, authority, Some("client")) != is_let_in {
-            assert!(begun.elapsed() < WAIT_TIMEOUT, "never {is_let_in}");
-        }
+        wait::until(|| gets(&etcdctl, &server, authority, Some("client")) == is_let_in);
     };
     until(&first, true);
     first.make("old", 3, &[]);

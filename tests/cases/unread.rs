@@ -3,13 +3,13 @@
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use testkit::client::{Client, frame, pair, pb, put_op, range_op, run, txn};
-use testkit::limit::WAIT_TIMEOUT;
 use testkit::raw::{ACK, END_STREAM, Raw, kind, setting};
 use testkit::target::{Kind, Target};
+use testkit::wait;
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
@@ -66,11 +66,10 @@ async fn others_are_served(addr: SocketAddr, mb: usize) {
 
 /// Waits until the server has shrunk to `mb`.
 fn shrinks_to(target: &Target, mb: u64) {
-    let end = Instant::now() + WAIT_TIMEOUT;
-    while rss_mb(target) > mb {
-        assert!(Instant::now() < end, "{} MB are kept", rss_mb(target));
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    wait::until(|| {
+        let kept = rss_mb(target);
+        wait::check(kept <= mb, format!("{kept} MB are kept"))
+    });
 }
 
 fn server() -> Target {

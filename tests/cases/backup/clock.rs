@@ -5,7 +5,9 @@ use std::process::Command;
 
 use tests::snapshots::said;
 
-use super::tool::{Backup, assert_warns, put, server, state, summary, unix_time, until};
+use testkit::wait;
+
+use super::tool::{Backup, assert_warns, put, server, state, summary, unix_time};
 
 #[test]
 fn moments_are_read_unless_they_are_ambiguous() {
@@ -73,10 +75,10 @@ fn moments_are_read_unless_they_are_ambiguous() {
 
 /// Waits until the backup has `revision` and has looked twice more. Returns the first look's time.
 fn seen(backup: &Backup, revision: i64) -> f64 {
-    until(|| backup.metric("archived_revision") == revision as f64);
+    wait::until(|| backup.metric("archived_revision") == revision as f64);
     let next_look = |_| {
         let last = backup.metric("archived_timestamp_seconds");
-        until(|| backup.metric("archived_timestamp_seconds") != last);
+        wait::until(|| backup.metric("archived_timestamp_seconds") != last);
         backup.metric("archived_timestamp_seconds")
     };
     [0, 1].map(next_look)[0]
@@ -108,11 +110,11 @@ fn moment_is_right_or_refused_after_the_clock_is_set() {
     assert_warns(&backup, &flags, "clock has been set by +7");
 
     // Now the clock shows that moment once more.
-    until(|| {
+    wait::until(|| {
         backup.set_clock(time - 2.0 - unix_time());
         backup.metric("archived_timestamp_seconds") < time
     });
-    until(|| backup.metric("archived_timestamp_seconds") > time);
+    wait::until(|| backup.metric("archived_timestamp_seconds") > time);
     backup.refuses(&flags, 10, "--revision 3, or --timeline 1 --revision 4");
     said(backup.command("verify")).unwrap();
 }
@@ -127,12 +129,12 @@ fn wrong_clock_neither_hastens_nor_prevents_expiry() {
         backup.kill();
         backup.set_clock(years as f64 * 365.0 * 86400.0);
         backup.spawn(&[]);
-        until(|| backup.process().log_text().contains("saved a snapshot"));
+        wait::until(|| backup.process().log_text().contains("saved a snapshot"));
         assert_eq!(backup.files("db").len(), 1 + years);
     }
     let from_the_future = backup.files("db").pop().unwrap();
     backup.set_clock(0.0);
     backup.spawn(&["--interval=1s", "--retention=1s"]);
-    until(|| !from_the_future.exists());
+    wait::until(|| !from_the_future.exists());
     assert_eq!(state(&backup.restored("")), state(&source));
 }

@@ -9,12 +9,13 @@ use testkit::client::run;
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::{Kind, Target};
 use testkit::volume::{LoopDisk, Volume};
+use testkit::wait;
 use tests::damage::files;
 use tests::snapshots::said;
 use tests::users::connect;
 
 use super::compact;
-use super::tool::{Backup, assert_warns, put, refused, server, state, until};
+use super::tool::{Backup, assert_warns, put, refused, server, state};
 
 fn edit(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     let mut bytes = fs::read(path).unwrap();
@@ -101,7 +102,7 @@ fn replaced_cluster_gets_a_timeline_of_its_own() {
     put(&source, "key", "new");
     let new = put(&source, "same", "");
     backup.process().signal(libc::SIGCONT).unwrap();
-    until(|| backup.metric("timeline") == 2.0);
+    wait::until(|| backup.metric("timeline") == 2.0);
     backup.refuses("--revision 3", 10, "choose one with --timeline");
     assert_eq!(state(&backup.restored("--revision 3 --timeline 1")), old);
     assert_eq!(state(&backup.restored("")), new);
@@ -172,7 +173,7 @@ fn damage_is_reported_and_never_restored() {
     let second = put(&source, "key", "second");
     backup.catch_up();
     backup.start(&["--interval=1s"]);
-    until(|| backup.files("db").len() > 1);
+    wait::until(|| backup.files("db").len() > 1);
     backup.kill();
     let (snapshots, changes) = (backup.files("db"), backup.files("changes"));
 
@@ -214,7 +215,7 @@ fn retention_spares_foreign_files_and_the_last_good_snapshot() {
     foreign.iter().for_each(|it| fs::write(it, "").unwrap());
     let last = put(&source, "key", "value");
     backup.start(&["--interval=1s"]);
-    until(|| backup.files("db").len() > 1);
+    wait::until(|| backup.files("db").len() > 1);
     // Lets the snapshots outlive the retention.
     backup.start(&[]);
     backup.catch_up();
@@ -227,8 +228,8 @@ fn retention_spares_foreign_files_and_the_last_good_snapshot() {
 
     let saved = backup.metric("last_success_timestamp_seconds");
     backup.start(&["--retention=1s", "--interval=1s"]);
-    until(|| backup.metric("window_start_timestamp_seconds") > saved);
-    until(|| !changes.exists());
+    wait::until(|| backup.metric("window_start_timestamp_seconds") > saved);
+    wait::until(|| !changes.exists());
     assert!(!oldest.exists() && foreign.iter().all(|it| it.exists()));
     said(backup.command("verify")).unwrap();
     assert_eq!(backup.state_at(last.revision), last);
@@ -243,7 +244,7 @@ fn full_disk_delays_the_backup_without_a_gap() {
     backup.start(&[]);
     let filler = volume.fill(0).unwrap();
     let last = put(&source, "key", &"v".repeat(500_000));
-    until(|| backup.metric("failures_total") >= 2.0);
+    wait::until(|| backup.metric("failures_total") >= 2.0);
     assert!(backup.process().log_text().contains("no space left"));
     assert_eq!(backup.metric("archived_revision"), 1.0);
     fs::remove_file(filler).unwrap();
@@ -253,12 +254,12 @@ fn full_disk_delays_the_backup_without_a_gap() {
     let saved = backup.metric("last_success_timestamp_seconds");
     let filler = volume.fill(400_000).unwrap();
     backup.start(&["--interval=1s", "--retention=1s"]);
-    until(|| backup.metric("failures_total") >= 1.0);
+    wait::until(|| backup.metric("failures_total") >= 1.0);
     assert_eq!(backup.metric("last_success_timestamp_seconds"), saved);
     assert_eq!(backup.windows(), [(1, 1, 2)]);
     assert_eq!(state(&backup.restored("")), last);
     fs::remove_file(filler).unwrap();
-    until(|| backup.metric("last_success_timestamp_seconds") > saved);
+    wait::until(|| backup.metric("last_success_timestamp_seconds") > saved);
 }
 
 #[test]
@@ -269,7 +270,7 @@ fn new_leader_does_not_interrupt_the_backup() {
     for _ in 0..3 {
         run(Target::move_leader(&members)).unwrap();
         let last = put(&members[0], "key", "value").revision;
-        until(|| backup.metric("archived_revision") == last as f64);
+        wait::until(|| backup.metric("archived_revision") == last as f64);
     }
     assert_eq!(
         backup.metric("failures_total"),
@@ -320,14 +321,14 @@ fn emptied_or_deleted_file_is_replaced_at_once() {
             .contains("cut short at 0 bytes")
     );
     backup.process().signal(libc::SIGCONT).unwrap();
-    until(|| !backup.windows().is_empty());
+    wait::until(|| !backup.windows().is_empty());
     assert_eq!(state(&backup.restored("")), last);
 
     backup
         .files("db")
         .iter()
         .for_each(|it| fs::remove_file(it).unwrap());
-    until(|| !backup.files("db").is_empty());
+    wait::until(|| !backup.files("db").is_empty());
     let last = put(&source, "key", "later");
     backup.catch_up();
     fs::write(backup.files("changes").pop().unwrap(), "").unwrap();
@@ -341,7 +342,7 @@ fn running_backup_finds_its_own_damage_and_saves_a_snapshot() {
     let source = server();
     let last = put(&source, "key", "precious");
     let mut backup = Backup::of(&[&source], &["--verify-interval=1s"]);
-    until(|| backup.metric("last_verification_timestamp_seconds") > 0.0);
+    wait::until(|| backup.metric("last_verification_timestamp_seconds") > 0.0);
     assert_eq!(backup.metric("verification_faults"), 0.0);
     // In place, so that the size never tells.
     let path = backup.files("db").remove(0);
@@ -352,11 +353,11 @@ fn running_backup_finds_its_own_damage_and_saves_a_snapshot() {
         .unwrap()
         .write_all_at(b"P", at)
         .unwrap();
-    until(|| backup.metric("verification_faults") == 1.0 && backup.files("db").len() > 1);
+    wait::until(|| backup.metric("verification_faults") == 1.0 && backup.files("db").len() > 1);
     assert!(backup.process().log_text().contains("SHA-256 mismatch"));
     assert_eq!(state(&backup.restored("")), last);
     fs::remove_file(path).unwrap();
-    until(|| backup.metric("verification_faults") == 0.0);
+    wait::until(|| backup.metric("verification_faults") == 0.0);
 }
 
 #[test]

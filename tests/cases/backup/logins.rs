@@ -5,10 +5,11 @@ use std::process::Command;
 
 use testkit::client::run;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::snapshots::said;
 use tests::users::{connect, secure};
 
-use super::tool::{Backup, refused, stoa, unix_time, until};
+use super::tool::{Backup, refused, stoa, unix_time};
 
 fn secured(kind: Kind, flags: &[&str]) -> Target {
     let target = Target::start(kind, &[&["--bcrypt-cost=4"], flags].concat()).unwrap();
@@ -101,7 +102,7 @@ fn expired_token_does_not_interrupt_the_backup() {
         .map(|it| Backup::of(&[it], &["--user=root:root"]));
     let expired = unix_time() + 11.0;
     for backup in backups {
-        until(|| backup.metric("archived_timestamp_seconds") > expired);
+        wait::until(|| backup.metric("archived_timestamp_seconds") > expired);
         assert_eq!(backup.metric("failures_total"), 0.0);
     }
 }

@@ -4,13 +4,14 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
 use testkit::client::{pb, run};
-use testkit::limit::{Deadline, WAIT_TIMEOUT};
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::process::Process;
 use testkit::target::{Kind, Target, disk_dir};
+use testkit::wait;
 use testkit::{node, page};
 use tests::snapshots::{restore_command, said, text};
 use tests::users::connect;
@@ -35,15 +36,6 @@ pub fn refused(mut command: Command, code: i32, why: &str) {
     );
 }
 
-#[track_caller]
-pub fn until(mut holds: impl FnMut() -> bool) {
-    let deadline = Deadline::start();
-    while !holds() {
-        deadline.check();
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 pub fn unix_time() -> f64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -62,7 +54,7 @@ pub struct State {
 pub fn state(target: &Target) -> State {
     let mut all = None;
     // Fails during an election.
-    until(|| {
+    wait::until(|| {
         all = run(async { connect(target).await.get("\0", "\0").await }).ok();
         all.is_some()
     });
@@ -82,7 +74,7 @@ pub fn state(target: &Target) -> State {
 }
 
 pub fn put(target: &Target, key: &str, value: &str) -> State {
-    until(|| run(async { connect(target).await.put_pair(key, value).await }).is_ok());
+    wait::until(|| run(async { connect(target).await.put_pair(key, value).await }).is_ok());
     state(target)
 }
 
@@ -178,7 +170,7 @@ impl Backup {
         let mut seen = unix_time();
         // The first look at the cluster may have begun earlier.
         for _ in 0..2 {
-            until(|| self.metric("archived_timestamp_seconds") > seen);
+            wait::until(|| self.metric("archived_timestamp_seconds") > seen);
             seen = self.metric("archived_timestamp_seconds");
         }
     }

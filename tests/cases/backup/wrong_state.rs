@@ -5,12 +5,13 @@ use std::fs;
 
 use testkit::client::{pb, run};
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::damage::{files, forge};
 use tests::snapshots::said;
 use tests::users::{connect, log_in, secure, with_token};
 
 use super::compact;
-use super::tool::{Backup, assert_warns, put, refused, server, state, stoa, summary, until};
+use super::tool::{Backup, assert_warns, put, refused, server, state, stoa, summary};
 
 const VALUE: &str = "the value that was put";
 
@@ -47,7 +48,7 @@ fn raise_alarm(member: &Target) {
         member_id: run(member.status()).unwrap().header.unwrap().member_id,
         alarm: pb::AlarmType::Corrupt.into(),
     };
-    until(|| run(async { connect(member).await.alarm(&request).await }).is_ok());
+    wait::until(|| run(async { connect(member).await.alarm(&request).await }).is_ok());
 }
 
 #[test]
@@ -59,7 +60,7 @@ fn member_that_differs_is_not_copied() {
     assert_eq!(value(&backup.restored("")), VALUE);
     // Nor when the backup goes on, or takes its next snapshot.
     backup.start(&["--interval=1s"]);
-    until(|| backup.files("db").len() > 1);
+    wait::until(|| backup.files("db").len() > 1);
     backup.kill();
     assert_eq!(backup.windows().len(), 1);
     assert_eq!(value(&backup.restored("")), VALUE);
@@ -80,7 +81,7 @@ fn wrong_changes_are_noticed_at_an_alarm_or_the_next_snapshot() {
             true => raise_alarm(&members[0]),
             false => backup.spawn(&["--interval=1s"]),
         }
-        until(|| backup.files("db").len() > 1);
+        wait::until(|| backup.files("db").len() > 1);
         backup.kill();
         assert_eq!(value(&backup.restored("")), VALUE);
         assert_warns(&backup, "--timeline 1", "may hold wrong data");
@@ -109,7 +110,7 @@ fn alarmed_member_is_copied_only_with_a_warning() {
         (is_right, said.contains("warning: "))
     };
     assert_eq!([save(3), save(1)], [(true, false), (false, true)]);
-    until(|| said(backup.command("verify")).is_err());
+    wait::until(|| said(backup.command("verify")).is_err());
     assert_warns(&backup, "", "may hold wrong data");
 }
 
@@ -120,7 +121,7 @@ fn sound_members_clear_the_suspicion() {
     put(&members[0], "key", VALUE);
     let mut backup = Backup::of(&Vec::from_iter(&members), &[]);
     raise_alarm(&members[0]);
-    until(|| backup.process().log_text().contains("CORRUPT alarm"));
+    wait::until(|| backup.process().log_text().contains("CORRUPT alarm"));
     backup.catch_up();
     said(backup.command("verify")).unwrap();
     assert!(!summary(&backup, "").contains("warning"));
@@ -177,7 +178,7 @@ fn backup_that_authentication_locks_out_restores_with_a_warning() {
     let source = Target::start(Kind::Stoa(2), &["--bcrypt-cost=4"]).unwrap();
     let mut backup = Backup::of(&[&source], &[]);
     run(async { secure(&connect(&source).await).await });
-    until(|| backup.process().log_text().contains("with the root role"));
+    wait::until(|| backup.process().log_text().contains("with the root role"));
     backup.kill();
     assert_warns(&backup, "", "authentication ");
     let said = summary(&backup, "");
@@ -194,7 +195,7 @@ fn wipe(source: &mut Target) {
 fn outlive_retention(backup: &mut Backup) {
     backup.start(&["--retention=1s", "--interval=1s"]);
     let saved = backup.metric("last_success_timestamp_seconds");
-    until(|| backup.metric("window_start_timestamp_seconds") > saved);
+    wait::until(|| backup.metric("window_start_timestamp_seconds") > saved);
     backup.kill();
 }
 
@@ -207,7 +208,7 @@ fn emptied_cluster_is_not_the_latest_state() {
     backup.catch_up();
     wipe(&mut source);
     source.restart().unwrap();
-    until(|| backup.metric("timeline") == 2.0);
+    wait::until(|| backup.metric("timeline") == 2.0);
     backup.refuses("", 10, "give --timeline 1");
     assert_eq!(state(&backup.restored("--timeline 2")), state(&source));
 

@@ -14,6 +14,7 @@ use testkit::page::samples;
 use testkit::process::Process;
 use testkit::random::Random;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::damage::{files, flip_bit, written_end};
 use tests::history::{History, all_keys};
 
@@ -80,11 +81,7 @@ pub(super) async fn caught_up(target: &Target, all: &Acknowledged) {
         let client = Client::connect(target.addr()).await.ok()?;
         client.range(&count).await.ok().map(|told| told.count)
     };
-    let deadline = Deadline::start();
-    while counted(target).await != Some(whole) {
-        deadline.check();
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    wait::until_async(async || counted(target).await == Some(whole)).await;
 }
 
 /// Checks that the member has all data and can form a quorum with one other member.
@@ -113,10 +110,10 @@ fn report_one_copy(targets: &[Target], direction: &str) {
         let of = |target: &Target| samples(target.addr()).remove(&name);
         targets.iter().filter_map(of).sum()
     };
-    let begun = Instant::now();
-    while sum("success") == 0.0 || sum("inflights_total") > 0.0 {
-        assert!(begun.elapsed() < WAIT_TIMEOUT, "no {direction} ended");
-    }
+    wait::until(|| {
+        let has_ended = sum("success") != 0.0 && sum("inflights_total") <= 0.0;
+        wait::check(has_ended, format!("no {direction} ended"))
+    });
     assert_eq!(sum("success"), 1.0);
     assert_eq!(sum("total_duration_seconds_count"), 1.0);
     assert!(sum("total_duration_seconds_sum") > 0.0);
@@ -223,11 +220,7 @@ fn corrupt_pages_are_not_transferred() {
         let end = written_end(&pages[0]).unwrap();
         flip_bit(&pages[0], end / 2, end / 2 + 2000, &mut Random(1)).unwrap();
         targets[2].restart().unwrap();
-        let deadline = Deadline::start();
-        while Target::leader(&targets).await != 2 {
-            deadline.check();
-            Target::move_leader(&targets).await.unwrap();
-        }
+        super::lead(&targets, 2).await;
         lose_disk(&mut targets[0]);
         put_more(&targets[0], &mut all, 5).await;
         super::check(&targets[..2], &all).await.unwrap();
@@ -334,15 +327,11 @@ pub(super) fn log_entries(target: &Target) -> [f64; 2] {
 
 /// Waits until the member has purged more than `entries` entries from its log.
 pub(super) async fn until_purged(target: &Target, entries: f64) {
-    let begun = Instant::now();
-    loop {
+    wait::until_async(async || {
         let [committed, kept] = log_entries(target);
-        if committed - kept > entries {
-            return;
-        }
-        assert!(begun.elapsed() < WAIT_TIMEOUT, "the log was not purged");
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
+        committed - kept > entries
+    })
+    .await;
 }
 
 /// Unlike a dead member, a paused one keeps its connections open.

@@ -1,12 +1,11 @@
 //! A damaged page is found and repaired, and a member with other data is found by each hash check.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use testkit::client::{pb, run};
-use testkit::limit::Deadline;
 use testkit::page::{page, samples};
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::damage::{files, forge};
 
 use super::{answered, connect, put};
@@ -49,14 +48,6 @@ fn alter(target: &mut Target, change: fn(&mut [u8], usize)) -> PathBuf {
     altered.unwrap()
 }
 
-fn until(is_done: impl Fn() -> bool) {
-    let deadline = Deadline::start();
-    while !is_done() {
-        deadline.check();
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
-
 /// Pages found damaged, and those of them that are not repaired.
 fn damage(target: &Target) -> [u64; 2] {
     let all = samples(target.addr());
@@ -76,7 +67,9 @@ fn read(target: &Target) -> Result<Vec<u8>, u32> {
 }
 
 fn make_leader(targets: &[Target], at: usize) {
-    until(|| run(Target::leader(targets)) == at || run(Target::move_leader(targets)) == Ok(at));
+    wait::until(|| {
+        run(Target::leader(targets)) == at || run(Target::move_leader(targets)) == Ok(at)
+    });
 }
 
 /// The members that have the CORRUPT alarm.
@@ -90,11 +83,11 @@ fn alarmed(target: &Target) -> Vec<u64> {
 }
 
 fn assert_alarm_names(target: &Target) {
-    until(|| !alarmed(target).is_empty());
+    wait::until(|| !alarmed(target).is_empty());
     let id = run(target.status()).unwrap().header.unwrap().member_id;
     assert_eq!(alarmed(target), [id]);
     let put = async || connect(target).await.put_pair("more", "v").await;
-    until(|| run(put()).unwrap_err().message == "etcdserver: corrupt cluster");
+    wait::until(|| run(put()).unwrap_err().message == "etcdserver: corrupt cluster");
 }
 
 #[test]
@@ -114,8 +107,8 @@ fn a_flipped_bit_is_found_reported_repaired_and_never_served() {
             assert_eq!(read(&targets[hit]), Err(DATA_LOSS));
         }
         let target = &mut targets[hit];
-        until(|| damage(target) == [1, 0]);
-        until(|| target.process().log_text().contains("corrupt data page"));
+        wait::until(|| damage(target) == [1, 0]);
+        wait::until(|| target.process().log_text().contains("corrupt data page"));
         assert!(!file.exists());
         assert_eq!(read(target).unwrap(), VALUE);
         target.kill();
@@ -135,7 +128,7 @@ fn a_single_node_reports_damage_until_the_versions_are_compacted() {
     target.set_extra(&["--scrub-interval=100ms", "--scrub-rate=1000000", UNWARMED]);
     let began = std::time::Instant::now();
     target.restart().unwrap();
-    until(|| samples(target.addr())["stoa_scrub_passes_total"] >= 3.0);
+    wait::until(|| samples(target.addr())["stoa_scrub_passes_total"] >= 3.0);
     let all = samples(target.addr());
     let budget = began.elapsed().as_secs_f64() * 1e6 + 65536.0;
     assert!((9e5..budget).contains(&all["stoa_scrub_bytes_total"]));
@@ -149,7 +142,7 @@ fn a_single_node_reports_damage_until_the_versions_are_compacted() {
         let revision = put(&client, "key", "new").await.header.unwrap().revision;
         client.compact_at(revision, true).await.unwrap();
     });
-    until(|| damage(target) == [1, 0]);
+    wait::until(|| damage(target) == [1, 0]);
 }
 
 #[test]

@@ -62,11 +62,7 @@ impl Story {
     fn begin(kind: &Kind) -> Story {
         let [etcdctl, ..] = tools(LEVEL);
         let targets = Target::cluster(kind, 3, &PATIENT).unwrap();
-        let deadline = Deadline::start();
-        while run(Target::leader(&targets)) != 0 {
-            deadline.check();
-            run(Target::move_leader(&targets)).unwrap();
-        }
+        run(super::lead(&targets, 0));
         let mut story = Story {
             etcdctl,
             targets,

@@ -8,6 +8,7 @@ use testkit::client::{Client, Status, delete_op, pair, pb, put_op, run, txn};
 use testkit::limit::Deadline;
 use testkit::page::samples;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 
 use super::{connect, put};
 
@@ -125,11 +126,7 @@ fn stopping_leader_transfers_to_live_member() {
         let client = super::connect(&targets[leader]).await;
         super::put(&client, "k", "v").await;
         let until = async |name: &str, value: f64| {
-            let deadline = Deadline::start();
-            while samples(targets[leader].addr())[name] != value {
-                deadline.check();
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
+            wait::until_async(async || samples(targets[leader].addr())[name] == value).await;
         };
         until("stoa_peer_lag_entries", 0.0).await;
         let mut others = BTreeMap::new();

@@ -10,6 +10,7 @@ use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::page::page;
 use testkit::process::{Process, free_port};
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::history::all_keys;
 
 use super::{answered, connect, kinds, put};
@@ -147,10 +148,7 @@ async fn lose_the_others(targets: &mut [Target]) -> (Story, Vec<(u16, String)>) 
 
     // A stream without `hasleader` survives.
     others.iter().for_each(|at| targets[*at].restart().unwrap());
-    let deadline = Deadline::start();
-    while plain.put_pair("k", "new").await.is_err() {
-        deadline.check();
-    }
+    wait::until_async(async || plain.put_pair("k", "new").await).await;
     let is_new = |event: &pb::Event| event.kv.as_ref().is_some_and(|kv| kv.value == "new");
     while !events
         .next()

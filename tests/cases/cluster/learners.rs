@@ -2,9 +2,9 @@
 #![allow(clippy::unwrap_used)]
 
 use testkit::client::{Status, pb, run};
-use testkit::limit::Deadline;
 use testkit::page::{page, samples};
 use testkit::target::{Kind, Target};
+use testkit::wait;
 
 use super::members::{add, change, id, of_one, start};
 use super::{ask, connect, put};
@@ -75,25 +75,17 @@ fn learns(targets: &mut [Target]) -> Vec<(u32, String)> {
             serializable: true,
             ..Default::default()
         };
-        let deadline = Deadline::start();
-        while near.range(&old).await.unwrap().kvs.is_empty() {
-            deadline.check();
-        }
+        wait::until_async(async || !near.range(&old).await.unwrap().kvs.is_empty()).await;
         let promote = pb::MemberPromoteRequest { id: learner };
         let path = "/etcdserverpb.Cluster/MemberPromote";
         // Retry until the learner is in sync.
-        let deadline = Deadline::start();
-        while client
-            .unary::<_, pb::MemberPromoteResponse>(path, &promote)
-            .await
-            .is_err()
-        {
-            deadline.check();
-        }
-        let deadline = Deadline::start();
-        while near.put_pair("k", "w").await.is_err() {
-            deadline.check();
-        }
+        wait::until_async(async || {
+            client
+                .unary::<_, pb::MemberPromoteResponse>(path, &promote)
+                .await
+        })
+        .await;
+        wait::until_async(async || near.put_pair("k", "w").await).await;
         let list = pb::MemberListRequest { linearizable: true };
         let told: pb::MemberListResponse = ask(&near, "Cluster/MemberList", &list).await;
         assert!(told.members.iter().all(|member| !member.is_learner));
@@ -104,10 +96,7 @@ fn learns(targets: &mut [Target]) -> Vec<(u32, String)> {
 
 fn promotions_are_counted(leader: &Target) {
     let name = "etcd_server_learner_promote_successes";
-    let deadline = Deadline::start();
-    while samples(leader.addr()).get(name) != Some(&1.0) {
-        deadline.check();
-    }
+    wait::until(|| samples(leader.addr()).get(name) == Some(&1.0));
     let (_, text) = page(leader.addr(), "/metrics").unwrap();
     let reason = "can only promote a learner member which is in sync with leader";
     let failed = "etcd_server_learner_promote_failures{Reason=";

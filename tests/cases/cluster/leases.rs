@@ -7,12 +7,10 @@ use std::time::{Duration, Instant};
 use testkit::client::{Client, create, pair, pb, run};
 use testkit::limit::Deadline;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::history::all_keys;
 
 use super::{UNAVAILABLE, answered, connect};
-
-/// Polling interval.
-const PAUSE: Duration = Duration::from_millis(50);
 
 fn kinds() -> Vec<Kind> {
     Kind::Stoa(3).and_etcd()
@@ -38,22 +36,12 @@ async fn left(client: &Client, lease: i64) -> i64 {
         id: lease,
         keys: true,
     };
-    let deadline = Deadline::start();
-    loop {
-        deadline.check();
-        if let Ok(told) = client.lease_time_to_live(&question).await {
-            return told.ttl;
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
+    let told = wait::until_async(async || client.lease_time_to_live(&question).await).await;
+    told.ttl
 }
 
 async fn until(client: &Client, lease: i64, is_so: impl Fn(i64) -> bool) {
-    let deadline = Deadline::start();
-    while !is_so(left(client, lease).await) {
-        deadline.check();
-        tokio::time::sleep(PAUSE).await;
-    }
+    wait::until_async(async || is_so(left(client, lease).await)).await;
 }
 
 /// Renews a lease through this member, retrying on a new stream.
@@ -65,14 +53,7 @@ async fn renew(client: &Client, lease: i64) -> i64 {
             .ok()?;
         Some(answers.next().await.ok()??.ttl)
     };
-    let deadline = Deadline::start();
-    loop {
-        deadline.check();
-        if let Some(ttl) = once().await {
-            return ttl;
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
+    wait::until_async(once).await
 }
 
 /// Kills the leader. Returns its index, followed by those of the other two.

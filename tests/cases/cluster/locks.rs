@@ -4,9 +4,10 @@
 
 use proto::v3lockpb as lo;
 use testkit::client::{Client, Status, pb, run};
-use testkit::limit::{Deadline, WAIT_TIMEOUT};
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::process::Process;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::snapshots::{LEVEL, command, said, tools};
 
 use super::{answered, connect};
@@ -44,15 +45,12 @@ impl Ctl {
 
     /// Waits until `prefix` has exactly `count` keys.
     fn until_there(&self, prefix: &str, count: usize) {
-        let deadline = Deadline::start();
-        while self
-            .ok(&["get", "--prefix", "--keys-only", prefix])
-            .matches(prefix)
-            .count()
-            != count
-        {
-            deadline.check();
-        }
+        wait::until(|| {
+            self.ok(&["get", "--prefix", "--keys-only", prefix])
+                .matches(prefix)
+                .count()
+                == count
+        });
     }
 }
 
@@ -95,18 +93,16 @@ fn goes_through_fail_overs(kind: &Kind) {
             .wait_for_line("keepalived with TTL(9)", from, WAIT_TIMEOUT)
             .unwrap();
         let key = format!("w/{round}");
-        let deadline = Deadline::start();
-        while !command(
-            &ctl.path,
-            &["--endpoints", &ctl.endpoints, "put", &key, "v"],
-        )
-        .output()
-        .unwrap()
-        .status
-        .success()
-        {
-            deadline.check();
-        }
+        wait::until(|| {
+            command(
+                &ctl.path,
+                &["--endpoints", &ctl.endpoints, "put", &key, "v"],
+            )
+            .output()
+            .unwrap()
+            .status
+            .success()
+        });
         watch
             .wait_for_line(&format!("PUT\n{key}\nv\n"), 0, WAIT_TIMEOUT)
             .unwrap();
@@ -160,10 +156,8 @@ async fn until_in_queue(client: &Client, count: i64) {
         count_only: true,
         ..Default::default()
     };
-    let deadline = Deadline::start();
-    while answered(async || client.range(&queue).await).await.count != count {
-        deadline.check();
-    }
+    wait::until_async(async || answered(async || client.range(&queue).await).await.count == count)
+        .await;
 }
 
 /// Waiters keep their queue position across a leadership transfer, and one that leaves afterwards

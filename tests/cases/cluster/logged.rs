@@ -1,24 +1,18 @@
 //! Every member logs each change of leader, membership and alarms.
 #![allow(clippy::unwrap_used)]
 
-use std::time::Duration;
-
 use testkit::client::{pb, run};
-use testkit::limit::Deadline;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 
 use super::connect;
 use super::members::{add, change};
 
 /// Waits until each of `targets` has logged one line with all of `parts`.
 fn all_log(targets: &[Target], parts: &[&str]) {
-    let deadline = Deadline::start();
     let has_all = |line: &str| parts.iter().all(|part| line.contains(part));
     for target in targets {
-        while !target.process().log_text().lines().any(has_all) {
-            deadline.check();
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait::until(|| target.process().log_text().lines().any(has_all));
     }
 }
 
@@ -44,14 +38,7 @@ fn every_member_logs_leader_membership_and_alarm_changes() {
             alarm: pb::AlarmType::Nospace.into(),
         };
         let path = "/etcdserverpb.Maintenance/Alarm";
-        let deadline = Deadline::start();
-        while client
-            .unary::<_, pb::AlarmResponse>(path, &raise)
-            .await
-            .is_err()
-        {
-            deadline.check();
-        }
+        wait::until_async(async || client.unary::<_, pb::AlarmResponse>(path, &raise).await).await;
     });
     all_log(&targets, &["member removed", &hex]);
     all_log(&targets, &["alarm raised", "NOSPACE"]);

@@ -9,6 +9,7 @@ use testkit::env::number;
 use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::page::{of_each_core, samples};
 use testkit::target::{Kind, Launch, Target};
+use testkit::wait;
 use tests::clients::{ClientLog, Clients};
 
 use super::{TIMEOUT, WRITERS, answered, connect, is_long_run, kinds, put, with_etcd_in_long_runs};
@@ -340,10 +341,7 @@ fn stopped_member_can_be_removed_immediately() {
         targets[goes].stop().unwrap();
         // Wait until the leader has noticed the disconnect.
         let leader = targets[leads].addr();
-        let deadline = Deadline::start();
-        while samples(leader)["etcd_network_active_peers"] > 1.0 {
-            deadline.check();
-        }
+        wait::until(|| samples(leader)["etcd_network_active_peers"] <= 1.0);
         run(async {
             let client = connect(&targets[leads]).await;
             let request = pb::MemberRemoveRequest { id };

@@ -1,12 +1,12 @@
 //! Leader and peer metrics match etcd's on every member.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use testkit::client::{pb, run};
 use testkit::limit::Deadline;
 use testkit::page::page;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 
 use super::{answered, connect, put};
 
@@ -84,19 +84,11 @@ async fn until_one<'a>(
     target: impl AsyncFn() -> &'a Target,
     is_so: impl Fn(&Samples) -> bool,
 ) -> Samples {
-    let begun = std::time::Instant::now();
-    loop {
+    wait::until_async(async || {
         let samples = Samples::of(target().await);
-        if is_so(&samples) {
-            return samples;
-        }
-        assert!(
-            begun.elapsed() < testkit::limit::WAIT_TIMEOUT,
-            "never {what}: {:?}",
-            samples.0
-        );
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        wait::check(is_so(&samples), format!("never {what}: {:?}", samples.0)).map(|()| samples)
+    })
+    .await
 }
 
 /// The index of the member whose metrics report it as leader.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use testkit::client::{Client, pb, run};
 use testkit::page::page;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::clients::Clients;
 use tests::snapshots::{LEVEL, command, said, text, tools};
 
@@ -34,18 +35,10 @@ fn downgrade(etcdctl: &Path, target: &Target, args: &[&str]) -> Command {
 
 /// Polls a member's HTTP endpoint until the body contains `part`.
 fn until(target: &Target, path: &str, part: &str) {
-    let begun = std::time::Instant::now();
-    loop {
+    wait::until(|| {
         let (_, found) = page(target.addr(), path).unwrap();
-        if found.contains(part) {
-            return;
-        }
-        assert!(
-            begun.elapsed() < testkit::limit::WAIT_TIMEOUT,
-            "never {part}: {found}"
-        );
-        std::thread::sleep(Duration::from_millis(20));
-    }
+        wait::check(found.contains(part), format!("never {part}: {found}"))
+    });
 }
 
 fn is_at(targets: &[Target], level: u16) {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use testkit::client::run;
-use testkit::limit::Deadline;
 use testkit::target::{Kind, Target, disk_dir};
 use testkit::throttle::Throttle;
+use testkit::wait;
 use tests::clients::Clients;
 
 use super::WRITERS;
@@ -43,10 +43,7 @@ fn leader_with_stalled_disk_transfers_leadership() {
     goes_on_beside(
         |leader| leader,
         |targets, slow| {
-            let deadline = Deadline::start();
-            while run(Target::leader(targets)) == slow {
-                deadline.check();
-            }
+            wait::until(|| run(Target::leader(targets)) != slow);
         },
     );
 }
@@ -56,15 +53,12 @@ fn leader_with_stalled_disk_transfers_leadership() {
 fn follower_with_stalled_disk_blocks_no_writes() {
     // The cause is logged in etcd's wording.
     let says_so = |targets: &[Target], slow: usize| {
-        let deadline = Deadline::start();
-        while !targets[slow]
-            .process()
-            .log_text()
-            .contains("slow fdatasync")
-        {
-            deadline.check();
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait::until(|| {
+            targets[slow]
+                .process()
+                .log_text()
+                .contains("slow fdatasync")
+        });
     };
     goes_on_beside(|leader| (leader + 1) % 3, says_so);
 }

@@ -1,8 +1,8 @@
 //! The node itself, locks and elections, a mirror and a snapshot.
 
-use testkit::limit::Deadline;
 use testkit::peer;
 use testkit::target::Target;
+use testkit::wait;
 use tests::snapshots;
 
 use super::{Ctl, LIMIT};
@@ -49,10 +49,7 @@ pub fn locks(ctl: &Ctl) {
     first.wait_for_line("l/", 0, LIMIT).unwrap();
     let mut second = ctl.start(&["lock", "l"], "second");
     // Waiters queue by create revision; the second has its key but not the lock.
-    let deadline = Deadline::start();
-    while ctl.json(&["get", "l/", "--prefix"])["count"] != 2 {
-        deadline.check();
-    }
+    wait::until(|| ctl.json(&["get", "l/", "--prefix"])["count"] == 2);
     assert_eq!(second.log_text(), "");
     first.stop(LIMIT).unwrap();
     second.wait_for_line("l/", 0, LIMIT).unwrap();
@@ -64,10 +61,7 @@ pub fn elections(ctl: &Ctl) {
     let mut observer = ctl.start(&["elect", "-l", "e"], "observer");
     observer.wait_for_line("one", 0, LIMIT).unwrap();
     let mut next = ctl.start(&["elect", "e", "two"], "next");
-    let deadline = Deadline::start();
-    while ctl.json(&["get", "e/", "--prefix"])["count"] != 2 {
-        deadline.check();
-    }
+    wait::until(|| ctl.json(&["get", "e/", "--prefix"])["count"] == 2);
     assert_eq!(next.log_text(), "");
     leader.stop(LIMIT).unwrap();
     next.wait_for_line("two", 0, LIMIT).unwrap();

@@ -11,6 +11,7 @@ use testkit::limit::WAIT_TIMEOUT;
 use testkit::process::done;
 use testkit::target::{Kind, Target};
 use testkit::volume::LoopDisk;
+use testkit::wait;
 
 use super::{NO_SPACE, alarms, count, fill, is_said, span, value, wait_for_page};
 
@@ -151,11 +152,8 @@ fn unwritable_wal_waits_for_space_and_serves_reads() {
             std::future::pending::<()>().await;
         };
         let full = async {
-            let begun = Instant::now();
-            while !target.process().log_text().contains("the disk is full") {
-                assert!(begun.elapsed() < WAIT_TIMEOUT, "the disk is never full");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
+            wait::until_async(async || target.process().log_text().contains("the disk is full"))
+                .await;
         };
         tokio::select! { () = waiting => {}, () = full => {} }
         let refused = client.put_pair("b", "1").await.unwrap_err();

@@ -10,7 +10,7 @@ fn overwrite_and_compact(etcd: &Target, start: &Process, times: u8) {
         }
         etcd.get("key", "").await.unwrap().kvs[0].mod_revision
     });
-    eventually(|| kept_until(start) == revision);
+    wait::until(|| kept_until(start) == revision);
     ctl(etcd, &format!("compact {revision}")).unwrap();
 }
 

@@ -122,7 +122,7 @@ fn the_cut_waits_for_every_member_and_finds_one_that_differs() {
     assert!(takes_writes(&it.etcd[0]));
 
     it.stoa[2].kill();
-    eventually(|| {
+    wait::until(|| {
         let _ = ctl(&it.stoa[0], &format!("member remove {id}"));
         ctl(&it.stoa[0], "member list").is_ok_and(|all| !all.contains(&id))
     });

@@ -120,7 +120,7 @@ fn following_survives_kills_of_itself_and_of_both_sides() {
     it.etcd[0].restart().unwrap();
     change(&it.etcd[0], 30);
     it.stoa[leader].restart().unwrap();
-    eventually(|| {
+    wait::until(|| {
         it.run(&["status"])
             .is_ok_and(|said| said.contains("is 0 revisions behind"))
     });
@@ -129,5 +129,5 @@ fn following_survives_kills_of_itself_and_of_both_sides() {
     for member in &it.stoa {
         assert!(contents(member, 2) == expected);
     }
-    eventually(|| ctl(&it.stoa[leader], "put a 1").is_ok());
+    wait::until(|| ctl(&it.stoa[leader], "put a 1").is_ok());
 }

@@ -37,7 +37,7 @@ impl HeldCut {
             })
         };
         let process = Process::spawn(&mut cut, &it.etcd[0].home().join(&etcd)).unwrap();
-        eventually(|| !takes_writes(&it.etcd[0]));
+        wait::until(|| !takes_writes(&it.etcd[0]));
         Self {
             process,
             is_released,
@@ -120,7 +120,7 @@ fn an_election_in_stoa_does_not_end_the_cut_but_an_abort_does() {
     let cut = HeldCut::start(&it, libc::SIG_DFL);
     client::run(Target::move_leader(&it.stoa)).unwrap();
     cut.release().unwrap();
-    eventually(|| ctl(&it.stoa[0], "put a 1").is_ok());
+    wait::until(|| ctl(&it.stoa[0], "put a 1").is_ok());
     assert!(!takes_writes(&it.etcd[0]));
 }
 
@@ -144,7 +144,7 @@ fn etcd_stays_paused_while_the_promotion_is_in_doubt() {
         Seen::Responses(_) => Fate::Pass,
     });
     let mut cut = it.spawn(&[CUT[0], CUT[1], "--to", &stoa]).unwrap();
-    eventually(|| takes_writes(&it.stoa[0]));
+    wait::until(|| takes_writes(&it.stoa[0]));
     let before = cut.log_len();
     cut.signal(libc::SIGTERM).unwrap();
     cut.wait_for_line("retrying", before, WAIT_TIMEOUT).unwrap();
@@ -169,6 +169,6 @@ fn etcd_takes_writes_while_a_killed_cut_is_prepared_again() {
         _ => Fate::Pass,
     });
     let _cut = it.spawn(&["cut", "--endpoints", &etcd]).unwrap();
-    eventually(|| downloads.load(SeqCst));
+    wait::until(|| downloads.load(SeqCst));
     assert!(takes_writes(&it.etcd[0]));
 }

@@ -11,12 +11,13 @@ use testkit::process::{Process, done, free_port};
 use testkit::target::{Kind, Target, disk_dir};
 use testkit::throttle::Throttle;
 use testkit::volume::Volume;
+use testkit::wait;
 use tests::authority::TestCa;
 use tests::damage::files;
 use time::{Duration, OffsetDateTime};
 
 use super::prometheus::{Prometheus, shipped};
-use super::{curl, on, put, raise, until};
+use super::{curl, on, put, raise};
 
 fn scrape(targets: &[Target], ignored: &str) -> Prometheus {
     let addresses: Vec<_> = targets.iter().map(Target::addr).collect();
@@ -31,7 +32,7 @@ fn try_put(target: &Target, key: &str, bytes: usize) {
 }
 
 fn disarm(target: &Target) {
-    until(|| {
+    wait::until(|| {
         on(target, async |client| {
             let alarms = client
                 .alarm(&pb::AlarmRequest::default())
@@ -72,7 +73,7 @@ fn every_panel_has_data(prometheus: &Prometheus, target: &Target, of_backup: boo
     {
         eprintln!("panel {}", panel["title"]);
         for query in panel["targets"].as_array().unwrap() {
-            until(|| {
+            wait::until(|| {
                 put(target, "k", "v");
                 let series = prometheus.query(query["expr"].as_str().unwrap());
                 series.into_iter().find(|it| it["value"][1] != "NaN")
@@ -167,7 +168,7 @@ fn alerts_follow_space_alarms_and_certificates() {
     prometheus.fires("QuotaNearlyUsed", "", || {});
     let over_quota = "QuotaNearlyUsed NoSpaceAlarm RequestsRefused";
     prometheus.fires(over_quota, "", || try_put(target, "k", 200_000));
-    until(|| {
+    wait::until(|| {
         on(target, async |client| {
             let revision = client.get("k", "").await.ok()?.header?.revision;
             let compacted = client.compact_at(revision, true).await;

@@ -8,8 +8,9 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use testkit::process::{Process, free_port};
+use testkit::wait;
 
-use super::{curl, until};
+use super::curl;
 
 /// On a busy machine these faults really occur now and then. Their alerts only have to end.
 const PASSING: &str = "MemberDown NoLeader PeerUnreachable FrequentElections FollowerLags \
@@ -67,8 +68,8 @@ impl Prometheus {
             explained: RefCell::default(),
         };
         let ready = format!("{}/-/ready", prometheus.url);
-        until(|| curl(&ready, &[]).contains("is Ready").then_some(()));
-        until(|| (prometheus.query("up == 1").len() == targets.len()).then_some(()));
+        wait::until(|| curl(&ready, &[]).contains("is Ready").then_some(()));
+        wait::until(|| (prometheus.query("up == 1").len() == targets.len()).then_some(()));
         prometheus
     }
 
@@ -101,7 +102,7 @@ impl Prometheus {
         let (wanted, possible) = (names(wanted), names(possible));
         self.explained.borrow_mut().extend(&wanted | &possible);
         let mut last = None;
-        until(|| {
+        wait::until(|| {
             provoke();
             let firing = self.alerts("ALERTS{alertstate='firing'}");
             if last.replace(firing.clone()).as_ref() != Some(&firing) {
@@ -114,7 +115,7 @@ impl Prometheus {
     /// Waits until no alert has been firing or pending for two scrapes.
     #[track_caller]
     pub fn is_quiet(&self) {
-        until(|| {
+        wait::until(|| {
             self.alerts("ALERTS or count_over_time(ALERTS[2s])")
                 .is_empty()
                 .then_some(())

@@ -4,9 +4,10 @@ use serde_json::Value;
 use testkit::client::{pair, pb, put_op, run, txn};
 use testkit::target::{Kind, Target, disk_dir};
 use testkit::throttle::Throttle;
+use testkit::wait;
 use tests::users::{ask, log_in, secure, with_token};
 
-use super::{on, put, until};
+use super::{on, put};
 
 const LOG_ALL: [&str; 2] = [
     "--warning-apply-duration=1ns",
@@ -38,7 +39,7 @@ fn the_line_names_user_key_and_slow_disk_but_no_secret() {
     });
     let token = run(log_in(&target, "ann")).unwrap();
     throttle.slow(target.process().pid()).unwrap();
-    let line = until(|| {
+    let line = wait::until(|| {
         let write = txn(vec![put_op(pair("a", "secret"))]);
         for _ in 0..3 {
             run(async { with_token(&target, token).await.txn(&write).await.unwrap() });
@@ -55,7 +56,7 @@ fn the_line_names_user_key_and_slow_disk_but_no_secret() {
         "compares:0 first_key:\"a\" success:1 failure:0"
     );
     assert!(line["remote"].as_str().unwrap().starts_with("127.0.0.1:"));
-    until(|| {
+    wait::until(|| {
         line_with(
             &target,
             &["request stats", "Authenticate", "ann", "password "],
@@ -69,7 +70,7 @@ fn the_line_names_user_key_and_slow_disk_but_no_secret() {
 #[ignore = "tests/run system"]
 fn a_follower_says_that_it_waited_for_the_leader() {
     let targets = Target::cluster(&Kind::Stoa(2), 3, &LOG_ALL).unwrap();
-    until(|| {
+    wait::until(|| {
         let follower = &targets[(run(Target::leader(&targets)) + 1) % 3];
         put(follower, "k", "v");
         on(follower, async |it| it.get("k", "").await.ok())?;

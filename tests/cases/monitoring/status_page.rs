@@ -4,10 +4,11 @@ use testkit::client::{pb, run};
 use testkit::page::page;
 use testkit::process::free_port;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::authority::{TestCa, TlsServer};
 use tests::users::{log_in, secure};
 
-use super::{curl, on, put, raise, until};
+use super::{curl, on, put, raise};
 use crate::loadgen_report::browser::Browser;
 
 fn section<'a>(html: &'a str, id: &str) -> &'a str {
@@ -127,7 +128,7 @@ fn only_root_sees_the_page_and_only_where_the_api_is() {
     check(&url, &(certificate("root") + " -u ann:ann"), "401");
     check(&metrics, "-u root:root", "404");
     let logged = ["authentication failed", "serving metrics"];
-    until(|| {
+    wait::until(|| {
         logged
             .iter()
             .all(|it| target.process().log_text().contains(it))
@@ -150,7 +151,7 @@ fn the_page_shows_lag_and_alarms_and_works_without_a_leader() {
     let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     let shown =
         |target: &Target, id| section(&page(target.addr(), "/stoa/").unwrap().1, id).to_owned();
-    let leader = until(|| {
+    let leader = wait::until(|| {
         let leader = run(Target::leader(&targets));
         let follower = (leader + 1) % 3;
         put(&targets[follower], "k", "v");
@@ -174,7 +175,7 @@ fn the_page_shows_lag_and_alarms_and_works_without_a_leader() {
     targets[leader].kill();
     let lost = format!("No connection to member m{}", leader + 1);
     for problem in ["Alarm NOSPACE", "knows no leader", &lost] {
-        until(|| {
+        wait::until(|| {
             shown(&targets[last], "alarms")
                 .contains(problem)
                 .then_some(())

@@ -9,6 +9,7 @@ use testkit::node;
 use testkit::peer;
 use testkit::process::Process;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::snapshots::{LEVEL, restore_command, said, tools};
 use tests::users::{ask, connect};
 
@@ -197,11 +198,7 @@ fn members_with_3_4_password_hashes_form_cluster() {
     Target::restart_all(&mut members).unwrap();
     for member in &members {
         let log = || fs::read_to_string(member.log_path()).unwrap();
-        let begun = Instant::now();
-        while !log().contains(r#""to":"3.5""#) {
-            assert!(begun.elapsed() < LIMIT, "{}", log());
-            std::thread::sleep(Duration::from_millis(10));
-        }
+        wait::until(|| log().contains(r#""to":"3.5""#));
     }
     run(async {
         connect(&members[0]).await.put_pair("k", "v").await.unwrap();

@@ -8,6 +8,7 @@ use testkit::client::{Client, pair, pb, put_op, run, txn};
 use testkit::limit::Deadline;
 use testkit::peer;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::snapshots::{LEVEL, restore_command, said, save_command, tools};
 
 use super::sight::{same, sight};
@@ -269,10 +270,7 @@ fn import_is_rejected_while_etcd_cluster_runs() {
     members[0].restart().unwrap();
     run(async {
         let client = Client::connect(members[0].addr()).await.unwrap();
-        let deadline = Deadline::start();
-        while client.put_pair("k", "v").await.is_err() {
-            deadline.check();
-        }
+        wait::until_async(async || client.put_pair("k", "v").await).await;
     });
 }
 

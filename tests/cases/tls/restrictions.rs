@@ -1,12 +1,10 @@
 //! What narrows the clients that a CA vouches for: allowed names, the CRL and source addresses.
 
-use std::time::{Duration, Instant};
-
 use rcgen::string::{BmpString, TeletexString};
 use rcgen::{DnType, DnValue};
-use testkit::limit::WAIT_TIMEOUT;
 use testkit::process::free_port;
 use testkit::target::{Kind, Target};
+use testkit::wait;
 use tests::authority::TlsServer;
 
 use super::pki::{Pki, QUICK, SERVER};
@@ -108,12 +106,13 @@ fn a_metrics_client_must_connect_from_an_address_in_its_certificate() {
 
 /// Waits until exactly `expected` of ann and ben are admitted.
 fn wait_for(pki: &Pki, server: &TlsServer, expected: &[&str]) {
-    let begun = Instant::now();
-    while admitted(pki, &server.url, &["ann", "ben"]) != expected {
-        let kind = &server.target.kind;
-        assert!(begun.elapsed() < WAIT_TIMEOUT, "{kind:?}: not {expected:?}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    wait::until(|| {
+        let (kind, found) = (
+            &server.target.kind,
+            admitted(pki, &server.url, &["ann", "ben"]),
+        );
+        wait::check(found == expected, format!("{kind:?}: not {expected:?}"))
+    });
 }
 
 fn with_crl(kind: &Kind) -> (Pki, TlsServer) {

@@ -17,4 +17,5 @@ pub mod target;
 pub mod target_dir;
 pub mod throttle;
 pub mod volume;
+pub mod wait;
 pub mod watchdog;
