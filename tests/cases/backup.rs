@@ -259,7 +259,7 @@ fn backlog_is_archived_without_a_stall() {
 
 /// etcd sends it as one message.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn backlog_of_etcd_need_not_fit_in_memory() {
     let mut backup = catches_up_on_a_backlog(&Target::start(Kind::Etcd, &[]).unwrap(), 250);
     let peak = testkit::process::peak_of(backup.process().pid()).unwrap();

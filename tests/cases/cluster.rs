@@ -322,7 +322,7 @@ fn wiped_member_rejoins_only_with_state_existing() {
 /// The response to a forwarded request may exceed any request's size, and responses queued behind
 /// it must not be lost.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn large_responses_are_forwarded() {
     // Long timeouts prevent spurious elections on a busy machine.
     let timers = ["--heartbeat-interval=300", "--election-timeout=4000"];

@@ -25,7 +25,7 @@ const IOPS: u32 = 1_000_000;
 const FLAGS: [&str; 3] = ["--cores=4", "--scrub-rate=0", "--corrupt-check-time=0s"];
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn list_hash_and_snapshot_after_writes_read_nothing() {
     let (target, disk) = written();
     run(async {
@@ -61,7 +61,7 @@ fn restart_and_list_take_few_reads() {
 
 /// Common alerts and jobs defragment for as long as these sizes differ by much.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn defragmented_store_reports_little_unused_space() {
     let target = Target::start(Kind::Stoa(8), &FLAGS).unwrap();
     run(async {

@@ -94,7 +94,7 @@ fn small_store_bytes(cores: &str, profile: &str) -> u64 {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn small_store_takes_no_more_disk_with_more_cores() {
     for profile in ["virtio", "nvme-plp"] {
         let one = small_store_bytes("1", profile);

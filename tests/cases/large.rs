@@ -128,7 +128,7 @@ fn large(shards: u16) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn large_requests_survive_restart_on_one_shard() {
     large(1);
 }
@@ -163,7 +163,7 @@ fn watchers_receive_large_values() {
 
 /// A snapshot with large values is restored with the same hash.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn snapshots_carry_large_values() {
     let [etcdctl, ..] = snapshots::tools("3.7");
     let target = Target::start(Kind::Stoa(2), ALLOWED).unwrap();

@@ -29,7 +29,7 @@ fn ended(target: &Target, process: testkit::process::Process, code: i32, words: 
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn reported_rate_passed_its_hold_trial() {
     for kind in Kind::Stoa(2).and_etcd() {
         let target = Target::start(kind, &[]).unwrap();
@@ -67,7 +67,7 @@ fn unreachable_objective_exits_with_3() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn a_cluster_fits_only_at_its_size_and_rate() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let args = format!("{QUICK} --question 51~nodes,30~pods,0.4~changes --max-rate");

@@ -78,7 +78,7 @@ fn sum(list: &Value, values: &str, key: &str) -> u64 {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn load_follows_model_and_caches_match_lists() {
     for kind in [Kind::Stoa(4).and_etcd(), vec![Kind::Stoa(1)]].concat() {
         let target = Target::start(kind, &[]).unwrap();
@@ -115,7 +115,7 @@ fn a_default_run_has_the_hard_parts() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn storms_leave_the_caches_consistent() {
     for kind in Kind::Stoa(2).and_etcd() {
         let target = Target::start(kind, &[]).unwrap();
@@ -131,7 +131,7 @@ fn storms_leave_the_caches_consistent() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn crashes_among_compactions_lose_no_events() {
     for kind in Kind::Stoa(3).and_etcd() {
         let mut target = Target::start(kind, &[]).unwrap();
@@ -154,7 +154,7 @@ fn crashes_among_compactions_lose_no_events() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn apiservers_leave_a_dead_leader() {
     let mut members = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
     let leader = run(Target::leader(&members));
@@ -187,7 +187,7 @@ fn a_lost_object_is_a_violation_although_nobody_writes_it_again() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn a_search_that_is_stopped_or_capped_says_at_least() {
     let target = Target::start(Kind::Stoa(1), &["--quota-backend-bytes", "16777216"]).unwrap();
     let capped = "--max-nodes 30 --changes 40 --age 0s";

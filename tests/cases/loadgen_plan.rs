@@ -77,7 +77,7 @@ fn the_planned_store_size_comes_true() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn a_member_that_the_operator_stops_is_measured() {
     for kind in Kind::Stoa(2).and_etcd() {
         let mut three = Target::cluster(&kind, 3, &[]).unwrap();

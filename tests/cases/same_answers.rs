@@ -97,13 +97,13 @@ fn etcd() -> Entrant {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn shard_counts_give_same_responses() {
     same(stoas(), 3_000, 1_000);
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn stoa_matches_etcd_3_7() {
     let report = same([vec![etcd()], stoas()].concat(), 6_000, 1_500);
     let missing = MET.iter().filter(|what| !report.seen.contains_key(**what));
@@ -117,7 +117,7 @@ fn stoa_matches_etcd_3_7() {
 
 /// The random scripts compact too often to have histories of more than one response.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn long_histories_are_cut_as_by_etcd() {
     let key = |n: usize| format!("k{}", n % 61);
     let write = |n: usize| match n % 10 {
@@ -170,7 +170,7 @@ const MET_BY_USERS: &[&str] = &[
 
 /// Users with different roles, whose roles change in the middle.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn permissions_match_etcd() {
     let entrants = vec![
         etcd(),
@@ -186,15 +186,27 @@ fn permissions_match_etcd() {
 
 /// Sends every request through one member of a cluster whose leaders are moved and killed.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn follower_matches_etcd() {
     let report = same(vec![etcd(), Entrant::Follower(2)], 3_000, 1_000);
     assert!(report.seen.contains_key("a killed leader") || !is_fixed());
 }
 
+#[test]
+#[ignore = "tests/run compat"]
+fn short_run_matches_etcd() {
+    same(vec![etcd(), Entrant::Stoa(1), Entrant::Stoa(5)], 1_500, 750);
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn short_run_of_users_at_a_follower_matches_etcd() {
+    same_by(vec![etcd(), Entrant::Follower(2)], 800, 400, true);
+}
+
 /// A server with a lower operation limit is detected, and the script shrinks to a few steps.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn difference_is_detected_and_shrunk() {
     let plan = shrink::Plan {
         entrants: vec![Entrant::Stoa(1), Entrant::Other(&["--max-txn-ops", "100"])],

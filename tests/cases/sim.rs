@@ -211,7 +211,7 @@ fn near(seed: u64, from: u64, fails: &dyn Fn(u64, u64) -> bool) -> bool {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn every_omitted_sync_is_detected() {
     let unnoticed: Vec<SyncClass> = SyncClass::value_variants()
         .iter()

@@ -69,10 +69,20 @@ fn every_rpc_has_a_row() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn costs_keep_the_rules_and_match_the_table() {
-    let (rows, mut table, mut faults) = (Rows::read(), Table::read(), Vec::new());
     let records = std::env::var("STOA_RECORD").is_ok_and(|it| it == "1");
+    check(|_| true, records);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn single_calls_keep_the_rules_and_match_the_table() {
+    check(|load| load.calls == 1, false);
+}
+
+fn check(is_chosen: fn(&Load) -> bool, records: bool) {
+    let (rows, mut table, mut faults) = (Rows::read(), Table::read(), Vec::new());
     let wanted = std::env::var("STOA_ROWS").unwrap_or_default();
     let is_wanted = |name: &str| wanted.split(',').any(|part| name.contains(part));
     assert!(
@@ -82,7 +92,7 @@ fn costs_keep_the_rules_and_match_the_table() {
     for (name, row) in rows.rows.iter().filter(|it| is_wanted(it.0)) {
         println!("{name}");
         let (mut costs, mut lines) = (Vec::new(), Vec::new());
-        for load in loads(row) {
+        for load in loads(row).into_iter().filter(is_chosen) {
             let Ok(cost) = catch_unwind(|| measure(&rows, row, load)) else {
                 faults.push(format!("{name} ({load}): it panicked"));
                 break;

@@ -17,7 +17,7 @@ const HEAD: &str = "\
 # work      allocations and comparisons of byte strings, on all members
 # turn      the work of the longest turn
 #
-# To rewrite it: STOA_RECORD=1 tests/run system costs_
+# To rewrite it: STOA_RECORD=1 tests/run release costs_
 ";
 
 /// Each column's name, and by what factor and then what amount a figure may differ.

@@ -173,7 +173,7 @@ fn wiped_member_copies_checkpoint() {
 /// Data copied from one checkpoint is reused for the next, so the copy finishes even if the others
 /// checkpoint continuously.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn transfer_finishes_despite_repeated_checkpoints() {
     let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[]).unwrap();
     run(async {
@@ -250,7 +250,7 @@ fn pause_during_copy(target: &Target) -> Option<Process> {
 
 /// The receiver is killed during the first copy, and the sender during the second.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn transfer_survives_receiver_and_sender_kills() {
     let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[]).unwrap();
     let ids = [0, 1].map(|at: usize| format!("{:x}", run(id(&targets[at]))));

@@ -46,7 +46,7 @@ fn goes_on_despite(kind: &Kind, size: usize, faults: &[(&str, Fault)]) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn stoa_survives_partitions_with_quorum() {
     for kind in with_etcd_in_long_runs(Kind::Stoa(4)) {
         goes_on_despite(&kind, 3, &FAULTS);

@@ -25,7 +25,7 @@ fn restart_with_two_peer_urls(target: &mut Target) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn five_members_survive_two_failures() {
     for kind in super::with_etcd_in_long_runs(Kind::Stoa(2)) {
         let mut targets = Target::cluster(&kind, 5, &[]).unwrap();
@@ -48,7 +48,7 @@ fn five_members_survive_two_failures() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn killed_cluster_restarts_in_any_order() {
     const ORDERS: [[usize; 3]; 6] = [
         [0, 1, 2],
@@ -74,7 +74,7 @@ fn killed_cluster_restarts_in_any_order() {
 
 /// Each core connects to the same-numbered core on other members, which may have fewer.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn members_may_have_different_core_counts() {
     let mut targets = Target::prepare_cluster(&Kind::Stoa(4), 3).unwrap();
     let give = |targets: &mut [Target], round: usize| {

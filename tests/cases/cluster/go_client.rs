@@ -63,7 +63,7 @@ fn endpoints(targets: &[Target]) -> String {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn go_client_survives_failovers() {
     let program = &*PROGRAM;
     for kind in kinds() {
@@ -86,7 +86,7 @@ fn go_client_survives_failovers() {
 /// The client keeps sending every third request to a member that is cut off, so it makes too little
 /// progress to wait for. Each fault lasts until other clients have written past it.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn go_client_survives_partitions() {
     let program = &*PROGRAM;
     let cuts = FAULTS

@@ -196,7 +196,7 @@ fn member_add_requires_five_seconds_of_health() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn cluster_grows_and_shrinks_under_load() {
     for kind in super::kinds_for_faults() {
         let mut targets = of_one(&kind, 0);

@@ -110,7 +110,7 @@ fn offline_member_finds_replaced_peers_over_tls() {
 
 /// Every member needs its certificate before its own listener switches to TLS.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn rolling_switch_to_peer_tls() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);

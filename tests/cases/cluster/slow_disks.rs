@@ -38,7 +38,7 @@ fn goes_on_beside(pick: fn(usize) -> usize, what: fn(&[Target], usize)) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn leader_with_stalled_disk_transfers_leadership() {
     goes_on_beside(
         |leader| leader,
@@ -49,7 +49,7 @@ fn leader_with_stalled_disk_transfers_leadership() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn follower_with_stalled_disk_blocks_no_writes() {
     // The cause is logged in etcd's wording.
     let says_so = |targets: &[Target], slow: usize| {

@@ -140,7 +140,7 @@ fn reports_lag(target: &Target) -> bool {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn alerts_follow_space_alarms_and_certificates() {
     let volumes = [(); 3].map(|()| Volume::mount(600).unwrap());
     let authority = TestCa::new();
@@ -216,7 +216,7 @@ fn alerts_follow_a_disk_that_fills() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn alerts_follow_memory_that_fills() {
     let limit = Cgroup::new(256).unwrap();
     let mut targets = [Target::prepare(Kind::Stoa(1), &[]).unwrap()];
@@ -239,7 +239,7 @@ fn alerts_follow_memory_that_fills() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn alerts_follow_a_damaged_page() {
     const VALUE: &str = "the value that was put";
     let mut targets = [Target::start(
@@ -302,7 +302,7 @@ fn alerts_follow_a_backup_that_fails() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn rules_tell_faults_from_near_misses_at_their_real_durations() {
     let tests = concat!(
         env!("CARGO_MANIFEST_DIR"),

@@ -120,7 +120,7 @@ fn sized_put(key: &str, bytes: usize) -> PutRequest {
 /// Each start opens a segment per log, using the reserve if needed. No log may preallocate later
 /// segments in space that another log needs.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn repeated_restarts_succeed_on_full_disk() {
     for seed in 0..60 {
         start_full(seed);

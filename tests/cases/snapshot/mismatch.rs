@@ -129,7 +129,7 @@ fn check_all_serve_the_same(members: &[Target]) {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn imported_members_may_differ_only_in_compaction() {
     let [_, _, etcd] = tools(LEVEL);
     let mut members = filled(&etcd);

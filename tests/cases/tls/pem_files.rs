@@ -204,7 +204,7 @@ fn compare<const N: usize>(
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn key_pairs_are_read_as_by_etcd() {
     let pki = Pki::new();
     let mut cases = key_types(&pki);

@@ -117,19 +117,19 @@ fn growing_from_one_voter_survives_a_death_at_any_step() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn growing_from_two_voters_survives_a_death_at_any_step() {
     change_voters(2, true);
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn growing_from_three_voters_survives_a_death_at_any_step() {
     change_voters(3, true);
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn shrinking_from_four_voters_survives_a_death_at_any_step() {
     change_voters(4, false);
 }
