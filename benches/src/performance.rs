@@ -1,5 +1,6 @@
-//! Measures the tables and charts of `docs/reference/performance.md` on one build, and writes them
-//! into it. Each part replaces the lines between `<!-- NAME -->` and the next `<!-- end -->`.
+//! Measures the tables and charts of `docs/reference/performance.md` and
+//! `docs/internals/scaling.md` on one build, and writes them into those pages. Each part replaces
+//! the lines between `<!-- NAME -->` and the next `<!-- end -->`.
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,19 +15,15 @@ use crate::{Command, Failure};
 
 const END: &str = "<!-- end -->";
 
-/// Measures the figures of the manual's performance page, and updates the page.
+/// Measures the figures of the manual's pages on performance and scaling, and updates them.
 #[derive(clap::Args)]
 pub struct Args {
     /// Parts to run, separated by commas; slow-disks needs root and scaling valgrind [default: all]
     #[arg(long, value_delimiter = ',')]
     parts: Vec<Part>,
-    /// The page to update
-    #[arg(
-        long,
-        value_name = "FILE",
-        default_value = "docs/reference/performance.md"
-    )]
-    page: PathBuf,
+    /// The folder of the manual to update
+    #[arg(long, value_name = "DIR", default_value = "docs")]
+    docs: PathBuf,
     /// Rounds of each comparison [default: 3 to 10, by part]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: Option<u32>,
@@ -61,6 +58,13 @@ enum Part {
 }
 
 impl Part {
+    fn page(self) -> &'static str {
+        match self {
+            Part::ClusterScaling | Part::Scaling => "internals/scaling.md",
+            _ => "reference/performance.md",
+        }
+    }
+
     fn marker(self) -> String {
         let value = self.to_possible_value().expect("no part is hidden");
         format!("<!-- {} -->\n", value.get_name())
@@ -150,10 +154,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         true => Part::value_variants(),
         false => &args.parts,
     };
-    let in_page = |why: String| format!("{}: {why}", args.page.display());
+    let path = |part: Part| args.docs.join(part.page());
+    let in_page = |part, why: String| format!("{}: {why}", path(part).display());
     let with = |part: Part, text: &str| {
-        let page = fs::read_to_string(&args.page).map_err(|e| in_page(e.to_string()))?;
-        replace(&page, part, text).map_err(in_page)
+        let page = fs::read_to_string(path(part)).map_err(|e| in_page(part, e.to_string()))?;
+        replace(&page, part, text).map_err(|why| in_page(part, why))
     };
     // A mistake in the page must not cost a measurement.
     parts
@@ -166,7 +171,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
                 measure(args, &line, *part, stop).map_err(|why| format!("{line}: {why}"))?;
             text += &format!("    {line}\n\n{}\n\n", measured.trim());
         }
-        fs::write(&args.page, with(*part, &text)?).map_err(|e| in_page(e.to_string()))?;
+        fs::write(path(*part), with(*part, &text)?).map_err(|e| in_page(*part, e.to_string()))?;
     }
     Ok(())
 }
@@ -219,11 +224,7 @@ mod tests {
 
     #[test]
     fn every_part_has_a_valid_command_line_and_a_place_in_the_page() {
-        let page = concat!(
-            env!("CARGO_MANIFEST_DIR"),
-            "/../docs/reference/performance.md"
-        );
-        let page = &fs::read_to_string(page).expect("the page exists");
+        let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs");
         for line in ["performance", "performance --rounds 1 --duration 0.5s"] {
             let Ok(Command::Performance(args)) = parse(line) else {
                 panic!("{line} does not parse");
@@ -232,7 +233,8 @@ mod tests {
                 for line in args.lines(*part) {
                     assert_eq!(parse(&line).err().map(|e| e.to_string()), None, "{line}");
                 }
-                assert_eq!(replace(page, *part, "").err(), None);
+                let page = fs::read_to_string(docs.join(part.page())).expect("the page exists");
+                assert_eq!(replace(&page, *part, "").err(), None);
             }
         }
     }
