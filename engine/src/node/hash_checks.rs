@@ -120,7 +120,11 @@ impl<E: Env> HashChecks<E> {
             }
             for member in differing {
                 let (kind, on) = (ALARM_CORRUPT, true);
-                if let Err(error) = context.ask_node(SetAlarm { member, kind, on }).await {
+                if let Err(error) = context
+                    .mailbox
+                    .ask_node(SetAlarm { member, kind, on })
+                    .await
+                {
                     tracing::warn!(%error, "failed to raise the CORRUPT alarm");
                 }
             }

@@ -41,7 +41,7 @@ impl<E: Env> LocalMember<E> {
         let shard = shards.get(shards.all().next()?)?.clone();
         let context = shard.context.clone();
         Some(Self {
-            state: context.node_state.clone()?,
+            state: context.metas.as_ref()?.state.clone(),
             group: shard.group()?,
             disk: shard.disk.clone(),
             run: context.entropy.next_u64(),
@@ -113,7 +113,7 @@ impl<E: Env> LocalMember<E> {
 
     /// Tells all cores that the leader has changed, or has begun to assign revisions.
     pub fn notify_leader_change(&self) {
-        self.context.notify_cores(&NoteLeader);
+        self.context.mailbox.notify_cores(&NoteLeader);
     }
 
     pub fn has_lease(&self, id: i64) -> bool {
@@ -127,7 +127,7 @@ impl<E: Env> LocalMember<E> {
 
     /// Captures the revision, leases and alarms atomically, without yielding.
     pub fn snapshot(&self) -> NodeSnapshot {
-        let revision = self.context.take_metas();
+        let revision = self.context.settler.take_metas();
         let state = self.state.borrow();
         let granted = |id| Some((id, state.leases.remaining(LeaseId(id), 0)?.granted_s));
         NodeSnapshot {

@@ -1,23 +1,40 @@
 //! Spaces the steps of one background task, within the node's [`super::budget`].
 
+use std::rc::Rc;
 use std::time::Duration;
 
-use super::context::CoreContext;
-use super::pressure;
-use crate::env::Env;
+use crate::env::{Clock, Env};
+use crate::node::budget::Budget;
+use crate::node::pressure::Pressure;
+use crate::node::steps::Steps;
+
+/// What the background tasks of one core go by.
+pub(crate) struct Background {
+    pub budget: Budget,
+    /// The reads of this core so far, and the writes of the node. Their rate is the load.
+    pub reads: Box<dyn Fn() -> u64>,
+    pub writes: Box<dyn Fn() -> u64>,
+    pub clock: Rc<dyn Clock>,
+    pub steps: Rc<Steps>,
+    pub pressure: Rc<Pressure>,
+}
+
+impl Background {
+    /// Paces a task whose first step begins now.
+    pub fn pacer(&self) -> Pacer<'_> {
+        Pacer {
+            core: self,
+            began_ns: self.clock.now_ns(),
+        }
+    }
+}
 
 pub(crate) struct Pacer<'a> {
-    context: &'a CoreContext,
+    core: &'a Background,
     began_ns: u64,
 }
 
-impl<'a> Pacer<'a> {
-    /// The first step begins now.
-    pub fn new(context: &'a CoreContext) -> Self {
-        let began_ns = context.clock.now_ns();
-        Self { context, began_ns }
-    }
-
+impl Pacer<'_> {
     /// Ends a step, and waits until the next may begin.
     pub async fn rest<E: Env>(&mut self, is_urgent: bool) {
         let wait = if is_urgent {
@@ -34,17 +51,16 @@ impl<'a> Pacer<'a> {
     }
 
     fn book(&self) -> Duration {
-        let (counts, writes) = (&self.context.counts, self.context.order.settled() as u64);
-        let reads = counts.ranges.get() + counts.txns.get();
-        Duration::from_nanos(self.context.budget.book(self.began_ns, reads, writes))
+        let (reads, writes) = ((self.core.reads)(), (self.core.writes)());
+        Duration::from_nanos(self.core.budget.book(self.began_ns, reads, writes))
     }
 
     async fn wait<E: Env>(&mut self, time: Duration) {
-        pressure::relieve(self.context);
+        self.core.pressure.relieve();
         match time.is_zero() {
-            true => self.context.steps.next::<E>().await,
+            true => self.core.steps.next::<E>().await,
             false => E::sleep(time).await,
         }
-        self.began_ns = self.context.clock.now_ns();
+        self.began_ns = self.core.clock.now_ns();
     }
 }

@@ -68,6 +68,7 @@ impl Permits {
         drop(waiting);
         if let Some(refused) = refused {
             self.context
+                .mailbox
                 .respond(refused.responder, Err(Limit::HeavyRequests.into()));
         }
         self.grant();
@@ -84,6 +85,7 @@ impl Permits {
             if let Some(withdrawn) = place.and_then(|at| self.waiting.borrow_mut().remove(at)) {
                 // Nobody reads this, but it frees the reply's slot.
                 self.context
+                    .mailbox
                     .respond(withdrawn.responder, Err(Error::Stopped));
             }
         }
@@ -99,7 +101,7 @@ impl Permits {
                 .insert(next.request.id, next.request.cost);
             self.peak
                 .update(|peak| peak.max(self.running.borrow().len()));
-            self.context.respond(next.responder, Ok(().erase()));
+            self.context.mailbox.respond(next.responder, Ok(().erase()));
         }
     }
 

@@ -118,7 +118,7 @@ impl<E: Env> Services<E> {
         self.roster.log_membership();
         context.alarms.publish(&local.state.borrow().alarms);
         context.status.set_ready();
-        context.log_active_alarms();
+        context.metas.iter().for_each(|it| it.log_active_alarms());
         self.checkpoints.prepare_for_clients().await;
         self.hash_checks.check_before_serving().await
     }
@@ -132,8 +132,7 @@ impl<E: Env> Services<E> {
                 let open = pin!(context.leader_changed.until(is_open));
                 // The single-member configuration may be stale after a restart, with another member
                 // now leading.
-                let has_others = || (!context.is_alone()).then_some(());
-                let others = pin!(context.members_changed.until(has_others));
+                let others = pin!(context.member_view.wait_for_others());
                 select(select(open, others), pin!(context.wait_stopped())).await;
             } else if context.index_memory.is_full() && context.status.leader() != 0 {
                 tracing::warn!(remedy = REMEDY, "waiting for the memory to catch up");
@@ -242,18 +241,20 @@ impl<E: Env> Services<E> {
     pub fn serve(&self, request: NodeRequest, responder: Responder) {
         let (local, context) = (&self.local, &self.local.context);
         // The caller may have seen a revision that another core has only just settled.
-        context.take_metas();
+        context.settler.take_metas();
         let answer = match request {
             NodeRequest::BeginHeavy(begin) => return self.permits.begin(begin, responder),
             NodeRequest::EndHeavy(EndHeavy(id)) => return self.permits.end(id),
             NodeRequest::Checkpoint(_) => {
                 let it = self.checkpoints.clone();
-                return context.respond_later::<E, _>(responder, async move { it.make().await });
+                return context
+                    .mailbox
+                    .respond_later::<E, _>(responder, async move { it.make().await });
             }
             NodeRequest::Defragment(_) => {
                 let it = self.checkpoints.clone();
                 let work = async move { it.defragment().await };
-                return context.respond_later::<E, _>(responder, work);
+                return context.mailbox.respond_later::<E, _>(responder, work);
             }
             NodeRequest::ListLeases(_) => local.lease_ids().erase(),
             NodeRequest::ListAlarms(_) => {
@@ -270,10 +271,10 @@ impl<E: Env> Services<E> {
             for_leader => {
                 return match self.leadership.reign() {
                     Some(reign) => reign.serve(for_leader, responder),
-                    None => context.respond(responder, Err(Error::NoLeader)),
+                    None => context.mailbox.respond(responder, Err(Error::NoLeader)),
                 };
             }
         };
-        context.respond(responder, Ok(answer));
+        context.mailbox.respond(responder, Ok(answer));
     }
 }

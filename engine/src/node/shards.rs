@@ -137,13 +137,13 @@ impl<E: Env> Shards<E> {
         let request = request.erase();
         let receiver = match self.get(shard) {
             Some(own) => {
-                let (responder, receiver) = self.context.local(request.reserved_bytes())?;
+                let (responder, receiver) = self.context.mailbox.local(request.reserved_bytes())?;
                 own.submit(request, responder);
                 receiver
             }
             None => {
                 let ask = Ask::Shard(shard, request);
-                self.context.ask(self.owner(shard), ask)?
+                self.context.mailbox.ask(self.owner(shard), ask)?
             }
         };
         R::Reply::restore(receiver.await?)
@@ -180,8 +180,9 @@ impl<E: Env> Shards<E> {
     ) -> Result<Vec<R::Reply>, Error> {
         let asked = self
             .context
+            .mailbox
             .all_cores()
-            .map(|core| self.context.ask_core(core, request()));
+            .map(|core| self.context.mailbox.ask_core(core, request()));
         join_all(asked).await.into_iter().collect()
     }
 

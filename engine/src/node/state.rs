@@ -1,7 +1,7 @@
 //! The replicated state that has no revision: leases, alarms, users and the last compaction. Core 0
 //! keeps it, and applies changes only once they are committed.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::auth::Accounts;
@@ -9,7 +9,6 @@ use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::LeaseId;
 use crate::lease::Table;
-use crate::node::message::PendingMeta;
 use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE, ALARM_STANDBY};
 
 /// Store-wide state. One per node, on core 0.
@@ -19,8 +18,6 @@ pub struct NodeState {
     pub alarms: BTreeSet<(u64, u8)>,
     /// Revision of the last committed compaction, or -1.
     pub compacted: i64,
-    /// Committed metas, ordered by the revision that must settle before they are applied.
-    pub coming: VecDeque<PendingMeta>,
     /// Users and roles.
     pub accounts: Arc<Accounts>,
     /// Number of logins so far.
@@ -34,7 +31,6 @@ impl NodeState {
             leases: Table::new(ttl_min_s),
             alarms: BTreeSet::new(),
             compacted: -1,
-            coming: VecDeque::new(),
             accounts: Arc::default(),
             logins: 0,
         }
@@ -141,7 +137,7 @@ impl NodeState {
             leases,
             alarms,
             compacted,
-            coming: VecDeque::new(),
+
             accounts: Arc::new(accounts),
             logins,
         })

@@ -164,7 +164,7 @@ impl<E: Env> Api<E> {
                 user: request.name.clone(),
                 password: user.ok_or(AuthError::WrongPassword)?.password.clone(),
             };
-            match self.core.context().ask_node(login).await {
+            match self.core.context().mailbox.ask_node(login).await {
                 Err(Error::Auth(AuthError::StalePermit)) => {}
                 done => return Ok(done?),
             }

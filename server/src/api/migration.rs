@@ -22,7 +22,7 @@ impl<E: Env> Api<E> {
             bytes: request.piece,
             is_last: request.last,
         };
-        let state = self.core.context().ask_node(piece).await?;
+        let state = self.core.context().mailbox.ask_node(piece).await?;
         Ok(Reply::encode(&StepResponse {
             header: self.pb_header(state.revision),
             standby: state.is_standby,

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use PermissionKind::{Read, Write};
 use bytes::Bytes;
 use engine::auth::{Caller, Change, PermissionKind, Permit};
 use engine::env::Env;
@@ -26,8 +27,6 @@ use futures::future::select;
 use super::Api;
 use crate::Core;
 use crate::grpc::Metadata;
-
-use PermissionKind::{Read, Write};
 
 const OUTRUN: Error = Error::Auth(AuthError::StalePermit);
 
@@ -337,6 +336,7 @@ impl<E: Env> Store<E> {
         let user = self.caller.as_ref().map(|caller| caller.user.clone());
         self.core
             .context()
+            .mailbox
             .ask_node(ChangeAccounts { change, user })
             .await
     }

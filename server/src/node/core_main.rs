@@ -6,13 +6,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::forwarded;
 use engine::error::Error;
 use engine::format::fault::Fault;
 use engine::ids::CoreId;
 use engine::node::message::Message;
-use engine::node::startup::prepare;
-use engine::node::startup::{self, BootError, NodeOptions};
+use engine::node::startup::{self, BootError, NodeOptions, prepare};
 use futures::future::select;
 use runtime::NodeEnv;
 use runtime::clock::ThreadEntropy;
@@ -29,7 +27,7 @@ use super::common::Common;
 use super::options;
 use super::serving::Serving;
 use super::startup_barrier::{Coordinator, CoreHandle, StartupMessage};
-use crate::Core;
+use crate::api::forwarded;
 use crate::config::{Config, Destination};
 use crate::fatal::boot::boot_exit;
 use crate::fatal::{self, Exit};
@@ -43,8 +41,8 @@ use crate::peer::founders::Founder;
 use crate::peer::home::Home;
 use crate::peer::link::Local;
 use crate::peer::split;
-use crate::store_dir;
 use crate::tls::Tls;
+use crate::{Core, store_dir};
 
 /// Timeout for draining clients; slightly longer than a connection's grace period for its calls.
 const DRAIN_MAX: Duration = Duration::from_secs(7);
@@ -318,7 +316,7 @@ async fn listen_to_members(
             Err(error) => fatal::exit(&Exit::of_listener(addr, &error, "--listen-peer-urls")),
         }
     }
-    context.members_changed.until(has_others).await;
+    context.member_view.changed.until(has_others).await;
     for (addr, tls) in taken {
         let listener = loop {
             match bind(&addr) {

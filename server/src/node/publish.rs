@@ -168,7 +168,7 @@ pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared:
         (&block.watcher_bytes, context.watching.held_bytes() as i64),
         (&block.heavy_reads, heavy as i64),
         (&block.heavy_reads_most, most as i64),
-        (&block.proposals_pending, context.waiting() as i64),
+        (&block.proposals_pending, context.settler.waiting() as i64),
         (&block.connections, calls.connections.get()),
         (&block.answers_unread, shared.unread() as i64),
         (&block.partial_bytes, shared.partial() as i64),

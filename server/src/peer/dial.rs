@@ -48,7 +48,7 @@ impl Links {
             let members = context.members();
             self.meet(&local, &members);
             let has_changed = || (!Arc::ptr_eq(&members, &context.members())).then_some(());
-            context.members_changed.until(has_changed).await;
+            context.member_view.changed.until(has_changed).await;
         }
     }
 

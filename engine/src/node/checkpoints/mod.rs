@@ -22,6 +22,7 @@ use crate::ids::{LaneId, ShardId};
 use crate::level;
 use crate::limits::CHECKPOINT_WAL_BYTES;
 use crate::mvcc::checkpoint;
+use crate::node::context::full_disk::record_space_check;
 use crate::node::counts;
 use crate::node::install::HELD;
 use crate::node::local_member::LocalMember;
@@ -287,7 +288,7 @@ impl<E: Env> Checkpoints<E> {
             *last = part.end.max(*last);
         }
         let needed = parts.iter().map(|part| part.level).fold(begun_at, u16::max);
-        self.local.context.take_metas();
+        self.local.context.settler.take_metas();
         let meta = self.local.state.borrow().encode();
         let manifest = Manifest {
             cluster: self.local.about.cluster,
@@ -368,9 +369,7 @@ impl<E: Env> Checkpoints<E> {
         if let Some(is_complete) = self.reserve.refill(&self.local.limits).await {
             let what = "the checkpoint reserve";
             let shortage = &self.reserve_shortage;
-            self.local
-                .context
-                .record_space_check(shortage, is_complete, what);
+            record_space_check(&self.local.context, shortage, is_complete, what);
         }
     }
 

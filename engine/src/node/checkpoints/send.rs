@@ -12,7 +12,6 @@ use crate::node::checkpoints::renewal::{Renewal, Renewals};
 use crate::node::install::{HELD, PART_BYTES};
 use crate::node::local_member::LocalMember;
 use crate::node::message::{CheckpointFile, PeerMessage, ReadCached, ScrubShard};
-use crate::node::pacer::Pacer;
 use crate::node::shard::upkeep::verify::DIGEST_RATE;
 use crate::node::transfers::{Outcome, Transfers};
 
@@ -149,7 +148,7 @@ impl<E: Env> Sender<E> {
         }
         state.hold(self.local.context.clock.now_ns());
         let path = file.path(&state.shards);
-        let mut pacer = Pacer::new(&self.local.context);
+        let mut pacer = self.local.context.background.pacer();
         let read = self.read_part(file, (in_force, path.clone(), offset)).await;
         drop(state);
         // The peer must be done before the log that is held for it reaches its limit.

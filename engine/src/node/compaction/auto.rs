@@ -118,6 +118,7 @@ pub(crate) async fn run<E: Env>(local: Rc<LocalMember<E>>) {
         context.alarms.check_writable()?;
         let physical = false;
         context
+            .mailbox
             .ask_node(CompactHistory { revision, physical })
             .await
     };

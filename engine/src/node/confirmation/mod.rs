@@ -72,7 +72,12 @@ impl<E: Env> Confirmation<E> {
         match vouch.map(|it| self.context.layout.owner(it.shard)) {
             None => self.join(Origin::Client).await,
             Some(core) if core == self.context.core => self.confirm_relayed(vouch).await,
-            Some(core) => self.context.ask_core(core, ConfirmLeader(vouch)).await,
+            Some(core) => {
+                self.context
+                    .mailbox
+                    .ask_core(core, ConfirmLeader(vouch))
+                    .await
+            }
         }
     }
 
@@ -100,7 +105,7 @@ impl<E: Env> Confirmation<E> {
         let (context, order) = (&self.context, &self.context.order);
         let holds = order.is_open()
             && order.epoch() == epoch
-            && context.settled(revision).await.is_ok()
+            && context.settler.settled(revision).await.is_ok()
             && order.epoch() == epoch;
         context.check_running()?;
         holds.then_some(()).ok_or(Error::NoLeader)
@@ -109,19 +114,24 @@ impl<E: Env> Confirmation<E> {
     /// Responds to a write that changed nothing. Call it in the turn in which that read `revision`.
     pub fn respond_unchanged(self: &Rc<Self>, revision: i64, responder: Responder, answer: Answer) {
         if self.context.is_alone() {
-            return self.context.respond_at(revision, responder, answer);
+            return self.context.settler.respond_at(revision, responder, answer);
         }
         let (this, epoch) = (self.clone(), self.context.order.epoch());
         E::spawn(async move {
             let holds = this.confirm_state(revision, epoch).await;
-            this.context.respond(responder, holds.map(|()| answer));
+            this.context
+                .mailbox
+                .respond(responder, holds.map(|()| answer));
         });
     }
 
     /// This member's word that it follows `leader` now, if it does.
     pub async fn vouch(&self, leader: u64) -> Option<Vouch> {
         let Some(shard) = self.shards.first() else {
-            let asked = self.context.ask_core(self.deputy(), VouchFor(leader));
+            let asked = self
+                .context
+                .mailbox
+                .ask_core(self.deputy(), VouchFor(leader));
             // The call can do without, so it does not wait for a core that hangs.
             return within(self.context.timing.heartbeat(), asked).await?.ok()?;
         };
@@ -149,11 +159,14 @@ impl<E: Env> Confirmation<E> {
         if let Some(group) = self.shard(ShardId(0)).and_then(|it| it.group()) {
             group.wait_applied(position.index).await;
         } else if position.index > self.reached.get() {
-            context.ask_core(CoreId(0), ReachPosition(position)).await?;
+            context
+                .mailbox
+                .ask_core(CoreId(0), ReachPosition(position))
+                .await?;
             self.reached.update(|index| index.max(position.index));
         }
-        context.wait_settled(position.revision).await;
-        context.take_metas();
+        context.settler.wait_settled(position.revision).await;
+        context.settler.take_metas();
         context.check_running()
     }
 
@@ -231,7 +244,7 @@ impl<E: Env> Confirmation<E> {
             return Ok(self.keep_trying().await);
         }
         // This core's connection may be the only one that hangs. Whichever comes first counts.
-        let ask_core_0 = || context.ask_core(CoreId(0), ConfirmLeader(None));
+        let ask_core_0 = || context.mailbox.ask_core(CoreId(0), ConfirmLeader(None));
         let late = pin!(E::sleep(context.timing.retry()).then(|()| ask_core_0()));
         match select(pin!(self.attempt()), late).await {
             Either::Left((Some(position), _)) => Ok(position),
@@ -259,7 +272,7 @@ impl<E: Env> Confirmation<E> {
     async fn attempt(&self) -> Option<Position> {
         let context = &self.context;
         let Some(shard) = self.shards.first() else {
-            let relayed = context.ask_core(self.deputy(), ConfirmLeader(None));
+            let relayed = context.mailbox.ask_core(self.deputy(), ConfirmLeader(None));
             return relayed.await.ok();
         };
         match context.status.leader() {

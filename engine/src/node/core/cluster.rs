@@ -39,6 +39,7 @@ impl<E: Env> Cluster<E> {
     /// The node is stopping.
     pub async fn members(&self) -> Result<Members, Error> {
         self.context
+            .mailbox
             .ask_node(ReadMembers)
             .await
             .map(|members| *members)
@@ -50,7 +51,11 @@ impl<E: Env> Cluster<E> {
     /// # Errors
     /// The node is stopping, there is no leader, or the leader did not respond.
     pub async fn linearizable_members(&self) -> Result<Members, Error> {
-        (self.context.ask_core(CoreId(0), ConfirmLeader(None))).await?;
+        (self
+            .context
+            .mailbox
+            .ask_core(CoreId(0), ConfirmLeader(None)))
+        .await?;
         self.members().await
     }
 
@@ -60,7 +65,11 @@ impl<E: Env> Cluster<E> {
     /// This node is not the leader, the change is invalid, or it would leave the cluster without a
     /// healthy quorum.
     pub async fn change_members(&self, change: ChangeMembers) -> Result<Members, Error> {
-        self.context.ask_node(change).await.map(|members| *members)
+        self.context
+            .mailbox
+            .ask_node(change)
+            .await
+            .map(|members| *members)
     }
 
     /// Transfers leadership to `to`, or to the member with the most complete logs if `to` is 0.
@@ -71,7 +80,10 @@ impl<E: Env> Cluster<E> {
     /// # Errors
     /// This node is not the leader, or it still is when the time is up.
     pub async fn hand_over(&self, to: u64) -> Result<(), Error> {
-        self.context.ask_node(TransferLeadership { to }).await
+        self.context
+            .mailbox
+            .ask_node(TransferLeadership { to })
+            .await
     }
 
     /// Waits until this node has caught up with the cluster and can serve clients. Call on core 0

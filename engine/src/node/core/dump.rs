@@ -14,7 +14,6 @@ use crate::node::connection::ConnectionId;
 use crate::node::core::Core;
 pub use crate::node::message::NodeSnapshot;
 use crate::node::message::{CloseDump, GatherDump, OpenDump, ReadDump, ReadNodeState, RewindDump};
-use crate::node::pacer::Pacer;
 use crate::node::shards::Shards;
 
 /// An open dump, closed on drop.
@@ -61,7 +60,7 @@ impl<E: Env> Dump<E> {
         let is_follower = !core.context.order.is_open();
         // Read the revision and leases atomically on core 0, after sweeping is suspended. They are
         // consistent because a lease is removed only after the deletion of its keys has settled.
-        dump.kept = *core.context.ask_node(ReadNodeState).await?;
+        dump.kept = *core.context.mailbox.ask_node(ReadNodeState).await?;
         let gather = GatherDump {
             id,
             at: dump.kept.revision,
@@ -141,7 +140,7 @@ impl<E: Env> Dump<E> {
                 id: self.id,
                 values: self.values,
             };
-            let mut pacer = Pacer::new(&self.shards.context);
+            let mut pacer = self.shards.context.background.pacer();
             let batch = *self.shards.ask(ShardId(place as u16), read).await?;
             // No compaction frees anything while the dump is open.
             let context = &self.shards.context;

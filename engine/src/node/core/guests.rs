@@ -98,6 +98,8 @@ impl Answers {
             token,
             place,
         };
-        self.context.send(owner, Message::Appended(appended));
+        self.context
+            .mailbox
+            .send(owner, Message::Appended(appended));
     }
 }

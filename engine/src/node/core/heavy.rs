@@ -33,7 +33,7 @@ impl Drop for Permit {
             token: usize::MAX,
             ask: Ask::Node(EndHeavy(self.id).erase()),
         };
-        self.context.send(CoreId(0), message);
+        self.context.mailbox.send(CoreId(0), message);
     }
 }
 
@@ -59,7 +59,7 @@ pub(super) async fn with_permit<E: Env, T: 'static>(
         request_bytes,
     };
     let waiting = Wait::Permit.begin();
-    context.ask_node(begin).await?;
+    context.mailbox.ask_node(begin).await?;
     drop(waiting);
     let (sender, receiver) = oneshot::channel();
     E::spawn(async move {

@@ -97,7 +97,7 @@ impl<E: Env> Leader<E> {
 
     async fn confirm_refusal(&self, epoch: u64) -> Result<(), Error> {
         // Core 0 names the revision. It ends a lease for puts just before its revoke takes one.
-        let proposed = self.context.ask_node(WaitForProposals);
+        let proposed = self.context.mailbox.ask_node(WaitForProposals);
         let (last, _) = try_join(proposed, self.confirmation.revision()).await?;
         self.confirmation.wait_settled_in(epoch, last).await
     }
@@ -139,7 +139,7 @@ impl<E: Env> Leader<E> {
             let leader = status.leader();
             // The leader cannot tell this member's clients apart, so their shares apply here.
             let _slot = match ConnectionId::current() {
-                Some(_) => self.context.hold(call.bytes())?,
+                Some(_) => self.context.mailbox.hold(call.bytes())?,
                 None => None,
             };
             if leader != 0 && leader != self.context.member {

@@ -8,14 +8,13 @@ use bytes::Bytes;
 use crate::env::Env;
 use crate::error::Error;
 use crate::ids::LeaseId;
-use crate::node::check;
 use crate::node::context::CoreContext;
 use crate::node::core::quota;
-use crate::node::counts;
 use crate::node::message::{
     GrantLease, Lease, LeaseTimeLeft, ListLeases, RenewLeases, RevokeLease, Vouch,
 };
 use crate::node::shards::Shards;
+use crate::node::{check, counts};
 
 /// Runs the lease requests of a core's clients.
 pub struct Leases<E: Env> {
@@ -38,7 +37,10 @@ impl<E: Env> Leases<E> {
     pub async fn grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
         quota::check(&self.shards, check::LEASE_COST_BYTES).await?;
         self.context.alarms.check_writable()?;
-        self.context.ask_node(GrantLease { id, ttl_s }).await
+        self.context
+            .mailbox
+            .ask_node(GrantLease { id, ttl_s })
+            .await
     }
 
     /// Revokes a lease and deletes its keys in one revision, which it returns.
@@ -47,7 +49,7 @@ impl<E: Env> Leases<E> {
     /// The lease does not exist, or the request's authorization is stale.
     pub async fn revoke(&self, revoke: RevokeLease) -> Result<i64, Error> {
         self.context.alarms.check_writable()?;
-        self.context.ask_node(revoke).await
+        self.context.mailbox.ask_node(revoke).await
     }
 
     /// Renews leases under one confirmation of the leader. Returns the store's revision and their
@@ -70,7 +72,7 @@ impl<E: Env> Leases<E> {
             (ids.len() - rest.len()) as u64,
         );
         if !rest.is_empty() {
-            let decided = context.ask_node(RenewLeases(rest)).await?;
+            let decided = context.mailbox.ask_node(RenewLeases(rest)).await?;
             (open.into_iter().zip(decided)).for_each(|(ttl_s, decided)| *ttl_s = decided);
         }
         Ok((revision, ttls))
@@ -100,7 +102,7 @@ impl<E: Env> Leases<E> {
             true => self.keys(id).await?,
             false => Vec::new(),
         };
-        let mut lease = self.context.ask_node(LeaseTimeLeft(id)).await?;
+        let mut lease = self.context.mailbox.ask_node(LeaseTimeLeft(id)).await?;
         let mut read_at = lease.revision;
         if keys && lease.ttl_s >= 0 {
             lease.keys = attached;
@@ -141,7 +143,7 @@ impl<E: Env> Leases<E> {
     /// # Errors
     /// This node is not the leader.
     pub async fn list(&self) -> Result<(i64, Vec<i64>), Error> {
-        let ids = self.context.ask_node(ListLeases).await?;
+        let ids = self.context.mailbox.ask_node(ListLeases).await?;
         Ok((self.context.order.settled(), ids))
     }
 }

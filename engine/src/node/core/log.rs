@@ -10,10 +10,12 @@ use futures::future::select;
 
 use crate::env::Env;
 use crate::node::context::CoreContext;
+use crate::node::context::full_disk::record_space_check;
 use crate::node::core::guests::Guests;
 use crate::node::message::{
     Answer, LaneRequest, LaneSurvey, ReleaseLog, Reply, Responder, Restate,
 };
+use crate::node::options::Limits;
 use crate::node::space::log::{LogSpace, Stage};
 use crate::node::space::shortage::SpaceShortage;
 use crate::wal::{Lane, Lsn, WalError};
@@ -29,6 +31,8 @@ pub(super) struct Log<E: Env> {
     pub lane: Lane<E::Disk>,
     pub guests: Guests<E::Disk>,
     space: LogSpace<E>,
+    /// Bytes that are retained after a checkpoint, for lagging members.
+    kept_bytes: u64,
     /// The last durable frame at the last poll, if later ones were waiting.
     awaited: Cell<Option<Lsn>>,
     /// What is logged from here on counts toward the next checkpoint.
@@ -42,7 +46,7 @@ impl<E: Env> Log<E> {
         context: &Rc<CoreContext>,
         lane: Lane<E::Disk>,
         disk: E::Disk,
-        reserve_total_bytes: u64,
+        limits: &Limits,
     ) -> Self {
         Self {
             context: context.clone(),
@@ -52,8 +56,9 @@ impl<E: Env> Log<E> {
                 lane: lane.clone(),
                 disk,
                 space: context.space.clone(),
-                reserve_total_bytes,
+                reserve_total_bytes: limits.reserve_total_bytes(),
             },
+            kept_bytes: limits.kept_log_bytes,
             awaited: Cell::new(None),
             lane,
             shortage: SpaceShortage::default(),
@@ -84,7 +89,7 @@ impl<E: Env> Log<E> {
         let this = self.clone();
         E::spawn(async move {
             let answer = this.answer(request).await;
-            this.context.respond(responder, Ok(answer));
+            this.context.mailbox.respond(responder, Ok(answer));
         });
     }
 
@@ -94,7 +99,7 @@ impl<E: Env> Log<E> {
             LaneRequest::Survey(_) => Reply::erase(LaneSurvey {
                 end: lane.end(),
                 next: lane.next(),
-                kept_from: lane.start_of_last(self.context.kept_log_bytes),
+                kept_from: lane.start_of_last(self.kept_bytes),
                 has_excess: self.excess_bytes() > 0,
             }),
             LaneRequest::Restate(Restate(frames)) => {
@@ -123,7 +128,7 @@ impl<E: Env> Log<E> {
         let kept = match self.context.is_alone() {
             true => 0,
             // Doubled, since as much again may be left from before a restart.
-            false => 2 * self.context.kept_log_bytes,
+            false => 2 * self.kept_bytes,
         };
         let spared = SEGMENTS_SPARED * self.lane.segment_bytes() + kept;
         self.lane.held_bytes().saturating_sub(spared)
@@ -151,7 +156,12 @@ impl<E: Env> Log<E> {
     pub fn poll(&self) -> bool {
         self.publish_size();
         let (lane, is_starved) = (&self.lane, self.lane.is_starved());
-        (self.context).record_space_check(&self.shortage, !is_starved, "a segment of the log");
+        record_space_check(
+            &self.context,
+            &self.shortage,
+            !is_starved,
+            "a segment of the log",
+        );
         self.space.poll(self.stage());
         let awaited = Some(lane.durable()).filter(|durable| durable.0 + 1 < lane.next().0);
         self.awaited.replace(awaited) == awaited && awaited.is_some() && !is_starved

@@ -70,7 +70,7 @@ impl<E: Env> Maintenance<E> {
         let space = &self.context.space;
         let db_size_in_use = space.live_bytes() as i64;
         let db_size = db_size_in_use + space.garbage_bytes() as i64;
-        let group = self.context.ask_node(ReadGroupStatus).await?;
+        let group = self.context.mailbox.ask_node(ReadGroupStatus).await?;
         // A leader may have been elected since core 0 replied.
         let leader = match group.leader {
             0 => self.context.status.leader(),
@@ -121,7 +121,7 @@ impl<E: Env> Maintenance<E> {
     /// # Errors
     /// The node is stopping.
     pub async fn alarms(&self) -> Result<Vec<(u64, u8)>, Error> {
-        self.context.ask_node(ListAlarms).await
+        self.context.mailbox.ask_node(ListAlarms).await
     }
 
     /// Compacts the history below `revision` and returns the store's revision. With `physical`,
@@ -132,6 +132,7 @@ impl<E: Env> Maintenance<E> {
     pub async fn compact(&self, revision: i64, physical: bool) -> Result<i64, Error> {
         self.context.alarms.check_writable()?;
         self.context
+            .mailbox
             .ask_node(CompactHistory { revision, physical })
             .await
     }
@@ -147,7 +148,10 @@ impl<E: Env> Maintenance<E> {
         member: u64,
         on: bool,
     ) -> Result<Vec<(u64, u8)>, Error> {
-        self.context.ask_node(SetAlarm { member, kind, on }).await
+        self.context
+            .mailbox
+            .ask_node(SetAlarm { member, kind, on })
+            .await
     }
 
     /// Rewrites fragmented pages now and releases the freed disk space.
@@ -155,7 +159,7 @@ impl<E: Env> Maintenance<E> {
     /// # Errors
     /// The disk is full or has failed.
     pub async fn defragment(&self) -> Result<(), Error> {
-        self.context.ask_node(DefragmentNode).await
+        self.context.mailbox.ask_node(DefragmentNode).await
     }
 
     /// Writes a checkpoint, using the space reserve if the disk is full.
@@ -166,6 +170,7 @@ impl<E: Env> Maintenance<E> {
     #[cfg(any(test, feature = "testing"))]
     pub async fn checkpoint_now(&self) -> Result<(), Error> {
         self.context
+            .mailbox
             .ask_node(crate::node::message::MakeCheckpoint)
             .await
     }
@@ -184,7 +189,11 @@ impl<E: Env> Maintenance<E> {
         // current hash.
         let is_compacted = revision >= 0 && revision <= self.context.order.compacted();
         if is_compacted
-            && let Some(kept) = self.context.ask_node(HashOfCompaction(revision)).await?
+            && let Some(kept) = self
+                .context
+                .mailbox
+                .ask_node(HashOfCompaction(revision))
+                .await?
         {
             return Ok(HashKv {
                 revision: current,

@@ -37,7 +37,6 @@ use crate::node::message::{
     SkipVoid, UpdateMembers,
 };
 use crate::node::options::{About, Limits};
-use crate::node::pressure;
 use crate::node::read::{own, shares};
 use crate::node::services::Services;
 use crate::node::shard::Shard;
@@ -85,7 +84,7 @@ impl<E: Env> Core<E> {
         let (shards, limits, disk) = (parts.shards, parts.limits, parts.disk);
         let (context, services) = (shards.context.clone(), parts.services.map(Rc::new));
         let reads = Rc::new(Reads::new(&shards));
-        let log = |lane| Log::new(&context, lane, disk.clone(), limits.reserve_total_bytes());
+        let log = |lane| Log::new(&context, lane, disk.clone(), &limits);
         Self {
             writes: Writes::new(&parts.participant, reads.clone(), limits.txn_ops_max),
             reads,
@@ -213,21 +212,21 @@ impl<E: Env> Core<E> {
                 match ask {
                     Ask::Shard(shard, request) => match self.shards.get(shard) {
                         Some(own) => own.submit(request, responder),
-                        None => self.context.respond(responder, Err(Error::Stopped)),
+                        None => self.context.mailbox.respond(responder, Err(Error::Stopped)),
                     },
                     Ask::Core(request) => self.serve(request, responder),
                     Ask::Lane(request) => match &self.log {
                         Some(log) => log.serve(request, responder),
-                        None => self.context.respond(responder, Err(Error::Stopped)),
+                        None => self.context.mailbox.respond(responder, Err(Error::Stopped)),
                     },
                     Ask::Node(request) => match &self.services {
                         Some(services) => services.serve(request, responder),
-                        None => self.context.respond(responder, Err(Error::Stopped)),
+                        None => self.context.mailbox.respond(responder, Err(Error::Stopped)),
                     },
                 }
             }
             Message::NotifyCore(request) => self.serve(request, Responder::Nobody),
-            Message::Answer { token, answer } => self.context.answered(token, answer),
+            Message::Answer { token, answer } => self.context.mailbox.answered(token, answer),
             Message::Append(append) => {
                 if let Some(log) = &self.log {
                     log.guests.append(append);
@@ -239,7 +238,7 @@ impl<E: Env> Core<E> {
                     lane.receive(answer);
                 }
             }
-            Message::Settled => self.context.settle(),
+            Message::Settled => self.context.settler.settle(),
             Message::Peer { from, message } => self.receive_peer(from, message),
             Message::Node(event) => {
                 if let Some(services) = &self.services {
@@ -277,7 +276,7 @@ impl<E: Env> Core<E> {
     /// Fits this core's caches and buffers to the ledger.
     fn free_memory(&self) {
         let (context, is_scarce) = (&self.context, self.context.memory.is_scarce());
-        context.freed_at_ns.set(context.clock.now_ns());
+        context.pressure.note_freed();
         self.owned().for_each(|shard| shard.free_memory());
         if is_scarce {
             context.watching.with(Hub::forget_recent);
@@ -287,15 +286,14 @@ impl<E: Env> Core<E> {
 
     /// Has caches give way if memory is scarce. Call it where memory grows outside the engine.
     pub fn relieve_memory(&self) {
-        pressure::relieve(&self.context);
+        self.context.pressure.relieve();
     }
 
     /// Task that has this core's groups repeat what may have been lost, and notice stalls.
     async fn run_ticks(self: Rc<Self>) {
         let (context, deliveries) = (&self.context, DeliveryWatch::default());
         while context.stopped().is_none() {
-            let has_others = || (!context.is_alone()).then_some(());
-            context.members_changed.until(has_others).await;
+            context.member_view.wait_for_others().await;
             E::sleep(context.timing.heartbeat()).await;
             let groups = self.owned().filter_map(|shard| shard.group());
             let stall = deliveries.tick(context.timing, groups.map(|group| group.delivery()));
@@ -311,7 +309,10 @@ impl<E: Env> Core<E> {
         }
         let Some(shard) = self.shards.get(id) else {
             let owner = self.shards.owner(id);
-            return self.context.send(owner, Message::Peer { from, message });
+            return self
+                .context
+                .mailbox
+                .send(owner, Message::Peer { from, message });
         };
         match (message, &self.services) {
             (PeerMessage::Log(_, message), _) => {
@@ -327,9 +328,7 @@ impl<E: Env> Core<E> {
         let context = &self.context;
         context.writes.parts.take(context.core, |_, _| true);
         self.owned().for_each(|shard| shard.drop_void(settled));
-        context.watching.drop_void();
-        context.drop_void_metas();
-        context.fail_waiting();
+        context.settler.drop_void();
     }
 
     fn serve(self: &Rc<Self>, request: CoreRequest, responder: Responder) {
@@ -337,32 +336,32 @@ impl<E: Env> Core<E> {
             CoreRequest::Pick(ask) => {
                 let shards = self.shards.clone();
                 let work = async move { own::pick(&shards, &ask).await };
-                return self.context.respond_soon::<E, _>(responder, work);
+                return self.context.mailbox.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::Encode(ask) => {
                 let shards = self.shards.clone();
                 let work = async move { own::encode(&shards, &ask).await };
-                return self.context.respond_soon::<E, _>(responder, work);
+                return self.context.mailbox.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::ConfirmLeader(ask) => {
                 let it = self.shards.confirmation.clone();
                 let work = async move { it.confirm_relayed(ask.0).await };
-                return self.context.respond_soon::<E, _>(responder, work);
+                return self.context.mailbox.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::VouchFor(ask) => {
                 let it = self.shards.confirmation.clone();
                 let work = async move { Ok(it.vouch(ask.0).await) };
-                return self.context.respond_soon::<E, _>(responder, work);
+                return self.context.mailbox.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::ReachPosition(ask) => {
                 let it = self.shards.confirmation.clone();
                 let work = async move { it.in_time(it.reach(ask.0)).await };
-                return self.context.respond_soon::<E, _>(responder, work);
+                return self.context.mailbox.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::Batch(ask) => {
                 let shards = self.shards.clone();
                 let work = async move { shares::read(&shards, &ask).await };
-                return self.context.respond_soon::<E, _>(responder, work);
+                return self.context.mailbox.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::InterestBarrier(InterestBarrier) => {}
             CoreRequest::FreeMemory(FreeMemory) => self.free_memory(),
@@ -370,7 +369,7 @@ impl<E: Env> Core<E> {
             CoreRequest::Step(step) => {
                 let participant = self.participant.clone();
                 let work = async move { Ok(participant.evaluate(&step).await) };
-                return self.context.respond_soon::<E, _>(responder, work);
+                return self.context.mailbox.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::Release(ReleaseClaim(write)) => self.participant.release(write),
             CoreRequest::DropVoid(DropVoid(settled)) => self.drop_void(settled),
@@ -385,7 +384,7 @@ impl<E: Env> Core<E> {
             CoreRequest::EndLeadership(EndLeadership) => {
                 self.owned().for_each(|shard| shard.stop_leading());
                 self.context.claims.refuse_waiting();
-                self.context.fail_waiting();
+                self.context.settler.fail_waiting();
             }
             CoreRequest::NoteCompaction(NoteCompaction(revision)) => {
                 self.context.watching.with(|hub| hub.compacted(revision));
@@ -395,6 +394,6 @@ impl<E: Env> Core<E> {
                 report.inspect(|report| report());
             }
         }
-        self.context.respond(responder, Ok(().erase()));
+        self.context.mailbox.respond(responder, Ok(().erase()));
     }
 }

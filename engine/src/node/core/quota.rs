@@ -40,6 +40,6 @@ async fn check_after_sweep<E: Env>(shards: &Shards<E>, bytes: u64) -> Result<(),
             return Ok(());
         }
     }
-    context.ask_node(SetAlarm::OWN_NO_SPACE).await?;
+    context.mailbox.ask_node(SetAlarm::OWN_NO_SPACE).await?;
     Err(Error::NoSpace)
 }

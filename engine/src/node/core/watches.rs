@@ -14,7 +14,6 @@ use crate::mvcc::pages::HeldPages;
 use crate::node::context::CoreContext;
 use crate::node::counts;
 use crate::node::message::{History, InterestBarrier, PastEvents};
-use crate::node::pressure;
 use crate::node::shards::Shards;
 use crate::node::shared::watchers::Interest;
 use crate::node::task::yield_now;
@@ -61,12 +60,13 @@ impl<E: Env> Watches<E> {
         } else {
             Interest::Events
         };
-        if self.context.interest() >= wanted && self.context.watching.is_open() {
+        let interest = self.context.watchers.interest(self.context.core);
+        if interest >= wanted && self.context.watching.is_open() {
             return Ok(());
         }
         self.context
             .watchers
-            .set_interest(self.context.core, wanted.max(self.context.interest()));
+            .set_interest(self.context.core, wanted.max(interest));
         // Barrier: once a core replies, it sends events for everything it evaluates.
         self.shards.ask_cores(|| InterestBarrier).await?;
         if !self.context.watching.is_open() {
@@ -82,7 +82,7 @@ impl<E: Env> Watches<E> {
                 CatchUp::Read(job) => self.read_history(job).await,
                 CatchUp::Again | CatchUp::Idle => {}
             }
-            pressure::relieve(&self.context);
+            self.context.pressure.relieve();
             yield_now::<E>().await;
         }
     }
@@ -182,7 +182,7 @@ impl<E: Env> WatchStream<E> {
         let _coming = self.watches.context.watching.coming();
         self.watches.want_events(request.prev_kv).await?;
         self.watches.context.watching.create(self.id, request);
-        self.watches.context.settle();
+        self.watches.context.settler.settle();
         self.note_held();
         Ok(())
     }

@@ -10,15 +10,12 @@ use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::WRITE_ATTEMPTS_MAX;
 use crate::memory::Charge;
-use crate::node::check;
 use crate::node::context::CoreContext;
 use crate::node::core::heavy::with_permit;
 use crate::node::core::quota;
 use crate::node::core::reads::Reads;
 use crate::node::cost::{ReadCost, may_be_large};
-use crate::node::counts;
 use crate::node::message::{Reply, RunTxn, WaitForRoom, Written, size};
-use crate::node::pressure;
 use crate::node::request::{
     DeleteReply, DeleteRequest, OpReply, PutReply, PutRequest, RangeRequest, TxnReply, TxnRequest,
 };
@@ -29,6 +26,7 @@ use crate::node::txn::plan::{FlatOp, Invalid, TxnPlan};
 use crate::node::wait::Wait;
 use crate::node::write::participant::Participant;
 use crate::node::write::{across, here};
+use crate::node::{check, counts};
 
 /// Runs the puts, deletes and transactions of a core's clients.
 pub struct Writes<E: Env> {
@@ -212,7 +210,7 @@ impl<E: Env> Writes<E> {
                 }
                 Err(Halt::Failed(refusal @ Error::NoMemoryToDelete { bytes })) => {
                     reserved.take();
-                    let room = pressure::reserve::<E>(&self.context, bytes, refusal);
+                    let room = self.context.pressure.reserve::<E>(bytes, refusal);
                     reserved = Some(Box::pin(room).await?);
                 }
                 Err(Halt::Failed(error)) => return Err(error),
@@ -234,7 +232,10 @@ async fn attempt_large<E: Env>(
     estimate: ReadCost,
 ) -> Result<Written, Error> {
     let context = &own.shards.context;
-    pressure::wait_for_room::<E>(context, estimate.bytes(), Error::NoMemoryForValues).await?;
+    context
+        .pressure
+        .wait_for_room::<E>(estimate.bytes(), Error::NoMemoryForValues)
+        .await?;
     attempt(own, txn).await
 }
 
@@ -246,9 +247,9 @@ async fn attempt<E: Env>(own: &Participant<E>, txn: RunTxn) -> Result<Written, E
         .map_or(context.core, |it| shards.owner(*it));
     let is_on_one_core = txn.shards.iter().all(|it| shards.owner(*it) == core);
     if is_on_one_core && core != context.core {
-        return context.ask_core(core, txn).await;
+        return context.mailbox.ask_core(core, txn).await;
     }
-    let (responder, written) = context.local(Some(txn.plan.bytes))?;
+    let (responder, written) = context.mailbox.local(Some(txn.plan.bytes))?;
     match is_on_one_core {
         true => here::serve(shards.clone(), txn, responder),
         false => Box::pin(across::serve(own, &txn, responder)).await,

@@ -76,7 +76,7 @@ impl<E: Env> Epochs<E> {
         self.is_entering.set(false);
         let (epoch, settled) = (order.epoch(), order.settled());
         if self.waits.borrow().has_lasting_gap(epoch, settled) {
-            context.notify_cores(&SkipVoid(epoch));
+            context.mailbox.notify_cores(&SkipVoid(epoch));
         }
     }
 

@@ -110,14 +110,13 @@ impl<E: Env> Leadership<E> {
         let has_ended = || (group.led_term() != Some(term.number)).then_some(());
         let mut patient_since = Instant::current();
         while context.stopped().is_none() {
-            let has_others = || (!context.is_alone()).then_some(());
             context.status.beat(term.number);
             let (began, ended) = (Instant::current(), group.log().changed().until(has_ended));
             if let Some(distance) = group.distance(began - timing.election()) {
                 context.writes.rounds.set_distance(distance);
             }
             if context.is_alone() {
-                select(pin!(ended), pin!(context.members_changed.until(has_others))).await;
+                select(pin!(ended), pin!(context.member_view.wait_for_others())).await;
             } else {
                 group.send_heartbeats();
                 within(timing.heartbeat(), ended).await;

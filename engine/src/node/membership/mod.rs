@@ -203,7 +203,7 @@ impl<E: Env> Roster<E> {
             if order.is_open() {
                 let own = ChangeMembers::Describe(self.local.about.member, self.local.own_member());
                 // The loop retries on failure.
-                let _ = context.ask_node(own).await;
+                let _ = context.mailbox.ask_node(own).await;
             } else if context.status.leader() != 0 {
                 let member = PeerMessage::Member(Box::new(self.local.own_member()));
                 context.peers.send(context.status.leader(), member);
@@ -233,8 +233,7 @@ impl<E: Env> Roster<E> {
     async fn look_for_members(self: Rc<Self>) {
         let context = &self.local.context;
         while context.stopped().is_none() {
-            let has_others = || (!context.is_alone()).then_some(());
-            context.members_changed.until(has_others).await;
+            context.member_view.wait_for_others().await;
             E::sleep(2 * context.timing.election()).await;
             if context.order.is_open() {
                 self.busy_at.set(Instant::current());

@@ -50,7 +50,9 @@ impl<E: Env> Batch<'_, E> {
             &self.shards.context,
             &requests[..requests.len().min(STEP_KEYS)],
         );
-        let _held = context.hold(requests.iter().map(|it| size::alone(&it.range)).sum())?;
+        let _held = context
+            .mailbox
+            .hold(requests.iter().map(|it| size::alone(&it.range)).sum())?;
         let reads: Arc<[_]> = requests.iter().map(|it| self.read_of(it)).collect();
         // A shard that has swept its keys is no holder, and so could not say so.
         if reads
@@ -138,7 +140,7 @@ impl<E: Env> Batch<'_, E> {
                 true => Either::Left(Box::pin(
                     async move { shares::read(self.shards, &ask).await },
                 )),
-                false => Either::Right(context.ask_core(*core, ask)),
+                false => Either::Right(context.mailbox.ask_core(*core, ask)),
             }
         };
         try_join_all(cores.iter().map(ask)).await
@@ -155,7 +157,7 @@ impl<E: Env> Batch<'_, E> {
             let ask = turns.request(reads, self.is_heavy, self.held);
             match core == context.core || ask.turns.is_empty() {
                 true => own::encode(self.shards, &ask).await,
-                false => context.ask_core(core, ask).await,
+                false => context.mailbox.ask_core(core, ask).await,
             }
         };
         try_join_all(cores.iter().map(|it| it.0).zip(turns).map(ask)).await

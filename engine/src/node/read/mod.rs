@@ -25,7 +25,6 @@ use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search, Sort, share};
 use crate::node::cost::ReadCost;
 use crate::node::message::{EncodePairs, PickPairs, Picked, Turn, size};
-use crate::node::pressure;
 use crate::node::request::{RangeReply, RangeRequest, ReadStrategy, SortTarget};
 use crate::node::route::ShardList;
 use crate::node::shards::Shards;
@@ -105,7 +104,7 @@ impl<E: Env> RangeRead<'_, E> {
     /// The revision is compacted, a page is damaged, or the response is too large.
     pub async fn run(&self) -> Result<Found<Pairs>, Error> {
         let (request, context) = (self.request, &self.shards.context);
-        let _held = context.hold(size::alone(&request.range))?;
+        let _held = context.mailbox.hold(size::alone(&request.range))?;
         let limit = request.pairs_max();
         let Selection { order, len, resort } = Selection::of(request);
         let Some((picks, mut encoded)) = self.pick().await? else {
@@ -176,7 +175,11 @@ impl<E: Env> RangeRead<'_, E> {
         }
         let encoded = bytes + PAIR_BYTES * turns.iter().map(Vec::len).sum::<usize>() as u64;
         let all = encoded + sorted.map_or(0, |sorted| 2 * (sorted + encoded));
-        let reserved = pressure::reserve::<E>(&self.shards.context, all, Error::NoMemoryToRead);
+        let reserved = self
+            .shards
+            .context
+            .pressure
+            .reserve::<E>(all, Error::NoMemoryToRead);
         Ok(Some(Box::pin(reserved).await?.into()))
     }
 
@@ -226,7 +229,7 @@ impl<E: Env> RangeRead<'_, E> {
             };
             let picked = match core == context.core {
                 true => own::pick(self.shards, &pick).await,
-                false => context.ask_core(core, Box::new(pick)).await,
+                false => context.mailbox.ask_core(core, Box::new(pick)).await,
             };
             picked.map(|picked| (core, picked))
         };
@@ -269,7 +272,7 @@ impl<E: Env> RangeRead<'_, E> {
             };
             let runs = match core == context.core {
                 true => own::encode(self.shards, &encode).await,
-                false => context.ask_core(core, encode).await,
+                false => context.mailbox.ask_core(core, encode).await,
             };
             runs.map(|runs| (core, runs))
         };
@@ -290,6 +293,7 @@ impl<E: Env> RangeRead<'_, E> {
             parts[usize::from(core.0)].clear();
         }
         let parts: Vec<_> = context
+            .mailbox
             .all_cores()
             .zip(parts)
             .filter(|(_, part)| !part.is_empty())
@@ -309,7 +313,13 @@ impl<E: Env> RangeRead<'_, E> {
     }
 
     fn interleave(&self, places: &[Place], parts: &[(CoreId, Run)]) -> Run {
-        let mut entries: Vec<_> = self.shards.context.all_cores().map(|_| None).collect();
+        let mut entries: Vec<_> = self
+            .shards
+            .context
+            .mailbox
+            .all_cores()
+            .map(|_| None)
+            .collect();
         for (core, run) in parts {
             entries[usize::from(core.0)] = Some(run.entries());
         }

@@ -15,7 +15,6 @@ use crate::mvcc::read::{Picker, Picks, Place, Run};
 use crate::mvcc::{Index, Value, Version};
 use crate::node::counts;
 use crate::node::message::{EncodePairs, PickPairs, Picked, Turn};
-use crate::node::pressure;
 use crate::node::route::ShardList;
 use crate::node::shards::Shards;
 
@@ -51,8 +50,10 @@ pub(crate) async fn pick<E: Env>(
             }
             shards.context.steps.next::<E>().await;
             reserved.take();
-            let room =
-                pressure::reserve::<E>(&shards.context, picker.step_bytes(), Error::NoMemoryToRead);
+            let room = shards
+                .context
+                .pressure
+                .reserve::<E>(picker.step_bytes(), Error::NoMemoryToRead);
             reserved = Some(Box::pin(room).await?);
             budget = turn;
         }

@@ -122,7 +122,7 @@ impl<E: Env> Reign<E> {
         context.status.beat(0);
         context.status.set_reign(None);
         self.term.state.borrow_mut().leases.demote();
-        context.notify_cores(&EndLeadership);
+        context.mailbox.notify_cores(&EndLeadership);
     }
 
     /// Handles a shard's report that this node holds its writes up.
@@ -144,11 +144,11 @@ impl<E: Env> Reign<E> {
         // A transfer waits for the takeover.
         let is_early = !matches!(request, NodeRequest::TransferLeadership(_));
         if self.term.has_ended() || is_early && !self.term.has_opened() {
-            return context.respond(responder, Err(self.term.ended()));
+            return context.mailbox.respond(responder, Err(self.term.ended()));
         }
         E::spawn(async move {
             let answer = self.answer(request).await;
-            context.respond(responder, answer);
+            context.mailbox.respond(responder, answer);
         });
     }
 

@@ -125,6 +125,7 @@ impl<E: Env> Standby<E> {
                 let physical = true;
                 self.term
                     .context
+                    .mailbox
                     .ask_node(CompactHistory { revision, physical })
                     .await?;
             }

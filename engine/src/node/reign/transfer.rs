@@ -117,7 +117,7 @@ impl<E: Env> Transfer<E> {
     async fn drain_and_ask(&self, to: u64) {
         let (term, context) = (&self.term, &self.term.context);
         let drained = async {
-            context.wait_settled(context.order.last()).await;
+            context.settler.wait_settled(context.order.last()).await;
             term.wait_for_proposals().await?;
             self.wait_replicated_to(to).await
         };

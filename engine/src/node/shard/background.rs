@@ -13,7 +13,6 @@ use crate::node::message::{
     Answer, CompactShard, DefragmentShard, HashShard, ReadDump, Rejoin, ReleaseCheckpoint, Reply,
     RewindDump, ShardRequest, WriteBarrier,
 };
-use crate::node::pressure;
 use crate::node::shard::{Shard, read};
 
 /// What a hash takes for each version.
@@ -74,7 +73,7 @@ impl<E: Env> Shard<E> {
     async fn hash(&self, ask: HashParams) -> Result<Vec<HashRecord>, Error> {
         let bytes = HASH_VERSION_BYTES * self.store.borrow().index.stats().versions;
         let refusal = Error::NoMemoryFor("a hash");
-        let reserved = pressure::reserve::<E>(&self.context, bytes, refusal).await?;
+        let reserved = self.context.pressure.reserve::<E>(bytes, refusal).await?;
         let mut walk = HashWalk::new(ask);
         let (pages, mut scan) = (self.store.borrow().pages.clone(), Scan::default());
         loop {

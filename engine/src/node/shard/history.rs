@@ -14,7 +14,6 @@ use crate::mvcc::index::ChangeSearch;
 use crate::mvcc::pages::{Access, Fetch, Reading};
 use crate::mvcc::{Value, Version};
 use crate::node::message::{History, PastEvents};
-use crate::node::pressure;
 use crate::node::store::{Store, pair};
 
 /// Reads events in whole revisions, stopping after the revision that reaches a limit in `wanted`.
@@ -97,7 +96,11 @@ async fn wait_for_room<E: Env>(
         // The watcher tries again, with a smaller step.
         false => Error::Timeout,
     };
-    pressure::wait_for_room::<E>(&shard.context, all, refusal).await
+    shard
+        .context
+        .pressure
+        .wait_for_room::<E>(all, refusal)
+        .await
 }
 
 /// The number of an event, and whether its previous value is meant.

@@ -111,7 +111,7 @@ impl LaneAccess for RemoteLane {
             payload,
         };
         let writer = self.context.layout.writer(self.id());
-        self.context.send(writer, Message::Append(append));
+        self.context.mailbox.send(writer, Message::Append(append));
         Ok(None)
     }
 

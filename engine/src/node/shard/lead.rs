@@ -13,8 +13,8 @@ use crate::error::Error;
 use crate::format::effects::BatchWriter;
 use crate::group::types::{LogId, Payload};
 use crate::group::{Group, GroupError, Stall};
-use crate::ids::{CoreId, Epoch, ShardId};
-use crate::node::message::{Message, NodeEvent, SetGroupMembers, TakeLead};
+use crate::ids::{Epoch, ShardId};
+use crate::node::message::{NodeEvent, SetGroupMembers, TakeLead};
 use crate::node::shard::Shard;
 
 #[derive(Default)]
@@ -138,7 +138,9 @@ impl<E: Env> Shard<E> {
         self.lead.set_reign(None);
         let parked = std::mem::take(&mut *self.parked.borrow_mut());
         for (_, responder) in parked {
-            self.context.respond(responder, Err(Error::NoLeader));
+            self.context
+                .mailbox
+                .respond(responder, Err(Error::NoLeader));
         }
     }
 
@@ -166,7 +168,7 @@ impl<E: Env> Shard<E> {
                 reign,
                 stall,
             };
-            self.context.send(CoreId(0), Message::Node(stalled));
+            self.context.mailbox.report(stalled);
         }
     }
 

@@ -178,13 +178,16 @@ impl<E: Env> Shard<E> {
             return self.run(request, responder);
         };
         if !self.context.order.is_open() {
-            return self.context.respond(responder, Err(Error::NoLeader));
+            return self
+                .context
+                .mailbox
+                .respond(responder, Err(Error::NoLeader));
         }
         let shard = self.clone();
         E::spawn(async move {
             match claim.granted().await {
                 Ok(()) => shard.run(request, responder),
-                Err(error) => shard.context.respond(responder, Err(error)),
+                Err(error) => shard.context.mailbox.respond(responder, Err(error)),
             }
             drop(page);
         });
@@ -193,11 +196,11 @@ impl<E: Env> Shard<E> {
     fn run(self: &Rc<Self>, request: ShardRequest, responder: Responder) {
         match self.attempt(&request) {
             Ok(Outcome::At(revision, answer)) => {
-                self.context.respond_at(revision, responder, answer)
+                self.context.settler.respond_at(revision, responder, answer)
             }
-            Ok(Outcome::Now(answer)) => self.context.respond(responder, Ok(answer)),
+            Ok(Outcome::Now(answer)) => self.context.mailbox.respond(responder, Ok(answer)),
             Ok(Outcome::Background) => self.background(request, responder),
-            Err(Stop::Refused(_, error)) => self.context.respond(responder, Err(error)),
+            Err(Stop::Refused(_, error)) => self.context.mailbox.respond(responder, Err(error)),
             Err(Stop::Behind) => self.parked.borrow_mut().push_back((request, responder)),
             Err(Stop::Missing(pages)) => self.load_and_retry(pages, request, responder),
             Err(Stop::Heavy(_)) => unreachable!("one key needs no permit"),
@@ -268,7 +271,7 @@ impl<E: Env> Shard<E> {
                 Ok(page) => shard.submit_with(page, request, responder),
                 Err(error) => {
                     tracing::error!(%error, "failed to read page");
-                    shard.context.respond(responder, Err(error));
+                    shard.context.mailbox.respond(responder, Err(error));
                 }
             }
         });
@@ -278,7 +281,7 @@ impl<E: Env> Shard<E> {
         let shard = self.clone();
         E::spawn(async move {
             let answer = shard.slow(request).await;
-            shard.context.respond(responder, answer);
+            shard.context.mailbox.respond(responder, answer);
         });
     }
 
@@ -399,7 +402,7 @@ impl<E: Env> Shard<E> {
         self.context.counts.changes(changes);
         let (mut store, mut wanted) = (self.store.borrow_mut(), self.wanted_events());
         if wanted.is_some() && parts > 1 && !admission::events_fit(&self.context, parts, changes) {
-            self.context.leave_to_history(revision);
+            self.context.settler.leave_to_history(revision);
             wanted = None;
         }
         let events: Vec<_> = changes

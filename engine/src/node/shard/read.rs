@@ -11,7 +11,6 @@ use crate::mvcc::read::{ENTRY_BYTES, Extent, Run, Sort, share};
 use crate::mvcc::{PageId, Value};
 use crate::node::cost::ReadCost;
 use crate::node::message::{MeasureReads, ShardRun};
-use crate::node::pressure;
 use crate::node::request::RangeRequest;
 use crate::node::shard::Shard;
 use crate::node::txn::effort::Stop;
@@ -78,7 +77,13 @@ pub(crate) async fn wait_for_lease_keys<E: Env>(
     let refusal = Error::NoMemoryFor("the keys of this lease");
     match lease_keys(shard, leases) {
         Ok(keys) => return Ok(keys),
-        Err(bytes) => pressure::wait_for_room::<E>(&shard.context, bytes, refusal.clone()).await?,
+        Err(bytes) => {
+            shard
+                .context
+                .pressure
+                .wait_for_room::<E>(bytes, refusal.clone())
+                .await?
+        }
     }
     lease_keys(shard, leases).or(Err(refusal))
 }

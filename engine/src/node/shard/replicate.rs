@@ -15,9 +15,9 @@ use crate::format::effects::{BatchReader, BatchWriter, Broken, Meta, Record};
 use crate::group::Owner;
 use crate::group::message::LogMessage;
 use crate::group::types::LogId;
-use crate::ids::{CoreId, ShardId};
+use crate::ids::ShardId;
 use crate::node::counts;
-use crate::node::message::{Message, NodeEvent, PeerMessage, PendingMeta, ShardWait, Staged};
+use crate::node::message::{NodeEvent, PeerMessage, PendingMeta, ShardWait, Staged};
 use crate::node::shard::Shard;
 use crate::node::shard::admission::needs_memory;
 use crate::node::shard::head::Batch;
@@ -166,7 +166,8 @@ impl<E: Env> Shard<E> {
         {
             match hold.until {
                 Some(revision) => {
-                    if let Some(Err(_)) = within(hold.time, context.settled(revision)).await {
+                    if let Some(Err(_)) = within(hold.time, context.settler.settled(revision)).await
+                    {
                         return;
                     }
                 }
@@ -218,7 +219,8 @@ impl<E: Env> Shard<E> {
         if is_new {
             let shard = self.id;
             self.context
-                .send(CoreId(0), Message::Node(NodeEvent::Waits { shard, wait }));
+                .mailbox
+                .report(NodeEvent::Waits { shard, wait });
         }
         is_new
     }
@@ -241,7 +243,7 @@ impl<E: Env> Shard<E> {
                 Some(Staged::Meta(pending)) => {
                     after = after.max(Some(pending.after));
                     self.context.status.set_last_meta(log_id.index);
-                    self.context.meta_committed(pending);
+                    self.context.settler.meta_committed(pending);
                 }
                 None => unreachable!("every record of a batch was staged"),
             }
@@ -297,6 +299,7 @@ impl<E: Env> Shard<E> {
                     last = last.max(Some(after));
                     let done = None;
                     self.context
+                        .settler
                         .meta_committed(PendingMeta { after, meta, done });
                     continue;
                 }
@@ -344,7 +347,7 @@ impl<E: Env> Shard<E> {
         if self.report_wait(ShardWait::Revision { epoch, revision }) {
             let shard = self.clone();
             E::spawn(async move {
-                shard.context.wait_settled(revision).await;
+                shard.context.settler.wait_settled(revision).await;
                 shard.apply();
             });
         }
@@ -353,17 +356,17 @@ impl<E: Env> Shard<E> {
 
     /// Records committed parts and releases the responses and events that settle as a result.
     fn settle<P>(&self, events: Vec<Part>, parts: Vec<P>, count: impl Fn(&P) -> bool) {
-        self.context.batch_committed();
+        self.context.settler.batch_committed();
         // Send the events before their revision can settle, so that a core that sees it settled is
         // sure to receive them.
-        self.context.send_events(events);
+        self.context.settler.send_events(events);
         let mut moved = false;
         for part in &parts {
             moved |= count(part);
         }
         if moved {
-            self.context.settle();
-            self.context.wake_other_cores();
+            self.context.settler.settle();
+            self.context.settler.wake_other_cores();
         }
         self.note_staged();
     }

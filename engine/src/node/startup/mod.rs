@@ -15,12 +15,11 @@ pub mod restore;
 mod stored_index;
 pub mod upgrade;
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use thiserror::Error as ThisError;
 
-use crate::env::{Clock, Disk, Entropy, Env, Mail, Peers};
+use crate::env::Disk;
 use crate::error::Error;
 use crate::format::effects;
 use crate::format::fault::{Fault, join};
@@ -31,10 +30,9 @@ use crate::group::recovered::GroupLog;
 use crate::group::types::LogId;
 use crate::ids::{CoreId, GroupId, LaneId, ShardId};
 use crate::mvcc::{checkpoint, pages};
-use crate::node::message::{Message, PeerMessage};
+pub use crate::node::context::CoreEnv;
 pub use crate::node::options::NodeOptions;
 use crate::node::options::WAL_DIR;
-use crate::node::shared::Shared;
 use crate::node::space::capacity::DiskCapacity;
 use crate::node::startup::cluster::Cluster;
 use crate::node::{install, markers, route};
@@ -119,19 +117,6 @@ pub struct CoreImage {
     pub(crate) era: u64,
     pub(crate) foreign: Vec<LaneId>,
     pub(crate) capacity: DiskCapacity,
-}
-
-/// A core's injected dependencies: disk, clock, randomness, and transports to other cores and
-/// members.
-pub struct CoreEnv<E: Env> {
-    pub disk: E::Disk,
-    pub shared: Shared,
-    /// Cross-core mailboxes.
-    pub mail: Rc<dyn Mail<Message>>,
-    /// Transport to the other members.
-    pub peers: Rc<dyn Peers<PeerMessage>>,
-    pub clock: Rc<dyn Clock>,
-    pub entropy: Rc<dyn Entropy>,
 }
 
 /// Recovers the node's state from disk, or initializes a new data directory.

@@ -19,9 +19,8 @@ use crate::memory::ShardShare;
 use crate::mvcc::directories::Listing;
 use crate::mvcc::pages::PageOptions;
 use crate::node::checkpoints::CheckpointState;
-use crate::node::context::{ContextParts, CoreContext};
+use crate::node::context::CoreContext;
 use crate::node::core::{Core, CoreParts};
-use crate::node::load::LoadMax;
 use crate::node::local_member::LocalMember;
 use crate::node::options::{About, WAL_DIR};
 use crate::node::services::Services;
@@ -218,29 +217,10 @@ fn context<E: Env>(
         auth.set_logins(node_state.logins);
         auth.publish(node_state.accounts.clone());
     }
-    Ok(CoreContext::new(ContextParts {
-        core,
-        cores: options.cores,
-        layout: options.layout(superblock.shards),
-        shards: superblock.shards,
-        shared: outside.shared.clone(),
-        mail: outside.mail.clone(),
-        timing: options.timing,
-        kept_log_bytes: options.limits.kept_log_bytes,
-        level: options.level(),
-        member: superblock.member,
-        members: Arc::new(cluster.membership.reachable().with_peers(&cluster.contacts)),
-        peers: outside.peers.clone(),
-        clock: outside.clock.clone(),
-        entropy: outside.entropy.clone(),
-        batch_delay: options.batch_delay,
-        watch: options.watch,
-        node_state,
-        load_max: options
-            .limits
-            .load_max
-            .unwrap_or(LoadMax::of_core(options.cores)),
-    }))
+    let members = cluster.membership.reachable().with_peers(&cluster.contacts);
+    Ok(CoreContext::new(
+        core, outside, options, superblock, members, node_state,
+    ))
 }
 
 /// Loads a shard's index from the checkpoint, and opens its pages.

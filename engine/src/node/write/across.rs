@@ -91,7 +91,7 @@ impl<'a, E: Env> Claimed<'a, E> {
             };
             match *core == context.core {
                 true => Box::pin(self.own.evaluate(&step)).await,
-                false => context.ask_core(*core, step).await?,
+                false => context.mailbox.ask_core(*core, step).await?,
             }
         };
         let found = try_join_all(self.cores.iter().map(ask)).await?;
@@ -107,7 +107,9 @@ impl<E: Env> Drop for Claimed<'_, E> {
         for (core, _) in &self.cores {
             match *core == context.core {
                 true => self.own.release(self.write),
-                false => context.send(*core, Message::NotifyCore(ReleaseClaim(self.write).erase())),
+                false => context
+                    .mailbox
+                    .send(*core, Message::NotifyCore(ReleaseClaim(self.write).erase())),
             }
         }
     }

@@ -13,7 +13,6 @@ use crate::limits::CHANGE_PREVIOUS_BYTES;
 use crate::memory::Charge;
 use crate::mvcc::PageId;
 use crate::node::counts;
-use crate::node::pressure;
 use crate::node::shard::Shard;
 use crate::node::shards::Shards;
 use crate::node::shared::watchers::Interest;
@@ -94,7 +93,9 @@ impl<'a, E: Env> Evaluator<'a, E> {
             self.shards.own(*id).store.borrow().pages.bytes_of(pages)
         };
         let (context, bytes) = (&self.shards.context, missing.iter().map(bytes).sum());
-        let reserved = pressure::reserve::<E>(context, bytes, Error::NoMemoryForValues);
+        let reserved = context
+            .pressure
+            .reserve::<E>(bytes, Error::NoMemoryForValues);
         Box::pin(reserved).await.map(Some)
     }
 }

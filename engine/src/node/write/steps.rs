@@ -13,10 +13,9 @@ use crate::node::cost::ReadCost;
 use crate::node::message::{Reply, Responder, RunTxn, Written};
 use crate::node::request::TxnReply;
 use crate::node::shards::Shards;
-use crate::node::txn::evaluate;
 use crate::node::txn::job::{Evaluated, Halt, Job, Work};
 use crate::node::txn::program::{self, ShardPlan};
-use crate::node::txn::unread;
+use crate::node::txn::{evaluate, unread};
 use crate::node::write::commit::{Mandate, Parts};
 
 /// How often other cores may take the revision first, before a write gives up on its few shards.
@@ -183,11 +182,15 @@ pub(super) fn respond<E: Env>(
     let (context, confirmation) = (&shards.context, &shards.confirmation);
     match ended {
         Ok((reply, true)) => {
-            context.respond_at(reply.revision, responder, Written::Ok(reply).erase())
+            context
+                .settler
+                .respond_at(reply.revision, responder, Written::Ok(reply).erase())
         }
         Ok((reply, false)) => {
             confirmation.respond_unchanged(reply.revision, responder, Written::Ok(reply).erase())
         }
-        Err(halt) => context.respond(responder, Ok(Written::Err(halt).erase())),
+        Err(halt) => context
+            .mailbox
+            .respond(responder, Ok(Written::Err(halt).erase())),
     }
 }

@@ -13,7 +13,6 @@ use crate::mvcc::Saver;
 use crate::mvcc::checkpoint::{IndexWriter, suits_delta};
 use crate::mvcc::pages::PageError;
 use crate::node::message::{LaneSurvey, LogNeed, Restate, ShardPart, SurveyLane, WriteCheckpoint};
-use crate::node::pacer::Pacer;
 use crate::node::shard::Shard;
 
 impl<E: Env> Shard<E> {
@@ -88,7 +87,7 @@ impl<E: Env> Shard<E> {
             .map_err(|error| self.page_error(&error))?;
         let written = async {
             let mut writer = IndexWriter::begin(&self.disk, head, before).await?;
-            let mut pacer = Pacer::new(&self.context);
+            let mut pacer = self.context.background.pacer();
             while writer.push_step(&mut saver, &self.store.borrow().index)? {
                 writer
                     .write_out_within(self.staging.memory.queue_bytes() as usize / 4)

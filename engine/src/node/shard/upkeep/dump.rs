@@ -15,8 +15,6 @@ use crate::mvcc::Key;
 use crate::mvcc::dump::{DUMP_BYTES, DumpBatch, DumpWalk};
 use crate::mvcc::pages::Scan;
 use crate::node::message::{GatherDump, OpenDump};
-use crate::node::pacer::Pacer;
-use crate::node::pressure;
 use crate::node::shard::Shard;
 
 impl<E: Env> Shard<E> {
@@ -53,10 +51,13 @@ impl<E: Env> Shard<E> {
     /// There is no such dump, or it is closed meanwhile.
     pub(crate) async fn gather_dump(&self, gather: GatherDump) -> Result<Vec<i64>, Error> {
         let mut walk = DumpWalk::new(gather.at, gather.compacted);
-        let (mut after, mut pacer) = (None::<Key>, Pacer::new(&self.context));
+        let (mut after, mut pacer) = (None::<Key>, self.context.background.pacer());
         loop {
             let refusal = Error::NoMemoryFor("a snapshot");
-            pressure::wait_for_room::<E>(&self.context, 4 * DUMP_BYTES as u64, refusal).await?;
+            self.context
+                .pressure
+                .wait_for_room::<E>(4 * DUMP_BYTES as u64, refusal)
+                .await?;
             let open = self.dump_walk(gather.id)?;
             after = walk.gather(&self.store.borrow().index, after.as_deref(), STEP_KEYS);
             if after.is_none() {

@@ -15,10 +15,8 @@ use std::rc::Rc;
 
 use crate::env::Env;
 use crate::error::{Class, Error};
-use crate::ids::CoreId;
 use crate::mvcc::pages::PageError;
-use crate::node::message::{Message, NodeEvent};
-use crate::node::pressure;
+use crate::node::message::NodeEvent;
 use crate::node::shard::Shard;
 use crate::node::shared::index_memory::IndexSize;
 use crate::node::space::Sizes;
@@ -37,7 +35,7 @@ impl<E: Env> Shard<E> {
             self.upkeep.wake();
         }
         self.account();
-        pressure::relieve(&self.context);
+        self.context.pressure.relieve();
     }
 
     /// Gives back what this shard holds beyond its share.
@@ -90,8 +88,7 @@ impl<E: Env> Shard<E> {
             .index_memory
             .publish(self.upkeep.index_size.replace(size), size)
         {
-            self.context
-                .send(CoreId(0), Message::Node(NodeEvent::MemoryFull));
+            self.context.mailbox.report(NodeEvent::MemoryFull);
         }
     }
 

@@ -12,7 +12,6 @@ use crate::error::{Class, Error};
 use crate::limits::STEP_KEYS;
 use crate::mvcc::PageSlot;
 use crate::node::counts::{self, Sample};
-use crate::node::pacer::Pacer;
 use crate::node::shard::Shard;
 
 #[derive(Default)]
@@ -35,7 +34,7 @@ impl Reclaimer {
     pub async fn run<E: Env>(shard: Rc<Shard<E>>) {
         let this = &shard.upkeep.reclaimer;
         loop {
-            let mut pacer = Pacer::new(&shard.context);
+            let mut pacer = shard.context.background.pacer();
             let sweeps = this.sweep_wanted.get() && shard.upkeep.dumps.borrow().is_empty();
             if sweeps && !this.is_saving.get() {
                 this.sweep_step(&shard);

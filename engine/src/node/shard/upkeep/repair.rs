@@ -78,7 +78,7 @@ impl<E: Env> Shard<E> {
             pages.retire(file, self.upkeep.begun.get());
         }
         self.account();
-        self.context.ask_node(MakeCheckpoint).await
+        self.context.mailbox.ask_node(MakeCheckpoint).await
     }
 
     /// Moves the versions of the chosen pages to new ones. Returns the files in which some remain.

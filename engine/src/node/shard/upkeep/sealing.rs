@@ -10,6 +10,7 @@ use crate::format::page::{Record, is_full, record_bytes};
 use crate::limits::STEP_KEYS;
 use crate::mvcc::pages::{PageError, Source};
 use crate::mvcc::{Key, PageSlot, Unsealed, Value, Version};
+use crate::node::context::full_disk;
 use crate::node::counts::Sample;
 use crate::node::shard::Shard;
 use crate::node::space::check_room_for_pages;
@@ -129,7 +130,7 @@ impl<E: Env> Shard<E> {
         if !has_room && context.space.is_reserve_released() && context.status.is_ready() {
             return;
         }
-        if context.record_space_check(&self.upkeep.shortage, has_room, "pages") {
+        if full_disk::record_space_check(context, &self.upkeep.shortage, has_room, "pages") {
             self.account();
         }
     }

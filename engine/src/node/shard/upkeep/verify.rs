@@ -16,7 +16,6 @@ use crate::mvcc::{PageId, Value, Version, hash};
 use crate::node::counts;
 use crate::node::message::{Digest, DigestShard, ScrubShard};
 use crate::node::pacer::Pacer;
-use crate::node::pressure;
 use crate::node::shard::Shard;
 
 /// Bytes per second of a paced digest.
@@ -32,7 +31,7 @@ impl<E: Env> Shard<E> {
     /// The node stopped.
     pub(crate) async fn scrub(&self, ScrubShard { rate, only }: ScrubShard) -> Result<(), Error> {
         let pages = self.store.borrow().pages.clone();
-        let pacer = &mut Pacer::new(&self.context);
+        let pacer = &mut self.context.background.pacer();
         let files = pages.files().into_iter();
         for image in files.filter(|it| only.is_none_or(|only| only == it.number)) {
             let (file, mut block) = (image.number, 0);
@@ -62,11 +61,14 @@ impl<E: Env> Shard<E> {
             true => !it.is_delete() && next.is_none_or(|next| next > since),
             false => it.revision.main <= at,
         };
-        let (mut versions, pacer) = (ByPage::default(), &mut Pacer::new(&self.context));
+        let (mut versions, pacer) = (ByPage::default(), &mut self.context.background.pacer());
         while versions.gather(&self.store.borrow().index, STEP_KEYS, wants) {
             self.rest(pacer, PAGE_BYTES, rate).await?;
             let refusal = Error::NoMemoryFor("a hash");
-            pressure::wait_for_room::<E>(&self.context, PAGE_RUN_BYTES as u64, refusal).await?;
+            self.context
+                .pressure
+                .wait_for_room::<E>(PAGE_RUN_BYTES as u64, refusal)
+                .await?;
         }
         let (pages, mut scan) = (self.store.borrow().pages.clone(), Scan::default());
         let (mut keys, mut history, mut bytes, mut scratch) = (0_u64, 0_u64, 0, Vec::new());

@@ -5,7 +5,6 @@ use std::rc::Rc;
 use crate::env::Env;
 use crate::mvcc::pages::{Pages, warm};
 use crate::node::context::CoreContext;
-use crate::node::pacer::Pacer;
 
 pub(crate) async fn run<E: Env>(context: Rc<CoreContext>, pages: Pages<E::Disk>) {
     // The log and the election need the disk first.
@@ -15,6 +14,6 @@ pub(crate) async fn run<E: Env>(context: Rc<CoreContext>, pages: Pages<E::Disk>)
             return;
         }
     }
-    let mut pacer = Pacer::new(&context);
+    let mut pacer = context.background.pacer();
     warm(&pages, async || pacer.rest::<E>(false).await).await;
 }
