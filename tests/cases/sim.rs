@@ -264,7 +264,7 @@ fn defragment_always_completes() {
 fn undecodable_committed_entry_stops_the_node_as_damaged() {
     let mut world = World::new(1);
     let core = world.boot(two_cores()).unwrap()[0].clone();
-    let group = core.owned().next().unwrap().group().unwrap();
+    let group = core.owned().next().unwrap().group.clone();
     let term = core.context().status.term();
     drop(spawn(async move {
         let _ = group.propose(term, bytes::Bytes::from_static(b"x")).await;

@@ -42,7 +42,7 @@ impl<E: Env> LocalMember<E> {
         let context = shard.context.clone();
         Some(Self {
             state: context.metas.as_ref()?.state.clone(),
-            group: shard.group()?,
+            group: shard.group.clone(),
             disk: shard.disk.clone(),
             run: context.entropy.next_u64(),
             context,

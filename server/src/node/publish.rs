@@ -101,7 +101,7 @@ pub fn publish_counts(
     stalls: &StallCounts,
 ) {
     let (started, refused) = calls.totals();
-    let pages = || core.owned().map(|shard| shard.store.borrow().pages.stats());
+    let pages = || core.owned().map(|shard| shard.pages().stats());
     let counts = &core.context().counts;
     for (counter, sum) in [
         (&block.requests, started),
@@ -178,9 +178,7 @@ pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared:
 }
 
 pub fn applied_entries(core: &Core) -> u64 {
-    core.owned()
-        .filter_map(|shard| Some(shard.group()?.status().1))
-        .sum()
+    core.owned().map(|shard| shard.group.status().1).sum()
 }
 
 /// Proposals are counted from `applied_before`, since a restored log begins at its revision.
@@ -188,7 +186,7 @@ pub fn publish_logs(core: &Core, block: &CoreMetrics, applied_before: u64) {
     let mut committed = 0;
     let mut logs = Vec::new();
     for shard in core.owned() {
-        let Some(group) = shard.group() else { continue };
+        let group = &shard.group;
         committed += group.committed_index();
         logs.push(LogState {
             shard: shard.id.0,

@@ -462,7 +462,7 @@ impl Cluster {
                 }
                 self.book.check(self.logs.borrow_mut().observe(life, core));
                 for shard in core.owned() {
-                    let term = shard.group().map_or(0, |it| it.ballot().leader_id.term);
+                    let term = shard.group.ballot().leader_id.term;
                     let votes = self.net.votes.borrow();
                     self.book.check(votes.observe(member.id, shard.id, term));
                 }

@@ -138,7 +138,7 @@ impl<E: Env> Confirmation<E> {
         Some(Vouch {
             member: self.context.member,
             shard: shard.id,
-            term: shard.group()?.followed_term(leader)?,
+            term: shard.group.followed_term(leader)?,
         })
     }
 
@@ -156,7 +156,7 @@ impl<E: Env> Confirmation<E> {
     /// The node is stopping, or log 0 lags for longer than a request may take.
     pub async fn reach(&self, position: Position) -> Result<(), Error> {
         let context = &self.context;
-        if let Some(group) = self.shard(ShardId(0)).and_then(|it| it.group()) {
+        if let Some(group) = self.shard(ShardId(0)).map(|it| &it.group) {
             group.wait_applied(position.index).await;
         } else if position.index > self.reached.get() {
             context
@@ -278,8 +278,8 @@ impl<E: Env> Confirmation<E> {
         match context.status.leader() {
             0 => None,
             leader if leader == context.member => {
-                let (position, group) = (self.position_if_leading()?, shard.group()?);
-                let gather = |term| ReadQuorum::new(&group, term).gather().map(Ok);
+                let (position, group) = (self.position_if_leading()?, &shard.group);
+                let gather = |term| ReadQuorum::new(group, term).gather().map(Ok);
                 shard.lead.write(gather).await.ok()?.then_some(position)
             }
             leader => {
@@ -290,7 +290,7 @@ impl<E: Env> Confirmation<E> {
     }
 
     async fn ask(&self, leader: u64, shard: &Shard<E>) -> Option<Position> {
-        let (context, group) = (&self.context, shard.group()?);
+        let (context, group) = (&self.context, &shard.group);
         let question = |token| PeerMessage::ReadRevision {
             shard: shard.id,
             token,
@@ -311,15 +311,15 @@ impl<E: Env> Confirmation<E> {
     /// The position, if this node leads and is a quorum together with the member that vouches.
     fn accept(&self, vouch: Vouch) -> Option<Position> {
         let (position, shard) = (self.position_if_leading()?, self.shard(vouch.shard)?);
-        let group = shard.group()?;
-        let quorum = ReadQuorum::new(&group, shard.lead.term()?);
+        let group = &shard.group;
+        let quorum = ReadQuorum::new(group, shard.lead.term()?);
         (quorum.is_made_by(vouch.member, vouch.term)).then_some(position)
     }
 
     /// On core 0 it covers all of log 0, and so the membership.
     fn position_if_leading(&self) -> Option<Position> {
         let position = self.context.order.is_open().then(|| self.position())?;
-        let log_0 = self.shard(ShardId(0)).and_then(|it| it.group());
+        let log_0 = self.shard(ShardId(0)).map(|it| &it.group);
         let index = log_0.map_or(position.index, |group| group.committed_index());
         assert!(
             index >= position.index,

@@ -40,8 +40,6 @@ use crate::node::options::{About, Limits};
 use crate::node::read::{own, shares};
 use crate::node::services::Services;
 use crate::node::shard::Shard;
-use crate::node::shard::upkeep::reclaim::Reclaimer;
-use crate::node::shard::upkeep::warm;
 use crate::node::shards::Shards;
 use crate::node::shared::vitals::REPORT_INTERVAL;
 use crate::node::write::here;
@@ -107,14 +105,7 @@ impl<E: Env> Core<E> {
     /// prepared, or their writes could use the space that another lane needs to open.
     pub fn run(self: &Rc<Self>) {
         self.log.iter().for_each(|log| log.run());
-        for shard in self.owned() {
-            E::spawn(shard.clone().propose());
-            E::spawn(shard.clone().maintain());
-            E::spawn(Reclaimer::run(shard.clone()));
-            E::spawn(shard.clone().repair());
-            let pages = shard.store.borrow().pages.clone();
-            E::spawn(warm::run::<E>(self.context.clone(), pages));
-        }
+        self.owned().for_each(Shard::spawn_tasks);
         E::spawn(self.watches.clone().catch_up());
         E::spawn(self.watches.clone().notify_progress());
         E::spawn(self.clone().poll());
@@ -126,9 +117,7 @@ impl<E: Env> Core<E> {
     pub async fn stop(&self) {
         self.context.stop(&Error::Stopped);
         self.services.iter().for_each(|it| it.stop());
-        for shard in self.owned() {
-            shard.parked.borrow_mut().clear();
-        }
+        self.owned().for_each(|shard| shard.stop());
         if let Some(log) = &self.log {
             log.close().await;
         }
@@ -150,13 +139,7 @@ impl<E: Env> Core<E> {
     pub fn held_for_calls(&self) -> Vec<(&'static str, usize)> {
         let mut held = self.context.held_for_calls();
         held.push(("permits", self.heavy_requests().0));
-        for shard in self.owned() {
-            held.extend([
-                ("dumps", shard.upkeep.dumps.borrow().len()),
-                ("parked writes", shard.parked.borrow().len()),
-                ("pages", shard.store.borrow().pages.pinned_or_loading()),
-            ]);
-        }
+        held.extend(self.owned().flat_map(|shard| shard.held_for_calls()));
         held
     }
 
@@ -295,7 +278,7 @@ impl<E: Env> Core<E> {
         while context.stopped().is_none() {
             context.member_view.wait_for_others().await;
             E::sleep(context.timing.heartbeat()).await;
-            let groups = self.owned().filter_map(|shard| shard.group());
+            let groups = self.owned().map(|shard| &shard.group);
             let stall = deliveries.tick(context.timing, groups.map(|group| group.delivery()));
             self.owned().for_each(|shard| shard.tick(stall));
         }
@@ -315,10 +298,8 @@ impl<E: Env> Core<E> {
                 .send(owner, Message::Peer { from, message });
         };
         match (message, &self.services) {
-            (PeerMessage::Log(_, message), _) => {
-                shard.group().inspect(|group| group.receive(from, message));
-            }
-            (PeerMessage::Repair(_, token, it), _) => shard.receive_repair(from, token, it),
+            (PeerMessage::Log(_, message), _) => shard.group.receive(from, message),
+            (PeerMessage::Repair(_, token, it), _) => shard.repairer.receive(from, token, it),
             (message, Some(services)) if id == ShardId(0) => services.receive(from, message),
             (message, _) => self.shards.confirmation.receive(from, message),
         }
@@ -327,7 +308,8 @@ impl<E: Env> Core<E> {
     fn drop_void(&self, settled: i64) {
         let context = &self.context;
         context.writes.parts.take(context.core, |_, _| true);
-        self.owned().for_each(|shard| shard.drop_void(settled));
+        self.owned()
+            .for_each(|shard| shard.applier.drop_void(settled));
         context.settler.drop_void();
     }
 
@@ -374,10 +356,12 @@ impl<E: Env> Core<E> {
             CoreRequest::Release(ReleaseClaim(write)) => self.participant.release(write),
             CoreRequest::DropVoid(DropVoid(settled)) => self.drop_void(settled),
             CoreRequest::SkipVoid(SkipVoid(epoch)) => {
-                self.owned().for_each(|shard| shard.skip_void(epoch));
+                self.owned()
+                    .for_each(|shard| shard.applier.skip_void(epoch));
             }
             CoreRequest::EnterEpoch(EnterEpoch { epoch, settled }) => {
-                self.owned().for_each(|shard| shard.enter(epoch, settled));
+                self.owned()
+                    .for_each(|shard| shard.applier.enter(epoch, settled));
             }
             CoreRequest::NoteLeader(NoteLeader) => self.context.leader_changed.notify(),
             CoreRequest::UpdateMembers(UpdateMembers(members)) => self.context.set_members(members),

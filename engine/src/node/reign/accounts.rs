@@ -14,6 +14,7 @@ use crate::format::effects::Meta;
 use crate::node::message::{ChangeAccounts, LogInUser};
 use crate::node::reign::proposals::Proposal;
 use crate::node::reign::term::Term;
+use crate::node::shard::admission::admit_log;
 
 /// Maximum size of an encoded change. Every node keeps the names and keys in memory.
 const RECORD_BYTES_MAX: usize = 64 << 10;
@@ -62,7 +63,7 @@ impl<E: Env> AccountChanges<E> {
             return Err(Error::RequestTooLarge);
         }
         // Nothing may fail once the accounts are changed.
-        term.shard.admit_log()?;
+        admit_log(&term.shard)?;
         if !accounts.apply(&change)? {
             return Ok(None);
         }

@@ -16,7 +16,7 @@ use crate::node::counts;
 use crate::node::message::{GrantLease, Lease};
 use crate::node::reign::proposals::{InFlight, Proposal};
 use crate::node::reign::term::Term;
-use crate::node::shard::admission::admit_to_index;
+use crate::node::shard::admission::{admit_log, admit_to_index};
 
 /// Poll interval while an expired lease waits for its revoke to begin.
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -159,7 +159,7 @@ impl<E: Env> Leases<E> {
         let (due, next) = (term.state.borrow().leases).due_for_checkpoint(from, STEP_KEYS, now);
         // Behind a revoke, a replay could apply it to a later lease with the same id.
         for id in due.into_iter().filter(|id| !self.is_in_flight(id.0)) {
-            term.shard.admit_log().ok()?;
+            admit_log(&term.shard).ok()?;
             let left_s = term.state.borrow_mut().leases.begin_checkpoint(id, now)?;
             let meta = Meta::LeaseCheckpoint { id: id.0, left_s };
             drop(term.propose_after(term.context.order.settled(), meta));

@@ -16,12 +16,12 @@ use crate::env::raft_runtime::{Instant, within};
 use crate::env::signal::Signal;
 use crate::error::Error;
 use crate::format::effects::Meta;
-use crate::ids::Epoch;
-use crate::ids::LeaseId;
+use crate::ids::{Epoch, LeaseId};
 use crate::node::local_member::LocalMember;
 use crate::node::message::AttachedLeases;
 use crate::node::reign::proposals::Proposal;
 use crate::node::reign::scope::Scope;
+use crate::node::shard::admission::admit_log;
 
 /// How often the leader checks which members have answered a heartbeat that it waits for.
 const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -134,7 +134,7 @@ impl<E: Env> Term<E> {
         // Alarms skip admission and use reserved log space, because writes wait on the NOSPACE
         // alarm.
         if !matches!(meta, Meta::Alarm { .. }) {
-            self.shard.admit_log()?;
+            admit_log(&self.shard)?;
         }
         Ok(self.propose_after(self.context.order.settled(), meta))
     }
@@ -143,7 +143,7 @@ impl<E: Env> Term<E> {
     pub(super) fn propose_after(&self, revision: i64, meta: Meta) -> Proposal {
         assert!(!self.has_ended(), "only a leader proposes");
         let (done, applied) = oneshot::channel();
-        self.shard.propose_meta(revision, meta, done);
+        self.shard.writer.propose_meta(revision, meta, done);
         let proposal = applied.shared();
         self.last_proposal.replace(Some(proposal.clone()));
         proposal

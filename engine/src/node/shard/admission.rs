@@ -5,17 +5,9 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::{Change, DELETE_BYTES, change_bytes};
 use crate::node::context::CoreContext;
-use crate::node::shard::Shard;
+use crate::node::shard::data::ShardData;
 use crate::node::txn::effort::Stop;
 use crate::node::txn::program::{Planned, ShardPlan};
-
-/// When the log cannot allocate another segment, the last 1/N of the current one is reserved for
-/// admitted writes and checkpoints.
-const CHANGES_KEPT: u64 = 8;
-
-/// Likewise, the last 1/N is reserved for deletes, revokes and compactions. Puts wait while less is
-/// left.
-const DELETES_KEPT: u64 = 2;
 
 /// Fixed quota cost of a put in addition to its key and value, as in etcd.
 const PUT_COST_BYTES: usize = 256;
@@ -26,7 +18,7 @@ const EVENT_BYTES: usize = 600;
 /// kube-apiserver puts this key before each compaction, so that is never refused.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 
-/// Node-wide admission checks. `bytes` is as in [`Shard::admit`].
+/// Node-wide admission checks. `bytes` is as in [`admit`].
 pub(crate) fn admit_to_node(context: &CoreContext, bytes: usize) -> Result<(), Error> {
     if !context.order.is_open() {
         return Err(Error::NoLeader);
@@ -89,71 +81,60 @@ fn no_room(context: &CoreContext) -> Error {
     }
 }
 
-impl<E: Env> Shard<E> {
-    /// Runs all admission checks for a write that adds `bytes` of keys and values. Deletes pass 0
-    /// and are exempt from the quota and backpressure checks.
-    pub(crate) fn admit(&self, bytes: usize) -> Result<(), Error> {
-        self.admit_log()?;
-        if bytes > 0 && self.upkeep.has_backpressure() {
-            return Err(Error::TooManyRequests);
-        }
-        admit_to_node(&self.context, bytes)
+/// Runs all admission checks for a write that adds `bytes` of keys and values. Deletes pass 0
+/// and are exempt from the quota and backpressure checks.
+pub(crate) fn admit<E: Env>(shard: &ShardData<E>, bytes: usize) -> Result<(), Error> {
+    admit_log(shard)?;
+    if bytes > 0 && shard.has_backpressure() {
+        return Err(Error::TooManyRequests);
     }
+    admit_to_node(&shard.context, bytes)
+}
 
-    /// Admission checks for any log entry, and the only ones for metas, which need only log space.
-    /// If the log cannot grow, its tail is reserved for already admitted writes.
-    pub(crate) fn admit_log(&self) -> Result<(), Error> {
-        if !self.context.order.is_open() {
-            return Err(Error::NoLeader);
-        }
-        if !self.log_has_left(CHANGES_KEPT) {
-            return Err(no_room(&self.context));
-        }
-        Ok(())
+/// Admission checks for any log entry, and the only ones for metas, which need only log space.
+/// If the log cannot grow, its tail is reserved for already admitted writes.
+pub(crate) fn admit_log<E: Env>(shard: &ShardData<E>) -> Result<(), Error> {
+    if !shard.context.order.is_open() {
+        return Err(Error::NoLeader);
     }
+    if shard.lane.is_exhausted() {
+        return Err(no_room(&shard.context));
+    }
+    Ok(())
+}
 
-    /// Admits this shard's share of a planned write. Errors use operation index `usize::MAX`,
-    /// so that all others take precedence.
-    pub(crate) fn admit_plan(&self, plan: ShardPlan, yields: bool) -> Result<ShardPlan, Stop> {
-        if !plan.changes.is_empty() || !plan.revoked.is_empty() {
-            if yields && self.upkeep.has_backpressure() {
-                return Err(Stop::Behind);
-            }
-            self.admit_length(&plan)
-                .map_err(|error| Stop::Refused(usize::MAX, error))?;
-            let mut admitted = self.admit(planned_bytes(&plan));
-            if admitted.is_ok() && plan.changes.iter().any(|it| needs_memory(&it.change)) {
-                admitted = admit_to_index(&self.context);
-            }
-            admitted.map_err(|error| Stop::Refused(usize::MAX, error))?;
+/// Admits this shard's share of a planned write. Errors use operation index `usize::MAX`,
+/// so that all others take precedence.
+pub(crate) fn admit_plan<E: Env>(
+    shard: &ShardData<E>,
+    plan: ShardPlan,
+    yields: bool,
+) -> Result<ShardPlan, Stop> {
+    if !plan.changes.is_empty() || !plan.revoked.is_empty() {
+        if yields && shard.has_backpressure() {
+            return Err(Stop::Behind);
         }
-        Ok(plan)
-    }
-
-    /// Rejects a plan that is too large for a log that cannot grow, where it would wait forever.
-    fn admit_length(&self, plan: &ShardPlan) -> Result<(), Error> {
-        let logged = |planned: &Planned| change_bytes(&planned.change) as u64;
-        let is_short = |left| {
-            let each = DELETE_BYTES as u64 + self.store.borrow().index.mean_key_bytes();
-            plan.changes.iter().map(logged).sum::<u64>() + plan.revoked.len() as u64 * each
-                > left / 2
-        };
-        if self.lane.room.left_bytes().is_some_and(is_short) {
-            return Err(no_room(&self.context));
+        admit_length(shard, &plan).map_err(|error| Stop::Refused(usize::MAX, error))?;
+        let mut admitted = admit(shard, planned_bytes(&plan));
+        if admitted.is_ok() && plan.changes.iter().any(|it| needs_memory(&it.change)) {
+            admitted = admit_to_index(&shard.context);
         }
-        Ok(())
+        admitted.map_err(|error| Stop::Refused(usize::MAX, error))?;
     }
+    Ok(plan)
+}
 
-    /// Whether the log cannot grow and only the space reserved for deletes is left.
-    pub(crate) fn log_is_short(&self) -> bool {
-        !self.log_has_left(DELETES_KEPT)
+/// Rejects a plan that is too large for a log that cannot grow, where it would wait forever.
+fn admit_length<E: Env>(shard: &ShardData<E>, plan: &ShardPlan) -> Result<(), Error> {
+    let logged = |planned: &Planned| change_bytes(&planned.change) as u64;
+    let is_short = |left| {
+        let each = DELETE_BYTES as u64 + shard.store.borrow().index.mean_key_bytes();
+        plan.changes.iter().map(logged).sum::<u64>() + plan.revoked.len() as u64 * each > left / 2
+    };
+    if shard.lane.room.left_bytes().is_some_and(is_short) {
+        return Err(no_room(&shard.context));
     }
-
-    /// Whether the log can grow or has more than `1 / part` of a segment left.
-    fn log_has_left(&self, part: u64) -> bool {
-        let left = self.lane.room.left_bytes();
-        left.is_none_or(|left| left > self.lane.segment_bytes / part)
-    }
+    Ok(())
 }
 
 /// Bytes of keys and values that a plan puts; 0 if it only deletes.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Shard;
 use crate::env::{Disk, Env};
 use crate::error::Error;
 use crate::event::{Event, KeyValue, Previous};
@@ -14,11 +13,15 @@ use crate::mvcc::index::ChangeSearch;
 use crate::mvcc::pages::{Access, Fetch, Reading};
 use crate::mvcc::{Value, Version};
 use crate::node::message::{History, PastEvents};
+use crate::node::shard::data::ShardData;
 use crate::node::store::{Store, pair};
 
 /// Reads events in whole revisions, stopping after the revision that reaches a limit in `wanted`.
-pub(super) async fn read<E: Env>(shard: &Shard<E>, wanted: &History) -> Result<PastEvents, Error> {
-    let pages = shard.store.borrow().pages.clone();
+pub(crate) async fn read<E: Env>(
+    shard: &ShardData<E>,
+    wanted: &History,
+) -> Result<PastEvents, Error> {
+    let pages = shard.pages();
     let how = Reading {
         access: Access::Once,
         depth: PAGE_READS_MAX,
@@ -45,7 +48,7 @@ pub(super) async fn read<E: Env>(shard: &Shard<E>, wanted: &History) -> Result<P
     }
 }
 
-async fn find<E: Env>(shard: &Shard<E>, wanted: &History) -> Result<Past, Error> {
+async fn find<E: Env>(shard: &ShardData<E>, wanted: &History) -> Result<Past, Error> {
     let search_from = |from, limit| ChangeSearch::new(&wanted.range, from, wanted.through, limit);
     // One more shows where the last revision ends.
     let limit = wanted.revisions_max.min(READ_TURN_KEYS) + 1;
@@ -80,7 +83,7 @@ async fn find<E: Env>(shard: &Shard<E>, wanted: &History) -> Result<Past, Error>
 
 /// A revision comes whole, so it can be far larger than what is wanted.
 async fn wait_for_room<E: Env>(
-    shard: &Shard<E>,
+    shard: &ShardData<E>,
     wanted: &History,
     past: &Past,
 ) -> Result<(), Error> {

@@ -15,6 +15,14 @@ use crate::node::context::CoreContext;
 use crate::node::message::{Append, Appended, Message};
 use crate::wal::{Done, FrameHead, Lane, LaneOptions, Room, WalError};
 
+/// When the log cannot allocate another segment, the last 1/N of the current one is reserved for
+/// admitted writes and checkpoints.
+const CHANGES_KEPT: u64 = 8;
+
+/// Likewise, the last 1/N is reserved for deletes, revokes and compactions. Puts wait while less is
+/// left.
+const DELETES_KEPT: u64 = 2;
+
 pub(crate) struct ShardLane {
     pub id: LaneId,
     pub room: Arc<Room>,
@@ -53,6 +61,22 @@ impl ShardLane {
             access,
             remote,
         }
+    }
+
+    /// Whether the log cannot grow and only the space for admitted writes is left.
+    pub fn is_exhausted(&self) -> bool {
+        !self.has_left(CHANGES_KEPT)
+    }
+
+    /// Whether the log cannot grow and only the space reserved for deletes is left.
+    pub fn is_short(&self) -> bool {
+        !self.has_left(DELETES_KEPT)
+    }
+
+    /// Whether the log can grow or has more than `1 / part` of a segment left.
+    fn has_left(&self, part: u64) -> bool {
+        let left = self.room.left_bytes();
+        left.is_none_or(|left| left > self.segment_bytes / part)
     }
 }
 

@@ -1,5 +1,5 @@
-//! A shard's part in its node's leadership: it takes over its group, commits the fence, and from
-//! then on proposes in that one term of the group (protocol.md, rule 6).
+//! A shard's epoch, and its right to propose: from its fence until this node stops leading, in one
+//! term of its group (protocol.md, rule 6).
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -7,15 +7,11 @@ use std::pin::pin;
 use futures::FutureExt;
 use futures::future::select;
 
-use crate::env::Env;
 use crate::env::signal::Signal;
 use crate::error::Error;
-use crate::format::effects::BatchWriter;
-use crate::group::types::{LogId, Payload};
-use crate::group::{Group, GroupError, Stall};
-use crate::ids::{Epoch, ShardId};
-use crate::node::message::{NodeEvent, SetGroupMembers, TakeLead};
-use crate::node::shard::Shard;
+use crate::group::GroupError;
+use crate::group::types::LogId;
+use crate::ids::Epoch;
 
 #[derive(Default)]
 pub(crate) struct Lead {
@@ -27,14 +23,30 @@ pub(crate) struct Lead {
     /// The same, until the epoch ends: entries of that term were staged here, and may commit after
     /// the leadership has ended.
     staged_in: Cell<Option<u64>>,
-    /// A parked write has been evaluated since the last tick.
-    pub has_admitted: Cell<bool>,
+    /// That of the entries which the shard applies now.
+    epoch: Cell<u64>,
 }
 
 impl Lead {
+    pub fn new(epoch: u64) -> Self {
+        Self {
+            epoch: Cell::new(epoch),
+            ..Self::default()
+        }
+    }
+
+    pub fn epoch(&self) -> u64 {
+        self.epoch.get()
+    }
+
+    /// The term of group 0 in which this node leads the cluster, or is about to.
+    pub fn reign(&self) -> Option<u64> {
+        self.reign.get()
+    }
+
     /// Runs `work` for as long as this node leads in `reign`. Nothing is written on behalf of an
     /// earlier one, although the term of the group may outlast it.
-    async fn during<T>(&self, reign: u64, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn during<T>(&self, reign: u64, work: impl Future<Output = T>) -> Option<T> {
         let has_ended = || (self.reign.get() != Some(reign)).then_some(None);
         let (ended, work) = (self.reign_changed.until(has_ended), work.map(Some));
         select(pin!(ended), pin!(work)).await.factor_first().0
@@ -54,7 +66,7 @@ impl Lead {
         written.and_then(Result::ok).ok_or(Error::LeaderChanged)
     }
 
-    /// That term.
+    /// The term of the group in which this node may propose.
     pub fn term(&self) -> Option<u64> {
         self.term.get()
     }
@@ -64,130 +76,23 @@ impl Lead {
         self.staged_in.get() == Some(at.term)
     }
 
-    pub fn enter_epoch(&self) {
+    /// Records that the fence which this node wrote in `term` of the group is applied.
+    pub(super) fn set_fenced(&self, term: u64) {
+        let own = self.reign().map(|reign| Epoch::of_term(reign).0);
+        assert_eq!(own, Some(self.epoch()), "a leader writes in its own epoch");
+        self.term.set(Some(term));
+        self.staged_in.set(Some(term));
+    }
+
+    pub(super) fn enter_epoch(&self, epoch: u64) {
+        assert!(self.epoch.replace(epoch) < epoch, "epochs only rise");
         self.term.set(None);
         self.staged_in.set(None);
     }
 
-    fn set_reign(&self, reign: Option<u64>) {
+    pub(super) fn set_reign(&self, reign: Option<u64>) {
         self.reign.set(reign);
         self.term.set(None);
         self.reign_changed.notify();
-    }
-}
-
-impl<E: Env> Shard<E> {
-    /// See [`TakeLead`].
-    pub(super) async fn take_lead(&self, lead: TakeLead) -> Result<Option<u64>, Error> {
-        let group = self.group().ok_or(Error::Stopped)?;
-        // This runs in a task of its own, so a later message may have overtaken it.
-        if self.context.status.reign() != Some(lead.reign) {
-            return Err(Error::NoLeader);
-        }
-        self.lead.set_reign(Some(lead.reign));
-        self.head.borrow_mut().drop_batches();
-        let fenced = self
-            .lead
-            .during(lead.reign, self.fence(&group, &lead))
-            .await;
-        match fenced.ok_or(Error::NoLeader)? {
-            // A later leader's fence came first.
-            Ok(_) if self.epoch.get() != Epoch::of_term(lead.reign).0 => Err(Error::NoLeader),
-            Ok(term) => {
-                self.lead.term.set(Some(term));
-                self.lead.staged_in.set(Some(term));
-                Ok(None)
-            }
-            Err(GroupError::Behind(_, member)) => Ok(Some(member)),
-            Err(_) => Err(Error::NoLeader),
-        }
-    }
-
-    /// Wins the group and writes the fence. Returns the group's term once that is applied.
-    async fn fence(&self, group: &Group, lead: &TakeLead) -> Result<u64, GroupError> {
-        loop {
-            let term = match self.id {
-                ShardId(0) => lead.reign,
-                _ => group.win(lead.reign, &lead.members, lead.patience).await?,
-            };
-            let mut fence = BatchWriter::new();
-            fence.fence(self.identity.member.0, self.context.entropy.next_u64());
-            let fence = Payload::Batch(fence.finish(Epoch::of_term(lead.reign).0));
-            let written = async {
-                // From here on the log names its own voters.
-                if group.membership().is_none() {
-                    let voters = lead.members.without_attributes().into();
-                    group.write(term, Payload::Members(voters)).await?;
-                }
-                group.write(term, fence).await
-            };
-            match written.await {
-                Ok(at) => {
-                    group.wait_applied(at.index).await;
-                    return Ok(term);
-                }
-                // It may only now have learned that a term which it led before has ended.
-                Err(_) if self.id != ShardId(0) && group.led_term() != Some(term) => {}
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    /// Stops proposing, and rejects the parked writes, after this node has lost leadership.
-    pub(crate) fn stop_leading(&self) {
-        self.lead.set_reign(None);
-        let parked = std::mem::take(&mut *self.parked.borrow_mut());
-        for (_, responder) in parked {
-            self.context
-                .mailbox
-                .respond(responder, Err(Error::NoLeader));
-        }
-    }
-
-    /// Whether this node leads the cluster, or is about to.
-    pub fn leads(&self) -> bool {
-        self.lead.reign.get().is_some()
-    }
-
-    /// Called every heartbeat interval, with a stall that affects all shards of the core.
-    pub(crate) fn tick(&self, of_core: Option<Stall>) {
-        let Some(group) = self.group() else { return };
-        let leader = self.context.status.leader();
-        group.tick(Some(leader).filter(|id| ![0, self.context.member].contains(id)));
-        let is_deposed = (self.lead.term.get()).is_some_and(|it| group.led_term() != Some(it));
-        let is_blocked = !self.parked.borrow().is_empty() || self.upkeep.entries_wait.get();
-        let stall = group.stall(self.leads(), is_blocked && !self.lead.has_admitted.take());
-        let stall = is_deposed
-            .then_some(Stall::Uncommitted)
-            .or(stall)
-            .or(of_core);
-        if let Some((reign, stall)) = self.lead.reign.get().zip(stall) {
-            let shard = self.id;
-            let stalled = NodeEvent::Stalled {
-                shard,
-                reign,
-                stall,
-            };
-            self.context.mailbox.report(stalled);
-        }
-    }
-
-    /// See [`SetGroupMembers`].
-    pub(super) async fn set_group_members(&self, set: SetGroupMembers) -> Result<(), Error> {
-        let group = self
-            .group()
-            .filter(|_| self.lead.reign.get() == Some(set.reign));
-        let group = group.ok_or(Error::NoLeader)?;
-        self.lead
-            .write(|term| group.change_members(term, &set.members))
-            .await
-    }
-
-    /// See [`WriteBarrier`](crate::node::message::WriteBarrier).
-    pub(super) async fn write_barrier(&self) -> Result<LogId, Error> {
-        let group = self.group().ok_or(Error::Stopped)?;
-        self.lead
-            .write(|term| group.write(term, Payload::Blank))
-            .await
     }
 }

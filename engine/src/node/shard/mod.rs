@@ -1,60 +1,73 @@
-//! One shard: its data, head and Raft group. It evaluates puts, takes revisions, stages the
-//! changes, proposes them in batches and publishes them on commit.
+//! What a shard is: the keys that hash to it, and the Raft group that replicates them. One core owns
+//! it. [`Shard`] queues the puts and gets, and holds the parts that do the work:
+//!
+//! - `data` has the `store` of index and pages, which `read`, `history` and `hash` only read
+//! - `writer` stages a write that has passed `admission`, and adds it to the `head`
+//! - `proposer` hands the head's batches to the group, while `lead` allows it
+//! - `applier` publishes the batches that the group has committed
+//! - `lane` is the group's way to the WAL
+//! - `upkeep` is the background work
 
 pub(crate) mod admission;
-pub(crate) mod background;
-pub(crate) mod backpressure;
+mod applier;
+pub(crate) mod base;
+pub mod data;
+mod group_owner;
+pub(crate) mod hash;
 pub(crate) mod head;
-mod history;
+pub(crate) mod history;
 pub(crate) mod lane;
-pub(crate) mod large;
+mod large;
 mod lead;
+mod parked;
+pub(crate) mod proposer;
 pub(crate) mod read;
-pub(crate) mod replicate;
 mod staging;
-pub mod upkeep;
+pub(crate) mod upkeep;
+mod writer;
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::ops::Deref;
 use std::rc::Rc;
-
-use bytes::Bytes;
+use std::time::Duration;
 
 use crate::env::Env;
-use crate::error::{Error, Limit};
-use crate::event::KeyValue;
-use crate::format::effects::{Change, Put};
+use crate::error::Error;
 use crate::format::identity::Identity;
-use crate::group::Group;
+use crate::group::{Group, GroupError, Owner, Stall, Start};
 use crate::ids::ShardId;
-use crate::limits::PAGE_BYTES;
 use crate::memory::ShardShare;
 use crate::mvcc::PageId;
 use crate::mvcc::hash::keeps_any;
-use crate::mvcc::pages::{Access, Pinned, cached_image};
+use crate::mvcc::pages::{Pinned, cached_image};
 use crate::node::claims::Footprint;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
-use crate::node::counts;
 use crate::node::message::{
-    Answer, CloseDump, HashKeeps, LeaseKeys, ReadProgress, Reply, Responder, ShardRequest,
-    ShardWait, WeighReads,
+    Answer, CloseDump, CompactShard, HashKeeps, HashShard, LeaseKeys, NodeEvent, ReadDump,
+    ReadProgress, Rejoin, ReleaseCheckpoint, Reply, Responder, RewindDump, ShardRequest,
+    WeighReads,
 };
 use crate::node::options::Limits;
-use crate::node::request::{PutReply, PutRequest};
+use crate::node::shard::applier::Applier;
+use crate::node::shard::base::Base;
+use crate::node::shard::data::ShardData;
+use crate::node::shard::group_owner::GroupOwner;
 use crate::node::shard::head::Head;
 use crate::node::shard::lane::ShardLane;
 use crate::node::shard::large::LargePut;
 use crate::node::shard::lead::Lead;
+use crate::node::shard::parked::Parked;
+use crate::node::shard::proposer::Proposer;
 use crate::node::shard::staging::StagingLimits;
-use crate::node::shard::upkeep::state::Upkeep;
-use crate::node::shared::watchers::Interest;
-use crate::node::shared::writes::SentPart;
-use crate::node::store::{Store, Wanted, pair};
+use crate::node::shard::upkeep::checkpoint::Checkpointer;
+use crate::node::shard::upkeep::coverage::Coverage;
+use crate::node::shard::upkeep::dump::Dumps;
+use crate::node::shard::upkeep::reclaim::Reclaimer;
+use crate::node::shard::upkeep::repair::Repairer;
+use crate::node::shard::upkeep::{sealing, verify, warm};
+use crate::node::shard::writer::Writer;
 use crate::node::txn::effort::Stop;
-use crate::node::txn::range_reply::PENDING;
-use crate::wal::Lsn;
-use crate::watch::{EventBatch, Part};
 
 /// When to respond after an attempt.
 enum Outcome {
@@ -71,87 +84,115 @@ impl Outcome {
     }
 }
 
-/// One shard of this core.
+/// Delay between rounds of admitting parked writes. It lets one round stage its data before the
+/// next checks the staged size.
+const ROUND_INTERVAL: Duration = Duration::from_millis(2);
+
+/// A round admits at most 1/N of the staging limit.
+const ROUND_PARTS: u64 = 8;
+
+/// One shard of this core. Dereferences to its data, as in `shard.store`.
 pub struct Shard<E: Env> {
-    pub id: ShardId,
-    /// State shared with the core's other shards.
-    pub context: Rc<CoreContext>,
-    pub store: RefCell<Store<E::Disk>>,
-    /// Background maintenance state.
-    pub upkeep: Upkeep,
-    pub(crate) staging: StagingLimits,
-    pub(crate) disk: E::Disk,
-    pub(crate) lane: ShardLane,
-    /// Cluster and member ids written into the shard's files.
-    pub(crate) identity: Identity,
-    /// The oldest lane frame that this shard's group needs. `None` retains all frames.
-    pub(crate) needed: Cell<Option<Lsn>>,
-    pub(crate) head: RefCell<Head>,
-    pub(crate) group: RefCell<Option<Group>>,
-    /// A large put that is being applied.
-    pub(crate) large: RefCell<LargePut>,
-    /// A settled revision and an epoch. Nothing at or below the one, or from before the other, is
-    /// applied.
-    pub(crate) floor: Cell<(i64, u64)>,
-    pub(crate) epoch: Cell<u64>,
-    /// What an entry last had to wait for.
-    pub(crate) waits_for: Cell<ShardWait>,
-    pub(crate) lead: Lead,
-    /// Writes waiting on backpressure. Bounded by the cores' in-flight limits.
-    pub(crate) parked: RefCell<VecDeque<(ShardRequest, Responder)>>,
+    data: Rc<ShardData<E>>,
+    pub group: Group,
+    pub(crate) lead: Rc<Lead>,
+    pub(crate) writer: Writer<E>,
+    pub(crate) proposer: Rc<Proposer<E>>,
+    pub(crate) applier: Rc<Applier<E>>,
+    pub(crate) checkpointer: Checkpointer<E>,
+    pub(crate) reclaimer: Rc<Reclaimer<E>>,
+    pub(crate) repairer: Rc<Repairer<E>>,
+    pub(crate) dumps: Dumps<E>,
+    parked: Parked,
     /// Another round of `admit_parked` is scheduled.
-    pub(crate) admits_soon: Cell<bool>,
+    admits_soon: Cell<bool>,
+}
+
+impl<E: Env> Deref for Shard<E> {
+    type Target = ShardData<E>;
+
+    fn deref(&self) -> &ShardData<E> {
+        &self.data
+    }
 }
 
 impl<E: Env> Shard<E> {
-    /// Creates a shard from a checkpoint. `floor` is the checkpoint's revision and epoch.
-    pub(crate) fn new(
-        id: ShardId,
-        context: Rc<CoreContext>,
-        (disk, lane): (E::Disk, ShardLane),
+    /// Opens the shard's group as a follower.
+    ///
+    /// # Errors
+    /// The log contradicts itself or the checkpoint.
+    pub(crate) async fn open(
+        data: ShardData<E>,
+        base: &Base,
         identity: Identity,
-        store: Store<E::Disk>,
         limits: &Limits,
-        floor: (i64, u64),
-    ) -> Self {
-        let memory = ShardShare::new(context.memory.clone(), context.shards);
-        Self {
-            id,
-            context,
-            disk,
-            lane,
-            identity,
-            needed: Cell::new(None),
-            store: RefCell::new(store),
-            upkeep: Upkeep::default(),
-            staging: StagingLimits::new(limits, memory),
-            head: RefCell::new(Head::new(limits.batch_bytes_max)),
-            group: RefCell::new(None),
-            large: RefCell::default(),
-            floor: Cell::new(floor),
-            epoch: Cell::new(floor.1),
-            waits_for: Cell::new(ShardWait::Epoch(floor.1)),
-            lead: Lead::default(),
-            parked: RefCell::default(),
+        start: impl FnOnce(&ShardData<E>, Rc<dyn Owner>) -> Start,
+    ) -> Result<Self, GroupError> {
+        let (data, lead) = (Rc::new(data), Rc::new(Lead::new(base.epoch)));
+        data.begun.set(base.generation);
+        let head = Rc::new(RefCell::new(Head::new(limits.batch_bytes_max)));
+        let coverage = Rc::new(Coverage::new(base.applied));
+        let applier = Rc::new(Applier::new(&data, &head, &lead, &coverage, base.settled));
+        let owner = GroupOwner {
+            data: data.clone(),
+            applier: Rc::downgrade(&applier),
+        };
+        let group = Group::open::<E>(start(&data, Rc::new(owner))).await?;
+        applier.set_group(group.clone());
+        let reclaimer = Rc::new(Reclaimer::new(&data));
+        Ok(Self {
+            writer: Writer::new(&data, &head),
+            proposer: Rc::new(Proposer {
+                data: data.clone(),
+                head,
+                lead: lead.clone(),
+                group: group.clone(),
+            }),
+            checkpointer: Checkpointer::new(&data, &group, &coverage, &reclaimer, identity),
+            repairer: Rc::new(Repairer::new(&data)),
+            dumps: Dumps::new(&data, &reclaimer),
+            parked: Parked::default(),
             admits_soon: Cell::new(false),
-        }
+            data,
+            group,
+            lead,
+            applier,
+            reclaimer,
+        })
     }
 
-    /// The Raft group, or `None` before it is opened.
-    pub fn group(&self) -> Option<Group> {
-        self.group.borrow().clone()
+    /// Spawns the shard's tasks, which run until the node stops.
+    pub(crate) fn spawn_tasks(self: &Rc<Self>) {
+        E::spawn(self.proposer.clone().run());
+        E::spawn(self.clone().maintain());
+        E::spawn(self.reclaimer.clone().run());
+        E::spawn(self.repairer.clone().run());
+        E::spawn(warm::run::<E>(self.context.clone(), self.pages()));
+    }
+
+    /// Drops the parked writes, once the node has stopped.
+    pub(crate) fn stop(&self) {
+        self.parked.take_all();
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn held_for_calls(&self) -> [(&'static str, usize); 3] {
+        [
+            ("dumps", self.dumps.count()),
+            ("parked writes", self.parked.count()),
+            ("pages", self.pages().pinned_or_loading()),
+        ]
     }
 
     /// Describes the state of the shard and its group for diagnostics.
     #[cfg(any(test, feature = "testing"))]
     pub fn describe(&self) -> String {
-        let group = self.group().map(|group| group.describe());
         format!(
             "shard {}: epoch {}, last wait {:?}, {}",
             self.id,
-            self.epoch.get(),
-            self.waits_for.get(),
-            group.unwrap_or_default()
+            self.lead.epoch(),
+            self.applier.last_wait(),
+            self.group.describe()
         )
     }
 
@@ -201,7 +242,7 @@ impl<E: Env> Shard<E> {
             Ok(Outcome::Now(answer)) => self.context.mailbox.respond(responder, Ok(answer)),
             Ok(Outcome::Background) => self.background(request, responder),
             Err(Stop::Refused(_, error)) => self.context.mailbox.respond(responder, Err(error)),
-            Err(Stop::Behind) => self.parked.borrow_mut().push_back((request, responder)),
+            Err(Stop::Behind) => self.parked.push(request, responder),
             Err(Stop::Missing(pages)) => self.load_and_retry(pages, request, responder),
             Err(Stop::Heavy(_)) => unreachable!("one key needs no permit"),
         }
@@ -211,12 +252,13 @@ impl<E: Env> Shard<E> {
     fn attempt(self: &Rc<Self>, request: &ShardRequest) -> Result<Outcome, Stop> {
         let refused = |why| Stop::Refused(0, why);
         Ok(match request {
-            ShardRequest::Put(_) | ShardRequest::WaitForRoom(_)
-                if self.upkeep.has_backpressure() =>
-            {
+            ShardRequest::Put(_) | ShardRequest::WaitForRoom(_) if self.has_backpressure() => {
                 return Err(Stop::Behind);
             }
-            ShardRequest::Put(request) => return self.put(request),
+            ShardRequest::Put(request) => {
+                let reply = self.writer.put(request)?;
+                Outcome::At(reply.revision, reply.erase())
+            }
             ShardRequest::WaitForRoom(_) => Outcome::now(()),
             ShardRequest::Get(get) => Outcome::now(read::get(self, &get.request, get.at)?),
             ShardRequest::Measure(ask) => Outcome::now(read::measure(self, ask)),
@@ -244,14 +286,14 @@ impl<E: Env> Shard<E> {
             ShardRequest::AttachedLeases(_) => {
                 Outcome::now(self.store.borrow().index.attached_leases())
             }
-            ShardRequest::OpenDump(open) => Outcome::now(self.open_dump(open).map_err(refused)?),
+            ShardRequest::OpenDump(open) => {
+                Outcome::now(self.dumps.open(open.id, open.connection).map_err(refused)?)
+            }
             ShardRequest::CloseDump(CloseDump(id)) => {
-                self.close_dump(*id);
+                self.dumps.close(*id);
                 Outcome::now(())
             }
-            ShardRequest::Progress(ReadProgress) => {
-                Outcome::now(self.group().map(|it| it.progress()).unwrap_or_default())
-            }
+            ShardRequest::Progress(ReadProgress) => Outcome::now(self.group.progress()),
             ShardRequest::HashKeeps(HashKeeps { at, compacting }) => {
                 Outcome::now(keeps_any(&self.store.borrow().index, *at, *compacting))
             }
@@ -267,7 +309,7 @@ impl<E: Env> Shard<E> {
     ) {
         let shard = self.clone();
         E::spawn(async move {
-            match shard.load(&pages).await {
+            match read::load(shard.pages(), &pages).await {
                 Ok(page) => shard.submit_with(page, request, responder),
                 Err(error) => {
                     tracing::error!(%error, "failed to read page");
@@ -285,139 +327,135 @@ impl<E: Env> Shard<E> {
         });
     }
 
-    /// The hot path: no list of operations is built.
-    fn put(&self, request: &PutRequest) -> Result<Outcome, Stop> {
-        let (context, key) = (&self.context, &request.key);
-        let (put, prev) = self.plan_put(request)?;
-        let (parts, creates) = (
-            head::parts_of_put(key.len(), put.value.len()),
-            put.version == 1,
-        );
-        if creates {
-            self.store.borrow_mut().index.list(key);
-        }
-        let revision = context.order.take(parts);
-        let is_earlier = |sent, part: &SentPart| part.shard == self.id && sent < revision;
-        for (earlier, part) in context.writes.parts.take(context.core, is_earlier) {
-            self.stage_part(earlier, part);
-        }
-        let change = Change {
-            sub: 0,
-            key: key.clone(),
-            put: Some(put),
-        };
-        self.stage(revision, 0, parts, &mut [change]);
-        if creates {
-            self.store.borrow_mut().index.unlist(key);
-        }
-        Ok(Outcome::At(revision, PutReply { revision, prev }.erase()))
-    }
-
-    /// Checks a put. Returns the key's next state, and its last one if that is asked for.
-    fn plan_put(&self, request: &PutRequest) -> Result<(Put, Option<KeyValue>), Stop> {
-        let store = self.store.borrow();
-        let refuse = |error| Stop::Refused(0, error);
-        self.context.check_stamp(request.stamp).map_err(refuse)?;
-        if !store.admit_lease(request.lease, self.id) {
-            return Err(refuse(Error::LeaseNotFound));
-        }
-        let previous = self.context.watchers.interest_of_any() == Interest::Previous;
-        let before = store
-            .index
-            .newest(&request.key)
-            .filter(|version| !version.is_delete());
-        let before = before.as_deref();
-        let wants = request.prev_kv || request.ignore_value;
-        let value = match before {
-            Some(version) if wants || previous => store.value(version, Access::Once),
-            _ => Ok(Bytes::new()),
-        };
-        let value = value.map_err(|page| Stop::Missing(vec![page]))?;
-        if before.is_none() && (request.ignore_value || request.ignore_lease) {
-            return Err(refuse(Error::KeyNotFound));
-        }
-        self.admit(request.key.len() + request.value.len())
-            .map_err(refuse)?;
-        if admission::put_needs_memory(&request.key) {
-            admission::admit_to_index(&self.context).map_err(refuse)?;
-        }
-        if wants && value.len() > PAGE_BYTES && value.len() as u64 > self.context.memory.room() {
-            return Err(refuse(self.context.memory.refuse(Limit::Memory).into()));
-        }
-        let prev = match before {
-            Some(version) if request.prev_kv => {
-                Some(pair(request.key.clone(), version, value.clone()))
+    /// Handles the requests that [`Shard::submit`] cannot complete synchronously.
+    ///
+    /// # Errors
+    /// Depends on the request.
+    pub(crate) async fn slow(self: &Rc<Self>, request: ShardRequest) -> Result<Answer, Error> {
+        Ok(match request {
+            ShardRequest::History(wanted) => history::read(self, &wanted).await?.erase(),
+            ShardRequest::HashShare(HashShard(ask)) => hash::records(self, ask).await?.erase(),
+            ShardRequest::LeaseKeys(leases) => {
+                read::wait_for_lease_keys(self, &leases.0).await?.erase()
             }
-            _ => None,
-        };
-        let kept_lease = before.map_or(0, |version| version.lease);
-        let (create, version) = before.map_or((PENDING, 1), |v| (v.create_revision, v.version + 1));
-        let value = match request.ignore_value {
-            true => value,
-            false => request.value.clone(),
-        };
-
-        let put = Put {
-            create_revision: create,
-            version,
-            lease: if request.ignore_lease {
-                kept_lease
-            } else {
-                request.lease
-            },
-            value,
-        };
-        Ok((put, prev))
+            ShardRequest::Digest(ask) => verify::digest(self, ask).await?.erase(),
+            ShardRequest::Scrub(scrub) => verify::scrub(self, scrub).await?.erase(),
+            ShardRequest::GatherDump(gather) => self
+                .dumps
+                .gather(gather.id, gather.at, gather.compacted)
+                .await?
+                .erase(),
+            ShardRequest::RewindDump(RewindDump(id)) => self.dumps.rewind(id).await?.erase(),
+            ShardRequest::ReadDump(ReadDump { id, values }) => {
+                Box::new(self.dumps.read(id, values).await?).erase()
+            }
+            ShardRequest::Compact(CompactShard { revision, wait }) => {
+                self.reclaimer.compact(revision, wait).await?.erase()
+            }
+            ShardRequest::Defragment(_) => self.reclaimer.defragment().await?.erase(),
+            ShardRequest::WriteCheckpoint(write) => {
+                let part = self.checkpointer.write(&write).await?;
+                Box::new(part).erase()
+            }
+            ShardRequest::ReleaseCheckpoint(ReleaseCheckpoint(generation)) => {
+                self.checkpointer.release(generation).await?.erase()
+            }
+            ShardRequest::TakeLead(lead) => self.proposer.take_lead(lead).await?.erase(),
+            ShardRequest::SetGroupMembers(set) => self
+                .proposer
+                .set_group_members(set.reign, &set.members)
+                .await?
+                .erase(),
+            ShardRequest::WriteBarrier(_) => self.proposer.write_barrier().await?.erase(),
+            ShardRequest::Rejoin(Rejoin(barrier)) => {
+                self.group.rejoin(barrier).await;
+                ().erase()
+            }
+            other => {
+                let what = format!("not a background request: {other:?}");
+                return Err(Error::Internal(what));
+            }
+        })
     }
 
-    pub(crate) fn stage_part(&self, revision: i64, mut sent: SentPart) {
-        if sent.revoked.is_empty() {
-            return self.stage(revision, sent.part, sent.parts, &mut sent.changes);
-        }
-        let deletes = self.store.borrow().deletes(&sent.revoked);
-        let events = self.add_to_store(revision, sent.parts, &deletes);
-        self.head.borrow_mut().revoke(revision, sent, events);
-        // All parts are staged in one turn, so the cache cannot wait to be asked.
+    /// Gives back what this shard holds beyond its share.
+    pub(crate) fn free_memory(&self) {
         self.store.borrow().pages.shrink_cache();
+        self.group.shrink_cache();
+        if self.is_seal_due() || self.applier.is_held_back() {
+            self.wake();
+        }
     }
 
-    fn stage(&self, revision: i64, part: u32, parts: u32, changes: &mut [Change]) {
-        for put in changes.iter_mut().filter_map(|change| change.put.as_mut()) {
-            if put.create_revision == PENDING {
-                put.create_revision = revision;
+    /// Background task that seals on demand. Returns if the disk fails.
+    async fn maintain(self: Rc<Self>) {
+        loop {
+            let worked = match sealing::step(&self).await {
+                Ok(worked) => worked,
+                Err(error) => return self.fail(&error),
+            };
+            self.applier.apply_waiting(worked);
+            self.admit_parked();
+            if !worked {
+                self.woken().await;
             }
         }
-
-        if part == 0 && parts > 1 {
-            counts::add(&self.context.counts.multi_part, 1);
-        }
-        let events = self.add_to_store(revision, parts, changes);
-        self.head
-            .borrow_mut()
-            .part(revision, part, parts, changes, events);
     }
 
-    /// Stages the changes of one part, and returns their events if anybody watches.
-    fn add_to_store(&self, revision: i64, parts: u32, changes: &[Change]) -> Option<Part> {
-        self.context.counts.changes(changes);
-        let (mut store, mut wanted) = (self.store.borrow_mut(), self.wanted_events());
-        if wanted.is_some() && parts > 1 && !admission::events_fit(&self.context, parts, changes) {
-            self.context.settler.leave_to_history(revision);
-            wanted = None;
+    /// Evaluates parked writes, round by round, until the shard falls behind again.
+    fn admit_parked(self: &Rc<Self>) {
+        let bytes = self.staging.bytes_max() / ROUND_PARTS;
+        let has_room = || !self.has_backpressure();
+        let submit = |request, responder| self.submit(request, responder);
+        if self.parked.admit_round(bytes, has_room, submit) && !self.admits_soon.replace(true) {
+            let shard = self.clone();
+            E::spawn(async move {
+                E::sleep(ROUND_INTERVAL).await;
+                shard.admits_soon.set(false);
+                shard.admit_parked();
+            });
         }
-        let events: Vec<_> = changes
-            .iter()
-            .filter_map(|change| store.stage(revision, change, wanted))
-            .collect();
-        (!events.is_empty()).then(|| EventBatch::new(events).into())
     }
 
-    /// The level of event detail that watchers on any core need.
-    fn wanted_events(&self) -> Option<Wanted> {
-        match self.context.watchers.interest_of_any() {
-            Interest::None => None,
-            Interest::Events => Some(Wanted::Event),
-            Interest::Previous => Some(Wanted::Previous),
+    /// Stops proposing, and rejects the parked writes, after this node has lost leadership.
+    pub(crate) fn stop_leading(&self) {
+        self.lead.set_reign(None);
+
+        for (_, responder) in self.parked.take_all() {
+            self.context
+                .mailbox
+                .respond(responder, Err(Error::NoLeader));
+        }
+    }
+
+    /// Whether this node leads the cluster, or is about to.
+    pub fn leads(&self) -> bool {
+        self.lead.reign().is_some()
+    }
+
+    /// Called every heartbeat interval, with a stall that affects all shards of the core.
+    pub(crate) fn tick(&self, of_core: Option<Stall>) {
+        let group = &self.group;
+        let leader = self.context.status.leader();
+        group.tick(Some(leader).filter(|id| ![0, self.context.member].contains(id)));
+        let is_deposed = self
+            .lead
+            .term()
+            .is_some_and(|it| group.led_term() != Some(it));
+        let is_blocked = self.parked.count() > 0 || self.applier.is_held_back();
+        let stall = group.stall(self.leads(), is_blocked && !self.parked.take_has_admitted());
+        let stall = is_deposed
+            .then_some(Stall::Uncommitted)
+            .or(stall)
+            .or(of_core);
+        if let Some((reign, stall)) = self.lead.reign().zip(stall) {
+            let shard = self.id;
+            let stalled = NodeEvent::Stalled {
+                shard,
+                reign,
+                stall,
+            };
+            self.context.mailbox.report(stalled);
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::mvcc::{PageId, Value};
 use crate::node::cost::ReadCost;
 use crate::node::message::{MeasureReads, ShardRun};
 use crate::node::request::RangeRequest;
-use crate::node::shard::Shard;
+use crate::node::shard::data::ShardData;
 use crate::node::txn::effort::Stop;
 
 /// Reads the one key of `request` at revision `at`.
@@ -20,7 +20,7 @@ use crate::node::txn::effort::Stop;
 /// # Errors
 /// The revision is compacted, the value's page has to be loaded, or its copy has to wait.
 pub(crate) fn get<E: Env>(
-    shard: &Shard<E>,
+    shard: &ShardData<E>,
     request: &RangeRequest,
     at: i64,
 ) -> Result<ShardRun, Stop> {
@@ -55,7 +55,7 @@ pub(crate) fn get<E: Env>(
 }
 
 /// The keys of `leases`, or else the memory that they and their response lack.
-pub(crate) fn lease_keys<E: Env>(shard: &Shard<E>, leases: &[i64]) -> Result<Vec<Bytes>, u64> {
+pub(crate) fn lease_keys<E: Env>(shard: &ShardData<E>, leases: &[i64]) -> Result<Vec<Bytes>, u64> {
     let (context, index) = (&shard.context, &shard.store.borrow().index);
     let lengths = leases.iter().flat_map(|id| index.attached_key_lengths(*id));
     let own: ReadCost = lengths.map(|len| ReadCost::of_pair(len as u64, 0)).sum();
@@ -71,7 +71,7 @@ pub(crate) fn lease_keys<E: Env>(shard: &Shard<E>, leases: &[i64]) -> Result<Vec
 
 /// The same, once that memory is there.
 pub(crate) async fn wait_for_lease_keys<E: Env>(
-    shard: &Shard<E>,
+    shard: &ShardData<E>,
     leases: &[i64],
 ) -> Result<Vec<Bytes>, Error> {
     let refusal = Error::NoMemoryFor("the keys of this lease");
@@ -89,7 +89,7 @@ pub(crate) async fn wait_for_lease_keys<E: Env>(
 }
 
 /// Estimates what each read returns, all within one turn's budget.
-pub(crate) fn measure<E: Env>(shard: &Shard<E>, wanted: &MeasureReads) -> Vec<Extent> {
+pub(crate) fn measure<E: Env>(shard: &ShardData<E>, wanted: &MeasureReads) -> Vec<Extent> {
     let index = &shard.store.borrow().index;
     let keys_max = READ_TURN_KEYS.div_ceil(wanted.reads.len().max(1));
     let extent = |(read, holders): &(RangeRequest, ShardMask)| {
@@ -107,7 +107,7 @@ pub(crate) fn measure<E: Env>(shard: &Shard<E>, wanted: &MeasureReads) -> Vec<Ex
 /// Loads and pins pages. Returns `None` if one was rewritten meanwhile and the caller must consult
 /// the index again.
 pub(crate) async fn load<D: Disk>(
-    pages: &Pages<D>,
+    pages: Pages<D>,
     missing: &[PageId],
 ) -> Result<Option<Pinned>, Error> {
     match pages.load_all(missing).await {

@@ -8,7 +8,7 @@ use crate::node::options::Limits;
 const SEAL_PARTS: u64 = 4;
 
 pub(crate) struct StagingLimits {
-    pub memory: ShardShare,
+    memory: ShardShare,
     /// The memory of staged versions that starts a seal, unless memory is scarce.
     pub usual_seal_bytes: u64,
     /// The staged values that the disk's reserve can hold.

@@ -9,10 +9,9 @@ use crate::error::Error;
 use crate::format::identity::Identity;
 use crate::format::manifest::Manifest;
 use crate::format::superblock::Superblock;
-use crate::group::codec::{self, position};
 use crate::group::recovered::GroupLog;
-use crate::group::types::{LogId, Members, Peer};
-use crate::group::{Group, Start};
+use crate::group::types::Peer;
+use crate::group::{Owner, Start};
 use crate::ids::{CoreId, LaneId, ShardId};
 use crate::limits::LOG_CACHE_BYTES;
 use crate::memory::ShardShare;
@@ -25,8 +24,9 @@ use crate::node::local_member::LocalMember;
 use crate::node::options::{About, WAL_DIR};
 use crate::node::services::Services;
 use crate::node::shard::Shard;
+use crate::node::shard::base::Base;
+use crate::node::shard::data::ShardData;
 use crate::node::shard::lane::ShardLane;
-use crate::node::shard::replicate::GroupOwner;
 use crate::node::shards::Shards;
 use crate::node::space::capacity::DiskCapacity;
 use crate::node::startup::cluster::Cluster;
@@ -82,13 +82,12 @@ pub async fn prepare<E: Env>(
             let listing = Listing::new(context.directories.clone(), id, context.shards);
             store.index.list_in(listing);
         }
-        let floor = (base.settled, base.epoch);
+
         let lane = ShardLane::new(&context, id, lane.as_ref(), options.lane);
-        let (files, limits) = ((disk, lane), &options.limits);
-        let shard = Shard::new(id, context.clone(), files, identity, store, limits, floor);
-        let shard = Rc::new(shard);
-        open_group(&shard, log, &cluster, base, options).await?;
-        shards[id.0 as usize] = Some(shard);
+        let data = ShardData::new(id, &context, store, disk, lane, &options.limits);
+        let start = |data: &_, owner| group_start(data, owner, log, &cluster, &base, options);
+        let shard = Shard::open(data, &base, identity, &options.limits, start).await?;
+        shards[id.0 as usize] = Some(Rc::new(shard));
     }
     let shards = Rc::new(Shards::new(context, shards));
     let (about, limits) = (about(&superblock, options), options.limits.clone());
@@ -147,38 +146,6 @@ async fn lane<E: Env>(
         .publish(space, (&outside.disk, &lane), options)
         .await?;
     Ok(lane)
-}
-
-/// A shard's position in the checkpoint.
-struct Base {
-    settled: i64,
-    epoch: u64,
-    generation: u64,
-    applied: Option<LogId>,
-    members: Option<Members>,
-}
-
-impl Base {
-    fn of(manifest: Option<&Manifest>, id: ShardId) -> Self {
-        let Some(manifest) = manifest else {
-            return Self {
-                settled: 1,
-                epoch: 0,
-                generation: 0,
-                applied: None,
-                members: None,
-            };
-        };
-        let group = manifest.groups.get(id.0 as usize);
-        let applied = group.and_then(|group| group.last.as_ref()).map(position);
-        Self {
-            settled: manifest.settled,
-            epoch: manifest.epoch,
-            generation: manifest.generation,
-            applied,
-            members: group.and_then(|it| codec::read_checkpointed(id.group(), &it.membership)),
-        }
-    }
 }
 
 fn context<E: Env>(
@@ -255,22 +222,21 @@ async fn load<E: Env>(
     Ok(Store::new(index, pages, context.writes.clone()))
 }
 
-async fn open_group<E: Env>(
-    shard: &Rc<Shard<E>>,
+fn group_start<E: Env>(
+    shard: &ShardData<E>,
+    owner: Rc<dyn Owner>,
     log: GroupLog,
     cluster: &Cluster,
-    base: Base,
+    base: &Base,
     options: &NodeOptions,
-) -> Result<(), BootError> {
-    shard.upkeep.set_covered(base.applied);
-    shard.upkeep.begun.set(base.generation);
+) -> Start {
     let (members, decreed) = match shard.id {
         ShardId(0) => (Some(cluster.first.clone()), cluster.decreed.clone()),
-        _ => (base.members.map(Arc::new), None),
+        _ => (base.members.clone().map(Arc::new), None),
     };
-    let start = Start {
+    Start {
         id: shard.id.group(),
-        member: shard.identity.member.0,
+        member: shard.context.member,
         timing: options.timing,
         lane: shard.lane.access.clone(),
         reader: FrameReader::new(shard.disk.clone(), WAL_DIR),
@@ -282,9 +248,6 @@ async fn open_group<E: Env>(
         cache_bytes: LOG_CACHE_BYTES / usize::from(shard.context.shards),
         apply_step_bytes: options.limits.apply_step_bytes,
         seed: shard.context.entropy.next_u64(),
-        owner: Rc::new(GroupOwner(Rc::downgrade(shard))),
-    };
-    let group = Group::open::<E>(start).await?;
-    shard.group.replace(Some(group));
-    Ok(())
+        owner,
+    }
 }

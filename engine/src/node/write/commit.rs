@@ -124,6 +124,6 @@ pub(super) fn stage_sent<E: Env>(shards: &Shards<E>) {
             revision > context.order.settled(),
             "no revision settles without a part"
         );
-        shards.own(part.shard).stage_part(revision, part);
+        shards.own(part.shard).writer.stage_part(revision, part);
     }
 }

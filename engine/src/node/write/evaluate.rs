@@ -14,6 +14,8 @@ use crate::memory::Charge;
 use crate::mvcc::PageId;
 use crate::node::counts;
 use crate::node::shard::Shard;
+use crate::node::shard::admission::admit_plan;
+use crate::node::shard::read::load;
 use crate::node::shards::Shards;
 use crate::node::shared::watchers::Interest;
 use crate::node::txn::effort::{Attempts, Stop};
@@ -75,7 +77,7 @@ impl<'a, E: Env> Evaluator<'a, E> {
         let _reserved = self.reserve(&missing).await?;
         let loads = missing
             .iter()
-            .map(|(id, pages)| self.shards.own(*id).load(pages));
+            .map(|(id, pages)| load(self.shards.own(*id).pages(), pages));
         let loaded = try_join_all(loads).await;
         let loaded = loaded.inspect_err(|error| tracing::error!(%error, "failed to read page"))?;
         for ((id, _), pinned) in missing.iter().zip(loaded) {
@@ -148,7 +150,7 @@ fn evaluate<E: Env>(
     let (context, store, terms) = (&shard.context, shard.store.borrow(), job.terms);
     let is_wanted = context.watchers.interest_of_any() == Interest::Previous;
     let previous = (is_wanted && !context.memory.is_scarce())
-        .then(|| CHANGE_PREVIOUS_BYTES.min(shard.staging.memory.queue_bytes() as usize / 4));
+        .then(|| CHANGE_PREVIOUS_BYTES.min(shard.memory.queue_bytes() as usize / 4));
     let evaluation = || Evaluation::new(&store, shard.id, previous, terms.shard_budget);
     let concerns = |owners: &[Option<ShardId>], masks: &[ShardMask], at: usize| match owners[at] {
         Some(owner) => owner == shard.id,
@@ -187,7 +189,7 @@ fn evaluate<E: Env>(
             ..ShardPlan::default()
         }),
     };
-    let plan = match plan.and_then(|plan| shard.admit_plan(plan, terms.yields)) {
+    let plan = match plan.and_then(|plan| admit_plan(shard, plan, terms.yields)) {
         Ok(plan) => {
             counts::add(&context.counts.values_read, plan.values_read());
             Some(Ok(plan))

@@ -100,7 +100,7 @@ fn extends(message: &PeerMessage) -> Option<(u16, u64)> {
 /// A running member's Raft group 0.
 fn group_0(member: &Member) -> Group {
     let cores = member.cores.borrow().clone().unwrap();
-    cores[0].owned().next().unwrap().group().unwrap()
+    cores[0].owned().next().unwrap().group.clone()
 }
 
 /// Makes `to` campaign although it lags in a log above 0, as it may

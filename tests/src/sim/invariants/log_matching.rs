@@ -20,7 +20,7 @@ impl Logs {
     /// Reading the others from its disk would change the run.
     pub fn observe(&mut self, life: u64, core: &SimCore) -> Result<(), String> {
         for shard in core.owned() {
-            let Some(group) = shard.group() else { continue };
+            let group = &shard.group;
             let last = group.committed_index();
             let before = self.compared.insert((life, shard.id.0), last).unwrap_or(0);
             for entry in (before + 1..=last).filter_map(|index| group.log().cached(index)) {

@@ -31,7 +31,7 @@ pub fn check_quiet(cores: &[SimCore]) -> Result<(), String> {
 /// The voters of each log that the node leads, starting with log 0. Empty if it has lost that one.
 fn in_use(cores: &[SimCore]) -> Vec<Sets> {
     let shards = cores.iter().flat_map(|core| core.owned());
-    let mut groups = shards.filter_map(|shard| shard.group()).peekable();
+    let mut groups = shards.map(|shard| &shard.group).peekable();
     if groups.peek().is_none_or(|first| first.led_term().is_none()) {
         return Vec::new();
     }

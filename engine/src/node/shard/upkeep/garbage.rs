@@ -10,7 +10,7 @@ use crate::limits::{PAGE_BYTES, STEP_KEYS, WRITE_BYTES};
 use crate::mvcc::pages::{PageError, Pages, SealRecord};
 use crate::mvcc::{PageSlot, Value};
 use crate::node::pacer::Pacer;
-use crate::node::shard::Shard;
+use crate::node::shard::data::ShardData;
 use crate::node::space::check_room_for_pages;
 use crate::node::task::yield_now;
 
@@ -24,15 +24,20 @@ const TIGHT_PARTS: u64 = 4;
 /// Record bytes that a rewrite seals at a time.
 const BATCH_BYTES: usize = 8 * PAGE_BYTES;
 
-pub(super) struct Collector<'a, E: Env>(pub &'a Shard<E>);
+pub(super) struct Collector<'a, E: Env>(pub &'a ShardData<E>);
 
 impl<E: Env> Collector<'_, E> {
     /// Rewrites one page file, if any has enough garbage, and returns whether one had.
-    pub(super) async fn step(&self, pacer: &mut Pacer<'_>) -> Result<bool, PageError> {
-        let pages = self.0.store.borrow().pages.clone();
+    pub(super) async fn step(
+        &self,
+        pacer: &mut Pacer<'_>,
+        is_defragmenting: impl Fn() -> bool,
+        is_urgent: impl Fn() -> bool,
+    ) -> Result<bool, PageError> {
+        let pages = self.0.pages();
         // A seal in progress has pages that the index does not name yet.
-        let sealing = self.0.upkeep.sealing.lock().await;
-        let force = self.0.upkeep.reclaimer.is_defragmenting() || self.has_excess_garbage();
+        let sealing = self.0.sealing.lock().await;
+        let force = is_defragmenting() || self.has_excess_garbage();
         if force {
             pages.rotate_garbage().await;
         }
@@ -42,10 +47,11 @@ impl<E: Env> Collector<'_, E> {
         drop(sealing);
         let is_damaged = work.live > 0 && {
             self.check_rewrite_room(work.live).await?;
-            self.rewrite_file(&pages, work.file, pacer).await?
+            self.rewrite_file(&pages, work.file, pacer, is_urgent)
+                .await?
         };
         if !(is_damaged && pages.keep_damaged(work.file)) {
-            pages.retire(work.file, self.0.upkeep.begun.get());
+            pages.retire(work.file, self.0.begun.get());
         }
         self.0.account();
         Ok(true)
@@ -85,6 +91,7 @@ impl<E: Env> Collector<'_, E> {
         pages: &Pages<E::Disk>,
         file: u32,
         pacer: &mut Pacer<'_>,
+        is_urgent: impl Fn() -> bool,
     ) -> Result<bool, PageError> {
         let mut is_damaged = false;
         // Each seal ends with a padded page and a sync, so the survivors of many pages share one.
@@ -114,9 +121,7 @@ impl<E: Env> Collector<'_, E> {
                 self.rewrite(std::mem::take(&mut batch)).await?;
                 batch_bytes = 0;
             }
-            pacer
-                .rest::<E>(self.0.upkeep.reclaimer.is_urgent(self.0))
-                .await;
+            pacer.rest::<E>(is_urgent()).await;
         }
         Ok(is_damaged)
     }
@@ -125,14 +130,14 @@ impl<E: Env> Collector<'_, E> {
         &self,
         records: Vec<(PageSlot, SealRecord)>,
     ) -> Result<(), PageError> {
-        let _only = self.0.upkeep.sealing.lock().await;
+        let _only = self.0.sealing.lock().await;
         let mut live = records;
         if live.is_empty() {
             return Ok(());
         }
         // A page holds its records in revision order.
         live.sort_unstable_by_key(|(_, record)| record.revision);
-        let pages = self.0.store.borrow().pages.clone();
+        let pages = self.0.pages();
         let slots = pages
             .seal(live.iter().map(|(_, record)| record.clone()).collect())
             .await?;

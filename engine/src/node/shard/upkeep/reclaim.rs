@@ -12,10 +12,10 @@ use crate::error::{Class, Error};
 use crate::limits::STEP_KEYS;
 use crate::mvcc::PageSlot;
 use crate::node::counts::{self, Sample};
-use crate::node::shard::Shard;
+use crate::node::shard::data::ShardData;
 
-#[derive(Default)]
-pub(crate) struct Reclaimer {
+pub(crate) struct Reclaimer<E: Env> {
+    data: Rc<ShardData<E>>,
     wanted: Notify,
     sweep_wanted: Cell<bool>,
     rewrite_wanted: Cell<bool>,
@@ -23,33 +23,50 @@ pub(crate) struct Reclaimer {
     sweep_began_ns: Cell<Option<u64>>,
     /// The index is being written, which suspends sweeping as an open dump does.
     is_saving: Cell<bool>,
+    has_dumps: Cell<bool>,
     /// A compaction has come before the garbage of the last was gone.
     is_late: Cell<bool>,
     compact_waiters: RefCell<Vec<oneshot::Sender<()>>>,
     defragment_waiters: RefCell<Vec<oneshot::Sender<Result<(), Error>>>>,
 }
 
-impl Reclaimer {
+impl<E: Env> Reclaimer<E> {
+    pub fn new(data: &Rc<ShardData<E>>) -> Self {
+        Self {
+            data: data.clone(),
+            wanted: Notify::default(),
+            sweep_wanted: Cell::new(false),
+            rewrite_wanted: Cell::new(false),
+            sweep_began_ns: Cell::new(None),
+            is_saving: Cell::new(false),
+            has_dumps: Cell::new(false),
+            is_late: Cell::new(false),
+            compact_waiters: RefCell::default(),
+            defragment_waiters: RefCell::default(),
+        }
+    }
+
     /// The shard's task for this. Returns if the disk fails.
-    pub async fn run<E: Env>(shard: Rc<Shard<E>>) {
-        let this = &shard.upkeep.reclaimer;
+    pub async fn run(self: Rc<Self>) {
         loop {
-            let mut pacer = shard.context.background.pacer();
-            let sweeps = this.sweep_wanted.get() && shard.upkeep.dumps.borrow().is_empty();
-            if sweeps && !this.is_saving.get() {
-                this.sweep_step(&shard);
-            } else if sweeps || !this.rewrite_wanted.get() {
-                this.wanted.notified().await;
+            let mut pacer = self.data.context.background.pacer();
+            let sweeps = self.sweep_wanted.get() && !self.has_dumps.get();
+            if sweeps && !self.is_saving.get() {
+                self.sweep_step();
+            } else if sweeps || !self.rewrite_wanted.get() {
+                self.wanted.notified().await;
                 continue;
             } else {
-                match Collector(&shard).step(&mut pacer).await {
+                let (is_asked, is_urgent) = (|| self.is_defragmenting(), || self.is_urgent());
+                let collector = Collector(&self.data);
+                match collector.step(&mut pacer, is_asked, is_urgent).await {
                     Ok(true) => {}
-                    Ok(false) => this.rewrite_ended(&Ok(())),
-                    Err(error) if error.class() == Class::Fatal => return shard.fail(&error),
-                    Err(_) => this.rewrite_ended(&Err(Error::NoSpace)),
+                    Ok(false) => self.rewrite_ended(&Ok(())),
+                    Err(error) if error.class() == Class::Fatal => return self.data.fail(&error),
+                    Err(_) => self.rewrite_ended(&Err(Error::NoSpace)),
                 }
             }
-            pacer.rest::<E>(this.is_urgent(&shard)).await;
+            pacer.rest::<E>(self.is_urgent()).await;
         }
     }
 
@@ -58,17 +75,12 @@ impl Reclaimer {
     ///
     /// # Errors
     /// The node stopped.
-    pub async fn compact<E: Env>(
-        &self,
-        shard: &Shard<E>,
-        revision: i64,
-        wait: bool,
-    ) -> Result<(), Error> {
+    pub async fn compact(&self, revision: i64, wait: bool) -> Result<(), Error> {
         let is_busy = self.sweep_wanted.replace(true) || self.rewrite_wanted.get();
-        if is_busy && revision > shard.store.borrow().index.compacted() {
+        if is_busy && revision > self.data.store.borrow().index.compacted() {
             self.is_late.set(true);
         }
-        shard.store.borrow_mut().index.compact_begin(revision);
+        self.data.store.borrow_mut().index.compact_begin(revision);
         self.wake();
         if !wait {
             return Ok(());
@@ -90,7 +102,7 @@ impl Reclaimer {
         receiver.await.map_err(|_| Error::Stopped)?
     }
 
-    pub fn is_defragmenting(&self) -> bool {
+    fn is_defragmenting(&self) -> bool {
         !self.defragment_waiters.borrow().is_empty()
     }
 
@@ -104,30 +116,36 @@ impl Reclaimer {
         self.wake();
     }
 
-    pub fn wake(&self) {
+    /// Records whether any dump is open.
+    pub fn set_has_dumps(&self, has_dumps: bool) {
+        self.has_dumps.set(has_dumps);
+        self.wake();
+    }
+
+    fn wake(&self) {
         self.wanted.notify();
     }
 
     /// Whether somebody waits for background work, or it has fallen behind.
-    pub fn is_urgent<E: Env>(&self, shard: &Shard<E>) -> bool {
-        let space = &shard.context.space;
+    pub fn is_urgent(&self) -> bool {
+        let space = &self.data.context.space;
         let is_awaited = !self.compact_waiters.borrow().is_empty()
             || self.is_defragmenting()
-            || shard.upkeep.has_backpressure();
+            || self.data.has_backpressure();
         let is_short = space.is_near_quota()
             || space.reserve_shortfall() > 0
             || space.is_full()
-            || shard.context.index_memory.has_reached(80);
+            || self.data.context.index_memory.has_reached(80);
         is_awaited || is_short || self.is_late.get()
     }
 
-    fn sweep_step<E: Env>(&self, shard: &Shard<E>) {
-        let (counts, clock) = (&shard.context.counts, &*shard.context.clock);
+    fn sweep_step(&self) {
+        let (counts, clock) = (&self.data.context.counts, &*self.data.context.clock);
         let step_ns = clock.now_ns();
         let sweep_ns = self.sweep_began_ns.get().unwrap_or(step_ns);
         let mut dropped: Vec<PageSlot> = Vec::new();
         let done = {
-            let mut store = shard.store.borrow_mut();
+            let mut store = self.data.store.borrow_mut();
             let before = store.index.stats().versions;
             let done = store.index.compact_step(STEP_KEYS, &mut dropped);
             counts.time(Sample::IndexSweepStep, clock, step_ns);
@@ -146,7 +164,7 @@ impl Reclaimer {
                 let _ = waiter.send(());
             }
         }
-        shard.account();
+        self.data.account();
     }
 
     fn rewrite_ended(&self, how: &Result<(), Error>) {

@@ -5,7 +5,8 @@
 //! removes it. Nothing is overwritten, so after a crash the damage is merely found again.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ use crate::mvcc::by_page::ByPage;
 use crate::mvcc::pages::{Scan, SealRecord};
 use crate::mvcc::{Key, PageId, PageSlot, Version};
 use crate::node::message::{MakeCheckpoint, PeerMessage, RepairMessage, Values, VersionName};
-use crate::node::shard::Shard;
+use crate::node::shard::data::ShardData;
+use crate::node::shard::verify::scan_value;
 
 /// The delay after a failed repair, which doubles up to the second value.
 const RETRY: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
@@ -33,12 +35,25 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// A version that is to leave its page.
 type Moving = (Key, Version, PageSlot);
 
-impl<E: Env> Shard<E> {
+pub(crate) struct Repairer<E: Env> {
+    data: Rc<ShardData<E>>,
+    /// The unanswered requests, by member and token.
+    asked: RefCell<BTreeMap<(u64, u64), oneshot::Sender<Values>>>,
+}
+
+impl<E: Env> Repairer<E> {
+    pub fn new(data: &Rc<ShardData<E>>) -> Self {
+        Self {
+            data: data.clone(),
+            asked: RefCell::default(),
+        }
+    }
+
     /// Task that repairs the pages that any read has found damaged.
-    pub async fn repair(self: Rc<Self>) {
-        let pages = self.store.borrow().pages.clone();
+    pub async fn run(self: Rc<Self>) {
+        let pages = self.data.pages();
         let (damage, mut delay) = (pages.damage(), RETRY.0);
-        while self.context.stopped().is_none() {
+        while self.data.context.stopped().is_none() {
             let damaged = damage.pages();
             if damaged.is_empty() {
                 delay = RETRY.0;
@@ -47,7 +62,7 @@ impl<E: Env> Shard<E> {
             }
             let failure = self.repair_pages(&damaged).await.err();
             let left = damage.pages().intersection(&damaged).count();
-            let (shard, repaired) = (self.id.0, damaged.len() - left);
+            let (shard, repaired) = (self.data.id.0, damaged.len() - left);
             if repaired > 0 {
                 tracing::info!(shard, pages = repaired, "repaired damaged pages");
             }
@@ -61,11 +76,11 @@ impl<E: Env> Shard<E> {
     }
 
     async fn repair_pages(&self, damaged: &BTreeSet<PageId>) -> Result<(), Error> {
-        let pages = self.store.borrow().pages.clone();
+        let pages = self.data.pages();
         let mut files: BTreeSet<u32> = damaged.iter().map(|page| page.file).collect();
         for file in &files {
             // A seal in progress has pages that the index does not name yet.
-            let _only = self.upkeep.sealing.lock().await;
+            let _only = self.data.sealing.lock().await;
             pages.close(*file).await;
         }
         // These first, since reads of them fail.
@@ -75,10 +90,10 @@ impl<E: Env> Shard<E> {
         }
         self.move_out(|page| files.contains(&page.file)).await?;
         for file in files.into_iter().filter(|file| !pages.keep_damaged(*file)) {
-            pages.retire(file, self.upkeep.begun.get());
+            pages.retire(file, self.data.begun.get());
         }
-        self.account();
-        self.context.mailbox.ask_node(MakeCheckpoint).await
+        self.data.account();
+        self.data.context.mailbox.ask_node(MakeCheckpoint).await
     }
 
     /// Moves the versions of the chosen pages to new ones. Returns the files in which some remain.
@@ -86,11 +101,11 @@ impl<E: Env> Shard<E> {
         let slot_of = |version: &Version| version.slot().filter(|slot| is_chosen(slot.page));
         let wants = |version: &Version, _| slot_of(version).is_some();
         let mut versions = ByPage::default();
-        while versions.gather(&self.store.borrow().index, STEP_KEYS, wants) {
-            self.context.steps.next::<E>().await;
+        while versions.gather(&self.data.store.borrow().index, STEP_KEYS, wants) {
+            self.data.context.steps.next::<E>().await;
         }
         let mut stuck = BTreeSet::new();
-        while let Some(taken) = { versions.take(&self.store.borrow().index, STEP_KEYS) } {
+        while let Some(taken) = { versions.take(&self.data.store.borrow().index, STEP_KEYS) } {
             let (mut batch, mut bytes) = (Vec::new(), 0);
             for (key, version) in taken {
                 bytes += key.len() + version.value_len();
@@ -107,9 +122,9 @@ impl<E: Env> Shard<E> {
 
     /// Seals the versions again. Returns the file of each one whose value nobody has.
     async fn reseal(&self, batch: Vec<Moving>) -> Result<Vec<u32>, Error> {
-        self.context.steps.next::<E>().await;
-        self.context.check_running()?;
-        let (pages, mut scan) = (self.store.borrow().pages.clone(), Scan::default());
+        self.data.context.steps.next::<E>().await;
+        self.data.context.check_running()?;
+        let (pages, mut scan) = (self.data.pages(), Scan::default());
         let (mut records, mut lost, mut stuck) = (Vec::new(), Vec::new(), Vec::new());
         for moving in batch {
             match scan.value(&pages, &moving.2).await {
@@ -131,16 +146,18 @@ impl<E: Env> Shard<E> {
         }
         let bytes = records.iter().map(|(slot, _)| u64::from(slot.len)).sum();
         let written = async {
-            Collector(self).check_rewrite_room(bytes).await?;
-            Collector(self).rewrite(records).await
+            Collector(&self.data).check_rewrite_room(bytes).await?;
+            Collector(&self.data).rewrite(records).await
         };
-        written.await.map_err(|error| self.page_error(&error))?;
+        written
+            .await
+            .map_err(|error| self.data.page_error(&error))?;
         Ok(stuck)
     }
 
     /// Asks every connected member for the values, and returns the replies that come in time.
     async fn ask_peers(&self, lost: &[Moving]) -> Vec<Values> {
-        let context = &self.context;
+        let context = &self.data.context;
         if lost.is_empty() || context.alarms.check_not_corrupt().is_err() {
             return Vec::new();
         }
@@ -149,25 +166,25 @@ impl<E: Env> Shard<E> {
         let token = context.entropy.next_u64();
         let ask = |member: &u64| {
             let (sender, reply) = oneshot::channel();
-            let mut asked = self.upkeep.asked_values.borrow_mut();
+            let mut asked = self.asked.borrow_mut();
             asked.insert((*member, token), sender);
             let ask = RepairMessage::Ask(lost.iter().map(name).collect());
-            (context.peers).send(*member, PeerMessage::Repair(self.id, token, ask));
+            (context.peers).send(*member, PeerMessage::Repair(self.data.id, token, ask));
             within(REPLY_TIMEOUT + Duration::from_micros(bytes), reply)
         };
         let members = context.members();
         let others = members.peers.keys().filter(|it| **it != context.member);
         let others = others.filter(|it| !context.peers.connected_for(**it).is_zero());
         let replies = join_all(others.map(ask)).await;
-        self.upkeep.asked_values.take();
+        self.asked.take();
         replies.into_iter().flatten().flatten().collect()
     }
 
-    pub(crate) fn receive_repair(self: &Rc<Self>, from: u64, token: u64, message: RepairMessage) {
+    pub fn receive(self: &Rc<Self>, from: u64, token: u64, message: RepairMessage) {
         match message {
             RepairMessage::Ask(names) => E::spawn(self.clone().send_values(from, token, names)),
             RepairMessage::Reply(values) => {
-                let asked = self.upkeep.asked_values.borrow_mut().remove(&(from, token));
+                let asked = self.asked.borrow_mut().remove(&(from, token));
                 drop(asked.map(|sender| sender.send(values)));
             }
         }
@@ -178,11 +195,14 @@ impl<E: Env> Shard<E> {
         let (mut values, mut bytes) = (Vec::new(), 0);
         for (key, revision) in names {
             // An unsettled version may be void, and have the name of a valid one.
-            let is_settled = revision.main <= self.context.order.settled();
+            let is_settled = revision.main <= self.data.context.order.settled();
             let version =
-                (self.store.borrow().index.version_of(&key, revision)).map(Cow::into_owned);
+                (self.data.store.borrow().index.version_of(&key, revision)).map(Cow::into_owned);
             let value = match version.filter(|it| is_settled && !it.is_delete()) {
-                Some(it) => self.scan_value(&mut scan, &key, &it).await.ok().flatten(),
+                Some(it) => scan_value(&self.data, &mut scan, &key, &it)
+                    .await
+                    .ok()
+                    .flatten(),
                 None => None,
             };
             bytes += value.as_ref().map_or(0, Bytes::len);
@@ -191,8 +211,8 @@ impl<E: Env> Shard<E> {
                 break;
             }
         }
-        let reply = PeerMessage::Repair(self.id, token, RepairMessage::Reply(values));
-        self.context.peers.send(to, reply);
+        let reply = PeerMessage::Repair(self.data.id, token, RepairMessage::Reply(values));
+        self.data.context.peers.send(to, reply);
     }
 }
 

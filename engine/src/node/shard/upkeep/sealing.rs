@@ -10,9 +10,8 @@ use crate::format::page::{Record, is_full, record_bytes};
 use crate::limits::STEP_KEYS;
 use crate::mvcc::pages::{PageError, Source};
 use crate::mvcc::{Key, PageSlot, Unsealed, Value, Version};
-use crate::node::context::full_disk;
 use crate::node::counts::Sample;
-use crate::node::shard::Shard;
+use crate::node::shard::data::ShardData;
 use crate::node::space::check_room_for_pages;
 use crate::node::store::Store;
 use crate::node::task::yield_now;
@@ -77,86 +76,93 @@ fn record<'a>(key: &'a Key, version: &'a Version) -> Record<'a> {
     }
 }
 
-impl<E: Env> Shard<E> {
-    /// Seals everything staged through `upto`.
-    ///
-    /// # Errors
-    /// The disk is full or failed.
-    pub(crate) async fn seal_all(&self, upto: i64) -> Result<(), PageError> {
-        while self.seal_some(upto).await? {
-            yield_now::<E>().await;
-        }
-        Ok(())
-    }
-
-    /// Seals a step's worth of what is staged through `upto`. Returns whether there was any.
-    pub(crate) async fn seal_some(&self, upto: i64) -> Result<bool, PageError> {
-        let _only = self.upkeep.sealing.lock().await;
-        self.store.borrow_mut().index.prune_staged();
-        let pages = self.store.borrow().pages.clone();
-        let bytes = self.store.borrow().index.stats().staged_bytes;
-        check_room_for_pages(&self.disk, bytes.min(SEAL_STEP_BYTES as u64)).await?;
-        let mut staged = Staged {
-            store: &self.store,
-            upto,
-            taken: Vec::new(),
-            left: SEAL_STEP_BYTES.min(self.staging.memory.queue_bytes() as usize),
-        };
-        let began_ns = self.context.clock.now_ns();
-        let slots = pages
-            .seal_from(&mut staged, async || yield_now::<E>().await)
-            .await?;
-        let took_ns = self.context.clock.now_ns().saturating_sub(began_ns);
-        let taken = staged.taken;
-        if taken.is_empty() {
-            return Ok(false);
-        }
-        self.context.counts.sample(Sample::Seal, took_ns);
-        self.record_space_check(true);
-        for (places, slots) in taken.chunks(STEP_KEYS).zip(slots.chunks(STEP_KEYS)) {
-            self.relocate(places, slots);
-            yield_now::<E>().await;
-        }
-        self.account();
-        Ok(true)
-    }
-
-    /// Records whether the disk has space for pages. A shortage loses no data: staged values stay
-    /// in memory and in the log.
-    pub(crate) fn record_space_check(&self, has_room: bool) {
-        // Ignore shortages while the reserve is released for a checkpoint's exclusive use, except
-        // during replay, when no checkpoint runs.
-        let context = &self.context;
-        if !has_room && context.space.is_reserve_released() && context.status.is_ready() {
-            return;
-        }
-        if full_disk::record_space_check(context, &self.upkeep.shortage, has_room, "pages") {
-            self.account();
-        }
-    }
-
-    /// Rechecks the free space for pages after the disk was full.
-    pub(crate) async fn recheck_free_space(&self) -> Result<(), PageError> {
-        if !self.upkeep.shortage.is_full() || self.context.space.is_reserve_released() {
-            return Ok(());
-        }
-        let usual = self.staging.usual_seal_bytes.min(SEAL_STEP_BYTES as u64);
-        match check_room_for_pages(&self.disk, usual).await {
-            Ok(()) => self.record_space_check(true),
-            Err(error) if error.class() == Class::Fatal => return Err(error.into()),
-            Err(_) => {}
-        }
-        Ok(())
-    }
-
-    /// Points newly sealed versions at their page slots.
-    fn relocate(&self, places: &[Unsealed], slots: &[PageSlot]) {
-        let mut store = self.store.borrow_mut();
-        for (place, slot) in places.iter().zip(slots) {
-            if !store.index.mark_sealed(*place, *slot) {
-                store.pages.dead(slot);
+/// Runs one step of pending work. Returns whether it made progress.
+pub(crate) async fn step<E: Env>(shard: &ShardData<E>) -> Result<bool, PageError> {
+    let mut worked = false;
+    recheck_free_space(shard).await?;
+    let shortage = &shard.shortage;
+    // Writes wait until a shortage ends or counts as a full disk, however little is staged.
+    if shard.is_seal_due() || shortage.is_undecided() {
+        worked |= match seal_some(shard, shard.context.order.settled()).await {
+            Err(error) if error.class() != Class::Fatal => {
+                shard.record_space_check(false);
+                false
             }
-        }
-        store.index.prune_staged();
+            Ok(false) if shortage.is_undecided() => {
+                shard.record_space_check(true);
+                false
+            }
+            sealed => sealed?,
+        };
     }
+    yield_now::<E>().await;
+    Ok(worked)
+}
+
+/// Seals everything staged through `upto`.
+///
+/// # Errors
+/// The disk is full or failed.
+pub(crate) async fn seal_all<E: Env>(shard: &ShardData<E>, upto: i64) -> Result<(), PageError> {
+    while seal_some(shard, upto).await? {
+        yield_now::<E>().await;
+    }
+    Ok(())
+}
+
+/// Seals a step's worth of what is staged through `upto`. Returns whether there was any.
+async fn seal_some<E: Env>(shard: &ShardData<E>, upto: i64) -> Result<bool, PageError> {
+    let _only = shard.sealing.lock().await;
+    shard.store.borrow_mut().index.prune_staged();
+    let pages = shard.pages();
+    let bytes = shard.store.borrow().index.stats().staged_bytes;
+    check_room_for_pages(&shard.disk, bytes.min(SEAL_STEP_BYTES as u64)).await?;
+    let mut staged = Staged {
+        store: &shard.store,
+        upto,
+        taken: Vec::new(),
+        left: SEAL_STEP_BYTES.min(shard.memory.queue_bytes() as usize),
+    };
+    let began_ns = shard.context.clock.now_ns();
+    let slots = pages
+        .seal_from(&mut staged, async || yield_now::<E>().await)
+        .await?;
+    let took_ns = shard.context.clock.now_ns().saturating_sub(began_ns);
+    let taken = staged.taken;
+    if taken.is_empty() {
+        return Ok(false);
+    }
+    shard.context.counts.sample(Sample::Seal, took_ns);
+    shard.record_space_check(true);
+    for (places, slots) in taken.chunks(STEP_KEYS).zip(slots.chunks(STEP_KEYS)) {
+        relocate(shard, places, slots);
+        yield_now::<E>().await;
+    }
+    shard.account();
+    Ok(true)
+}
+
+/// Rechecks the free space for pages after the disk was full.
+async fn recheck_free_space<E: Env>(shard: &ShardData<E>) -> Result<(), PageError> {
+    if !shard.shortage.is_full() || shard.context.space.is_reserve_released() {
+        return Ok(());
+    }
+    let usual = shard.staging.usual_seal_bytes.min(SEAL_STEP_BYTES as u64);
+    match check_room_for_pages(&shard.disk, usual).await {
+        Ok(()) => shard.record_space_check(true),
+        Err(error) if error.class() == Class::Fatal => return Err(error.into()),
+        Err(_) => {}
+    }
+    Ok(())
+}
+
+/// Points newly sealed versions at their page slots.
+fn relocate<E: Env>(shard: &ShardData<E>, places: &[Unsealed], slots: &[PageSlot]) {
+    let mut store = shard.store.borrow_mut();
+    for (place, slot) in places.iter().zip(slots) {
+        if !store.index.mark_sealed(*place, *slot) {
+            store.pages.dead(slot);
+        }
+    }
+    store.index.prune_staged();
 }

@@ -16,7 +16,7 @@ use crate::mvcc::{PageId, Value, Version, hash};
 use crate::node::counts;
 use crate::node::message::{Digest, DigestShard, ScrubShard};
 use crate::node::pacer::Pacer;
-use crate::node::shard::Shard;
+use crate::node::shard::data::ShardData;
 
 /// Bytes per second of a paced digest.
 pub(crate) const DIGEST_RATE: NonZeroU64 = NonZeroU64::new(32 << 20).unwrap();
@@ -24,137 +24,142 @@ pub(crate) const DIGEST_RATE: NonZeroU64 = NonZeroU64::new(32 << 20).unwrap();
 /// Looking at a version takes about as long as hashing this many bytes.
 const VERSION_COST_BYTES: usize = 256;
 
-impl<E: Env> Shard<E> {
-    /// Reads the pages that exist now from disk.
-    ///
-    /// # Errors
-    /// The node stopped.
-    pub(crate) async fn scrub(&self, ScrubShard { rate, only }: ScrubShard) -> Result<(), Error> {
-        let pages = self.store.borrow().pages.clone();
-        let pacer = &mut self.context.background.pacer();
-        let files = pages.files().into_iter();
-        for image in files.filter(|it| only.is_none_or(|only| only == it.number)) {
-            let (file, mut block) = (image.number, 0);
-            while block < image.blocks {
-                let Some(next) = pages.verify(PageId { file, block }).await else {
-                    break;
-                };
-                let bytes = (next - block) as usize * BLOCK_BYTES;
-                counts::add(&self.context.counts.checks.scrubbed_bytes, bytes as u64);
-                // The first read has the usual size. A larger page is then read again.
-                let again = if bytes > PAGE_RUN_BYTES { bytes } else { 0 };
-                self.rest(pacer, PAGE_RUN_BYTES + again, Some(rate)).await?;
-                block = next;
-            }
-        }
-        Ok(())
-    }
-
-    /// Sums the checksums of the versions that `ask` covers and no compaction has dropped.
-    ///
-    /// # Errors
-    /// A page is damaged, the revision is compacted, or the node stopped.
-    pub(crate) async fn digest(&self, ask: DigestShard) -> Result<Digest, Error> {
-        let (since, at) = (ask.since, ask.revision);
-        let rate = ask.is_paced.then_some(DIGEST_RATE);
-        let wants = |it: &Version, next: Option<i64>| match it.revision.main <= since {
-            true => !it.is_delete() && next.is_none_or(|next| next > since),
-            false => it.revision.main <= at,
-        };
-        let (mut versions, pacer) = (ByPage::default(), &mut self.context.background.pacer());
-        while versions.gather(&self.store.borrow().index, STEP_KEYS, wants) {
-            self.rest(pacer, PAGE_BYTES, rate).await?;
-            let refusal = Error::NoMemoryFor("a hash");
-            self.context
-                .pressure
-                .wait_for_room::<E>(PAGE_RUN_BYTES as u64, refusal)
-                .await?;
-        }
-        let (pages, mut scan) = (self.store.borrow().pages.clone(), Scan::default());
-        let (mut keys, mut history, mut bytes, mut scratch) = (0_u64, 0_u64, 0, Vec::new());
-        while let Some(taken) = { versions.take(&self.store.borrow().index, STEP_KEYS / 2) } {
-            if self.context.order.oldest_readable() > at {
-                return Err(Error::Compacted);
-            }
-            for (place, (key, version)) in taken.iter().enumerate() {
-                if version
-                    .slot()
-                    .is_some_and(|slot| scan.peek(&slot).is_none())
-                {
-                    let ahead = first_slots(
-                        taken[place..].iter().filter_map(|it| it.1.slot()),
-                        PAGE_RUN_BYTES,
-                    );
-                    // A damaged page counts only if the index still names it.
-                    let _ = scan.load(&pages, &Vec::from_iter(ahead)).await;
-                }
-                let Some(value) = self.scan_value(&mut scan, key, version).await? else {
-                    continue;
-                };
-                let term = hash::summand(&mut scratch, key, version, &value);
-                history = history.wrapping_add(term);
-                let live = (self.store.borrow().index.at(key, at)).map(|it| it.revision);
-                if live == Some(version.revision) {
-                    keys = keys.wrapping_add(term);
-                }
-                bytes += VERSION_COST_BYTES + scratch.len();
-                if bytes >= PAGE_RUN_BYTES || scan.read_bytes > PAGE_RUN_BYTES {
-                    self.rest(pacer, bytes.max(scan.read_bytes), rate).await?;
-                    (bytes, scan.read_bytes) = (0, 0);
-                }
-            }
-            self.context.steps.next::<E>().await;
-        }
-        // No sweep begins before this is raised.
-        match self.context.order.oldest_readable() {
-            oldest if oldest > at => Err(Error::Compacted),
-            oldest => Ok(Digest {
-                keys,
-                history: (oldest <= since).then_some(history),
-            }),
-        }
-    }
-
-    /// The value of a version, wherever it has moved. `None` if the version is gone.
-    pub(super) async fn scan_value(
-        &self,
-        scan: &mut Scan,
-        key: &[u8],
-        version: &Version,
-    ) -> Result<Option<Bytes>, PageError> {
-        let (pages, mut place) = (self.store.borrow().pages.clone(), version.value.clone());
-        loop {
-            let error = match &place {
-                Value::Deleted => return Ok(Some(Bytes::new())),
-                Value::Staged(value) => return Ok(Some(value.clone())),
-                Value::Sealed(slot) => match scan.value(&pages, slot).await {
-                    Ok(value) => return Ok(Some(value)),
-                    Err(error) => error,
-                },
+/// Reads the pages that exist now from disk.
+///
+/// # Errors
+/// The node stopped.
+pub(crate) async fn scrub<E: Env>(
+    shard: &ShardData<E>,
+    ScrubShard { rate, only }: ScrubShard,
+) -> Result<(), Error> {
+    let pages = shard.pages();
+    let pacer = &mut shard.context.background.pacer();
+    let files = pages.files().into_iter();
+    for image in files.filter(|it| only.is_none_or(|only| only == it.number)) {
+        let (file, mut block) = (image.number, 0);
+        while block < image.blocks {
+            let Some(next) = pages.verify(PageId { file, block }).await else {
+                break;
             };
-            match self.store.borrow().index.version_of(key, version.revision) {
-                Some(now) if now.value == place => return Err(error),
-                Some(now) => place = now.value.clone(),
-                None => return Ok(None),
-            }
+            let bytes = (next - block) as usize * BLOCK_BYTES;
+            counts::add(&shard.context.counts.checks.scrubbed_bytes, bytes as u64);
+            // The first read has the usual size. A larger page is then read again.
+            let again = if bytes > PAGE_RUN_BYTES { bytes } else { 0 };
+            rest(shard, pacer, PAGE_RUN_BYTES + again, Some(rate)).await?;
+            block = next;
         }
     }
+    Ok(())
+}
 
-    /// Waits for as long as `bytes` take at `rate`, or without one, for the next turn.
-    async fn rest(
-        &self,
-        pacer: &mut Pacer<'_>,
-        bytes: usize,
-        rate: Option<NonZeroU64>,
-    ) -> Result<(), Error> {
-        match rate {
-            Some(rate) => {
-                pacer
-                    .rest_at_least::<E>(Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate))
-                    .await
-            }
-            None => pacer.rest::<E>(true).await,
-        }
-        self.context.check_running()
+/// Sums the checksums of the versions that `ask` covers and no compaction has dropped.
+///
+/// # Errors
+/// A page is damaged, the revision is compacted, or the node stopped.
+pub(crate) async fn digest<E: Env>(
+    shard: &ShardData<E>,
+    ask: DigestShard,
+) -> Result<Digest, Error> {
+    let (since, at) = (ask.since, ask.revision);
+    let rate = ask.is_paced.then_some(DIGEST_RATE);
+    let wants = |it: &Version, next: Option<i64>| match it.revision.main <= since {
+        true => !it.is_delete() && next.is_none_or(|next| next > since),
+        false => it.revision.main <= at,
+    };
+    let (mut versions, pacer) = (ByPage::default(), &mut shard.context.background.pacer());
+    while versions.gather(&shard.store.borrow().index, STEP_KEYS, wants) {
+        rest(shard, pacer, PAGE_BYTES, rate).await?;
+        let refusal = Error::NoMemoryFor("a hash");
+        shard
+            .context
+            .pressure
+            .wait_for_room::<E>(PAGE_RUN_BYTES as u64, refusal)
+            .await?;
     }
+    let (pages, mut scan) = (shard.pages(), Scan::default());
+    let (mut keys, mut history, mut bytes, mut scratch) = (0_u64, 0_u64, 0, Vec::new());
+    while let Some(taken) = { versions.take(&shard.store.borrow().index, STEP_KEYS / 2) } {
+        if shard.context.order.oldest_readable() > at {
+            return Err(Error::Compacted);
+        }
+        for (place, (key, version)) in taken.iter().enumerate() {
+            if version
+                .slot()
+                .is_some_and(|slot| scan.peek(&slot).is_none())
+            {
+                let ahead = first_slots(
+                    taken[place..].iter().filter_map(|it| it.1.slot()),
+                    PAGE_RUN_BYTES,
+                );
+                // A damaged page counts only if the index still names it.
+                let _ = scan.load(&pages, &Vec::from_iter(ahead)).await;
+            }
+            let Some(value) = scan_value(shard, &mut scan, key, version).await? else {
+                continue;
+            };
+            let term = hash::summand(&mut scratch, key, version, &value);
+            history = history.wrapping_add(term);
+            let live = (shard.store.borrow().index.at(key, at)).map(|it| it.revision);
+            if live == Some(version.revision) {
+                keys = keys.wrapping_add(term);
+            }
+            bytes += VERSION_COST_BYTES + scratch.len();
+            if bytes >= PAGE_RUN_BYTES || scan.read_bytes > PAGE_RUN_BYTES {
+                rest(shard, pacer, bytes.max(scan.read_bytes), rate).await?;
+                (bytes, scan.read_bytes) = (0, 0);
+            }
+        }
+        shard.context.steps.next::<E>().await;
+    }
+    // No sweep begins before this is raised.
+    match shard.context.order.oldest_readable() {
+        oldest if oldest > at => Err(Error::Compacted),
+        oldest => Ok(Digest {
+            keys,
+            history: (oldest <= since).then_some(history),
+        }),
+    }
+}
+
+/// The value of a version, wherever it has moved. `None` if the version is gone.
+pub(super) async fn scan_value<E: Env>(
+    shard: &ShardData<E>,
+    scan: &mut Scan,
+    key: &[u8],
+    version: &Version,
+) -> Result<Option<Bytes>, PageError> {
+    let (pages, mut place) = (shard.pages(), version.value.clone());
+    loop {
+        let error = match &place {
+            Value::Deleted => return Ok(Some(Bytes::new())),
+            Value::Staged(value) => return Ok(Some(value.clone())),
+            Value::Sealed(slot) => match scan.value(&pages, slot).await {
+                Ok(value) => return Ok(Some(value)),
+                Err(error) => error,
+            },
+        };
+        match shard.store.borrow().index.version_of(key, version.revision) {
+            Some(now) if now.value == place => return Err(error),
+            Some(now) => place = now.value.clone(),
+            None => return Ok(None),
+        }
+    }
+}
+
+/// Waits for as long as `bytes` take at `rate`, or without one, for the next turn.
+async fn rest<E: Env>(
+    shard: &ShardData<E>,
+    pacer: &mut Pacer<'_>,
+    bytes: usize,
+    rate: Option<NonZeroU64>,
+) -> Result<(), Error> {
+    match rate {
+        Some(rate) => {
+            pacer
+                .rest_at_least::<E>(Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate))
+                .await
+        }
+        None => pacer.rest::<E>(true).await,
+    }
+    shard.context.check_running()
 }

@@ -112,7 +112,7 @@ fn the_scrubber_finds_damage_behind_a_bad_sector() {
     cluster.restart(alone);
     let cores = cluster.net.serving(alone.id).unwrap();
     let shards = cores.iter().flat_map(|core| core.owned());
-    let found = shards.map(|shard| shard.store.borrow().pages.damage().found());
+    let found = shards.map(|shard| shard.pages().damage().found());
     assert_eq!(found.sum::<u64>(), 3);
 }
 

@@ -1,70 +1,48 @@
-//! State of the background work, per shard and per core's disk.
+//! Which of a shard's applied entries a checkpoint covers, and so how far its log may be purged
+//! (protocol.md, rule 10).
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
+use std::collections::VecDeque;
 
-use futures::channel::oneshot;
-use futures::lock::Mutex;
-
-use crate::env::signal::Notify;
-use crate::error::Error;
 use crate::group::types::LogId;
-use crate::mvcc::dump::DumpWalk;
-use crate::mvcc::pages::Scan;
-use crate::node::connection::ConnectionId;
-use crate::node::message::Values;
-use crate::node::shard::upkeep::reclaim::Reclaimer;
-use crate::node::shared::index_memory::IndexSize;
-use crate::node::space::Sizes;
-use crate::node::space::shortage::SpaceShortage;
 use crate::wal::Lsn;
 
-/// Dumps that are open on one shard, by their ids.
-pub(crate) type Dumps = RefCell<BTreeMap<u64, (Option<ConnectionId>, Rc<Mutex<(DumpWalk, Scan)>>)>>;
-
-/// State of the background work on one shard.
 #[derive(Default)]
-pub struct Upkeep {
-    /// As last published.
-    pub(super) sizes: Cell<Sizes>,
-    pub(super) index_size: Cell<IndexSize>,
+pub(crate) struct Coverage {
     /// Entries applied since the last checkpoint, the epoch then, and the last revision in each.
     logged: RefCell<VecDeque<(LogId, u64, Option<i64>)>>,
     /// The newest entry that a checkpoint may cover.
-    pub(crate) covered: Cell<Option<LogId>>,
+    covered: Cell<Option<LogId>>,
     /// The highest level ([`crate::level`]) of any applied batch, and the last entry with that
     /// level.
     highest: Cell<Option<(u16, LogId)>>,
     /// For each checkpoint whose entries are retained for lagging members: the log's end at that
     /// time and the last entry covered.
     covered_before: RefCell<VecDeque<(Lsn, LogId)>>,
-    /// Serializes sealing.
-    pub(crate) sealing: Mutex<()>,
-    /// Wakes the task that seals.
-    pub(crate) wanted: Notify,
-    pub(crate) reclaimer: Reclaimer,
-    /// Generation of the last checkpoint started.
-    pub(crate) begun: Cell<u64>,
-    /// Open dumps. Sweeping is suspended while there are any.
-    pub(crate) dumps: Dumps,
-    /// Backpressure is active and has been published to the order.
-    pub(crate) behind: Cell<bool>,
-    /// Committed entries are deferred until less data is staged.
-    pub(crate) entries_wait: Cell<bool>,
-    /// Apply the next batch regardless of the staged size.
-    pub(crate) takes_one: Cell<bool>,
-    /// Shortage of space for pages.
-    pub(crate) shortage: SpaceShortage,
-    /// A repair's unanswered requests, by member and token.
-    pub(crate) asked_values: RefCell<BTreeMap<(u64, u64), oneshot::Sender<Values>>>,
-    pub(crate) failed: RefCell<Option<Error>>,
 }
 
-impl Upkeep {
+impl Coverage {
+    /// Begins after the last entry of the checkpoint that the start has loaded.
+    pub fn new(covered: Option<LogId>) -> Self {
+        Self {
+            covered: Cell::new(covered),
+            ..Self::default()
+        }
+    }
+
+    pub fn covered(&self) -> Option<LogId> {
+        self.covered.get()
+    }
+
     /// Records an entry that was applied in `epoch`, and its highest revision `last`.
     pub fn logged(&self, log_id: LogId, epoch: u64, last: Option<i64>) {
-        self.logged.borrow_mut().push_back((log_id, epoch, last));
+        let mut logged = self.logged.borrow_mut();
+        let before = logged.back().map(|it| it.0).or(self.covered());
+        assert!(
+            LogId::len(before) <= log_id.index,
+            "entries are applied once, in order"
+        );
+        logged.push_back((log_id, epoch, last));
     }
 
     /// Records the level of an applied batch.
@@ -93,7 +71,7 @@ impl Upkeep {
     /// Returns the end of the longest log prefix with no revision above `settled` and no entry
     /// after `epoch`. A new epoch may start while a checkpoint is written. Its fence has to stay in
     /// every log, or the other shards would wait for this one forever after a restart.
-    pub fn covered(&self, settled: i64, epoch: u64) -> Option<LogId> {
+    pub fn advance(&self, settled: i64, epoch: u64) -> Option<LogId> {
         let mut logged = self.logged.borrow_mut();
         while let Some((log_id, applied_in, last)) = logged.front().copied()
             && last.is_none_or(|last| last <= settled)
@@ -115,20 +93,5 @@ impl Upkeep {
             purged = Some(covered);
         }
         purged
-    }
-
-    /// Sets the last entry covered by the checkpoint loaded at startup.
-    pub fn set_covered(&self, at: Option<LogId>) {
-        self.covered.set(at);
-    }
-
-    /// The shard's fatal disk error, if any.
-    pub fn failed(&self) -> Option<Error> {
-        self.failed.borrow().clone()
-    }
-
-    /// Wakes the task that seals.
-    pub fn wake(&self) {
-        self.wanted.notify();
     }
 }

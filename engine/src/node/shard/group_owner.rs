@@ -1,0 +1,74 @@
+//! What a shard's Raft group may ask of the node.
+
+use std::rc::{Rc, Weak};
+
+use bytes::Bytes;
+
+use crate::group::Owner;
+use crate::group::message::LogMessage;
+use crate::group::types::LogId;
+use crate::node::message::PeerMessage;
+use crate::node::shard::data::ShardData;
+use crate::node::shard::{Applier, Env, Error};
+
+pub(super) struct GroupOwner<E: Env> {
+    pub data: Rc<ShardData<E>>,
+    /// Weak, because the applier holds the group.
+    pub applier: Weak<Applier<E>>,
+}
+
+impl<E: Env> Owner for GroupOwner<E> {
+    fn apply(&self, at: LogId, batch: Bytes) -> Result<bool, Error> {
+        let applier = self.applier.upgrade().ok_or(Error::Stopped)?;
+        applier.committed(at, batch)
+    }
+
+    fn passed(&self, at: LogId) {
+        self.applier.upgrade().inspect(|it| it.passed(at));
+    }
+
+    fn node_term(&self) -> u64 {
+        self.data.context.status.term()
+    }
+
+    fn is_whole(&self) -> bool {
+        self.data.context.status.is_recovered()
+    }
+
+    fn needs_checkpoint(&self, member: u64) {
+        let message = PeerMessage::NeedsCheckpoint;
+        self.data.context.peers.send(member, message);
+    }
+
+    fn send(&self, member: u64, message: LogMessage) {
+        let message = PeerMessage::Log(self.data.id, message);
+        self.data.context.peers.send(member, message);
+    }
+
+    fn is_congested(&self, member: u64) -> bool {
+        self.data.context.peers.is_congested(member)
+    }
+
+    fn has_far_member(&self) -> bool {
+        self.data.context.writes.rounds.has_far_member()
+    }
+
+    fn memory_share(&self) -> usize {
+        match self.data.context.memory.is_overdrawn() {
+            true => 0,
+            false => self.data.memory.queue_bytes() as usize,
+        }
+    }
+
+    fn is_quorum_full(&self) -> bool {
+        self.data.context.index_memory.refuses_puts()
+    }
+
+    fn fail(&self, error: Error) {
+        let context = &self.data.context;
+        if self.applier.strong_count() > 0 && context.stopped().is_none() {
+            tracing::error!(group = self.data.id.0, %error, "raft group failed");
+            context.stop(&self.data.failed().unwrap_or(error));
+        }
+    }
+}

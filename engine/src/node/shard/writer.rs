@@ -1,0 +1,197 @@
+//! Stages a leader's writes on one shard: in the index, where later writes see them, and in the
+//! head, from which they are proposed.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use futures::channel::oneshot;
+
+use crate::env::Env;
+use crate::error::{Error, Limit};
+use crate::event::KeyValue;
+use crate::format::effects::{Change, Meta, Put};
+use crate::ids::ShardId;
+use crate::limits::PAGE_BYTES;
+use crate::mvcc::pages::Access;
+use crate::node::counts;
+use crate::node::request::{PutReply, PutRequest};
+use crate::node::shard::data::ShardData;
+use crate::node::shard::head::Head;
+use crate::node::shard::{admission, head};
+use crate::node::shared::watchers::Interest;
+use crate::node::shared::writes::SentPart;
+use crate::node::store::{Wanted, pair};
+use crate::node::txn::effort::Stop;
+use crate::node::txn::range_reply::PENDING;
+use crate::watch::{EventBatch, Part};
+
+pub(crate) struct Writer<E: Env> {
+    data: Rc<ShardData<E>>,
+    head: Rc<RefCell<Head>>,
+}
+
+impl<E: Env> Writer<E> {
+    pub(super) fn new(data: &Rc<ShardData<E>>, head: &Rc<RefCell<Head>>) -> Self {
+        Self {
+            data: data.clone(),
+            head: head.clone(),
+        }
+    }
+
+    /// The hot path: no list of operations is built.
+    pub(super) fn put(&self, request: &PutRequest) -> Result<PutReply, Stop> {
+        let (context, key) = (&self.data.context, &request.key);
+        let (put, prev) = self.plan_put(request)?;
+        let (parts, creates) = (
+            head::parts_of_put(key.len(), put.value.len()),
+            put.version == 1,
+        );
+        if creates {
+            self.data.store.borrow_mut().index.list(key);
+        }
+        let revision = context.order.take(parts);
+        let is_earlier = |sent, part: &SentPart| part.shard == self.data.id && sent < revision;
+        for (earlier, part) in context.writes.parts.take(context.core, is_earlier) {
+            self.stage_part(earlier, part);
+        }
+        let change = Change {
+            sub: 0,
+            key: key.clone(),
+            put: Some(put),
+        };
+        self.stage(revision, 0, parts, &mut [change]);
+        if creates {
+            self.data.store.borrow_mut().index.unlist(key);
+        }
+        Ok(PutReply { revision, prev })
+    }
+
+    /// Checks a put. Returns the key's next state, and its last one if that is asked for.
+    fn plan_put(&self, request: &PutRequest) -> Result<(Put, Option<KeyValue>), Stop> {
+        let store = self.data.store.borrow();
+        let refuse = |error| Stop::Refused(0, error);
+        self.data
+            .context
+            .check_stamp(request.stamp)
+            .map_err(refuse)?;
+        if !store.admit_lease(request.lease, self.data.id) {
+            return Err(refuse(Error::LeaseNotFound));
+        }
+        let previous = self.data.context.watchers.interest_of_any() == Interest::Previous;
+        let before = store
+            .index
+            .newest(&request.key)
+            .filter(|version| !version.is_delete());
+        let before = before.as_deref();
+        let wants = request.prev_kv || request.ignore_value;
+        let value = match before {
+            Some(version) if wants || previous => store.value(version, Access::Once),
+            _ => Ok(Bytes::new()),
+        };
+        let value = value.map_err(|page| Stop::Missing(vec![page]))?;
+        if before.is_none() && (request.ignore_value || request.ignore_lease) {
+            return Err(refuse(Error::KeyNotFound));
+        }
+        admission::admit(&self.data, request.key.len() + request.value.len()).map_err(refuse)?;
+        if admission::put_needs_memory(&request.key) {
+            admission::admit_to_index(&self.data.context).map_err(refuse)?;
+        }
+        if wants && value.len() > PAGE_BYTES && value.len() as u64 > self.data.context.memory.room()
+        {
+            return Err(refuse(
+                self.data.context.memory.refuse(Limit::Memory).into(),
+            ));
+        }
+        let prev = match before {
+            Some(version) if request.prev_kv => {
+                Some(pair(request.key.clone(), version, value.clone()))
+            }
+            _ => None,
+        };
+        let kept_lease = before.map_or(0, |version| version.lease);
+        let (create, version) = before.map_or((PENDING, 1), |v| (v.create_revision, v.version + 1));
+        let value = match request.ignore_value {
+            true => value,
+            false => request.value.clone(),
+        };
+
+        let put = Put {
+            create_revision: create,
+            version,
+            lease: if request.ignore_lease {
+                kept_lease
+            } else {
+                request.lease
+            },
+            value,
+        };
+        Ok((put, prev))
+    }
+
+    pub fn stage_part(&self, revision: i64, mut sent: SentPart) {
+        if sent.revoked.is_empty() {
+            return self.stage(revision, sent.part, sent.parts, &mut sent.changes);
+        }
+        let deletes = self.data.store.borrow().deletes(&sent.revoked);
+        let events = add_to_store(&self.data, revision, sent.parts, &deletes);
+        self.head.borrow_mut().revoke(revision, sent, events);
+        // All parts are staged in one turn, so the cache cannot wait to be asked.
+        self.data.store.borrow().pages.shrink_cache();
+    }
+
+    fn stage(&self, revision: i64, part: u32, parts: u32, changes: &mut [Change]) {
+        for put in changes.iter_mut().filter_map(|change| change.put.as_mut()) {
+            if put.create_revision == PENDING {
+                put.create_revision = revision;
+            }
+        }
+
+        if part == 0 && parts > 1 {
+            counts::add(&self.data.context.counts.multi_part, 1);
+        }
+        let events = add_to_store(&self.data, revision, parts, changes);
+        self.head
+            .borrow_mut()
+            .part(revision, part, parts, changes, events);
+    }
+
+    /// Adds a change without a revision to group 0's next batch.
+    pub fn propose_meta(&self, after: i64, meta: Meta, done: oneshot::Sender<()>) {
+        assert_eq!(
+            self.data.id,
+            ShardId(0),
+            "only group 0 carries changes without a revision"
+        );
+        self.head.borrow_mut().meta(after, meta, Some(done));
+    }
+}
+
+/// Stages the changes of one part, and returns their events if anybody watches.
+pub(super) fn add_to_store<E: Env>(
+    shard: &ShardData<E>,
+    revision: i64,
+    parts: u32,
+    changes: &[Change],
+) -> Option<Part> {
+    shard.context.counts.changes(changes);
+    let (mut store, mut wanted) = (shard.store.borrow_mut(), wanted_events(shard));
+    if wanted.is_some() && parts > 1 && !admission::events_fit(&shard.context, parts, changes) {
+        shard.context.settler.leave_to_history(revision);
+        wanted = None;
+    }
+    let events: Vec<_> = changes
+        .iter()
+        .filter_map(|change| store.stage(revision, change, wanted))
+        .collect();
+    (!events.is_empty()).then(|| EventBatch::new(events).into())
+}
+
+/// The level of event detail that watchers on any core need.
+fn wanted_events<E: Env>(shard: &ShardData<E>) -> Option<Wanted> {
+    match shard.context.watchers.interest_of_any() {
+        Interest::None => None,
+        Interest::Events => Some(Wanted::Event),
+        Interest::Previous => Some(Wanted::Previous),
+    }
+}
