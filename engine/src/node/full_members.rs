@@ -10,7 +10,8 @@ use crate::env::Env;
 use crate::level;
 use crate::node::leadership::Leadership;
 use crate::node::local_member::LocalMember;
-use crate::node::message::{Alarms, PeerMessage};
+use crate::node::message::PeerMessage;
+use crate::node::request::Alarms;
 use crate::node::shared::alarms::ALARM_NO_SPACE;
 use crate::node::shared::index_memory::IndexSize;
 

@@ -18,8 +18,10 @@ use crate::group::types::Members;
 use crate::node::checkpoints::Checkpoints;
 use crate::node::counts;
 use crate::node::local_member::LocalMember;
-use crate::node::message::{Digest, DigestMessage, DigestShard, PeerMessage, ScrubShard, SetAlarm};
+use crate::node::message::{Digest, DigestMessage, DigestShard, PeerMessage};
 use crate::node::peer_requests::PeerRequests;
+use crate::node::reign::Reign;
+use crate::node::shard::upkeep::verify;
 use crate::node::shard::upkeep::verify::DIGEST_RATE;
 use crate::node::shared::alarms::ALARM_CORRUPT;
 
@@ -92,8 +94,9 @@ impl<E: Env> HashChecks<E> {
             // One after the other, since the rate is the node's.
             for shard in self.local.shards.all() {
                 checkpoints.scrub_index(shard, rate).await;
-                let scrub = ScrubShard { rate, only: None };
-                if self.local.shards.ask(shard, scrub).await.is_err() {
+                let shard = self.local.shards.at(shard);
+                let scrubbed = shard.call(async move |it| verify::scrub(&it, rate, None).await);
+                if scrubbed.await.is_err() {
                     return;
                 }
             }
@@ -119,12 +122,10 @@ impl<E: Env> HashChecks<E> {
                 checked = compacted;
             }
             for member in differing {
-                let (kind, on) = (ALARM_CORRUPT, true);
-                if let Err(error) = context
-                    .mailbox
-                    .ask_node(SetAlarm { member, kind, on })
-                    .await
-                {
+                let reign = Reign::<E>::remote(context).limited(0);
+                let raised =
+                    reign.call(async move |it| it.alarms.raise(member, ALARM_CORRUPT).await);
+                if let Err(error) = raised.await {
                     tracing::warn!(%error, "failed to raise the CORRUPT alarm");
                 }
             }
@@ -223,7 +224,9 @@ impl<E: Env> HashChecks<E> {
         within(PATIENCE * context.timing.election(), caught_up).await?;
         let mut sum = Digest::EMPTY;
         for shard in self.local.shards.all() {
-            sum = sum.and(self.local.shards.ask(shard, ask).await.ok()?);
+            let shard = self.local.shards.at(shard);
+            let digest = shard.call(async move |shard| verify::digest(&shard, ask).await);
+            sum = sum.and(digest.await.ok()?);
         }
         Some(sum)
     }

@@ -4,9 +4,10 @@
 use crate::env::Env;
 use crate::error::Error;
 use crate::limits::HASHED_COMPACTION_BYTES_MAX;
-use crate::mvcc::hash::{HashFold, HashParams};
+use crate::mvcc::hash::{HashFold, HashParams, keeps_any};
 use crate::node::counts::Sample;
-use crate::node::message::{HashKeeps, HashKv, HashShard};
+use crate::node::request::HashKv;
+use crate::node::shard::hash;
 use crate::node::shards::Shards;
 
 /// Hash records folded between two yields.
@@ -60,13 +61,19 @@ async fn at<E: Env>(shards: &Shards<E>, at: i64, compacting: bool) -> Result<Has
     if (0..compacted).contains(&at) {
         return Err(Error::Compacted);
     }
-    let keeps = shards.ask_all(|| HashKeeps { at, compacting }).await?;
+    let keeps = shards
+        .every()
+        .limited(0)
+        .with(move |shard| keeps_any(&shard.store.borrow().index, at, compacting))
+        .await?;
     let params = HashParams {
         rev: at,
         compacted: compacted.max(0),
         keep_any: keeps.contains(&true),
     };
-    let mut fold = HashFold::new(shards.ask_all(|| HashShard(params)).await?);
+    let every = shards.every().limited(0);
+    let records = every.call(async move |shard| hash::records(&shard, params).await);
+    let mut fold = HashFold::new(records.await?);
     let hash = loop {
         match fold.step(HASH_FOLD) {
             Some(hash) => break hash,

@@ -4,19 +4,51 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
+use crate::auth::Accounts;
 use crate::env::Env;
 use crate::env::raft_runtime::Instant;
 use crate::group::Group;
 use crate::group::types::{Members, Membership, Peer};
 use crate::ids::LeaseId;
 use crate::node::context::CoreContext;
-use crate::node::message::{GroupStatus, NodeSnapshot, NoteLeader, PeerMessage};
+use crate::node::message::PeerMessage;
 use crate::node::options::{About, Limits};
+use crate::node::request::Alarms;
 use crate::node::shard::Shard;
 use crate::node::shards::Shards;
 use crate::node::state::NodeState;
 use crate::node::write::participant::Participant;
+
+/// State of a Raft group.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GroupStatus {
+    /// The leader's member id, or 0 if there is none.
+    pub leader: u64,
+    pub term: u64,
+    /// Last committed index.
+    pub committed: u64,
+    /// Last applied index.
+    pub applied: u64,
+}
+
+/// Core 0's state at the revision of a dump.
+#[derive(Clone, Debug, Default)]
+pub struct NodeSnapshot {
+    /// The settled revision.
+    pub revision: i64,
+    /// Lease ids with their granted TTLs in seconds.
+    pub leases: Vec<(i64, i64)>,
+    /// Active alarms.
+    pub alarms: Alarms,
+    /// Users and roles.
+    pub accounts: Arc<Accounts>,
+    /// State of group 0.
+    pub group: GroupStatus,
+    /// This member.
+    pub member: Peer,
+}
 
 pub(crate) struct LocalMember<E: Env> {
     pub context: Rc<CoreContext>,
@@ -113,7 +145,9 @@ impl<E: Env> LocalMember<E> {
 
     /// Tells all cores that the leader has changed, or has begun to assign revisions.
     pub fn notify_leader_change(&self) {
-        self.context.mailbox.notify_cores(&NoteLeader);
+        self.shards
+            .cores()
+            .notify(|core| core.context.leader_changed.notify());
     }
 
     pub fn has_lease(&self, id: i64) -> bool {

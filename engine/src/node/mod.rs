@@ -18,6 +18,7 @@
 //!
 //! The server starts a node with [`startup`] and then calls [`core::Core`].
 
+mod auto_compaction;
 mod budget;
 pub mod check;
 pub(crate) mod checkpoints;

@@ -5,19 +5,30 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::rc::Rc;
+use std::sync::Arc;
+
+use futures::channel::oneshot;
 
 use crate::error::{Error, Limit};
 use crate::limits::{HEAVY_BYTES, HEAVY_MIN, HEAVY_WAITING_MAX};
-use crate::node::context::CoreContext;
-use crate::node::cost::ReadCost;
-use crate::node::message::{BeginHeavy, Reply, Responder};
+use crate::memory::Ledger;
+use crate::node::connection::ConnectionId;
+
+/// Asks for a permit.
+#[derive(Clone, Debug)]
+pub struct PermitRequest {
+    pub id: u64,
+    pub connection: Option<ConnectionId>,
+    /// The memory that the work may take.
+    pub bytes: u64,
+}
 
 /// Outstanding and requested permits.
 pub(crate) struct Permits {
-    context: Rc<CoreContext>,
-    /// By id.
-    running: RefCell<BTreeMap<u64, ReadCost>>,
+    running_max: usize,
+    memory: Arc<Ledger>,
+    /// The bytes of each, by id.
+    running: RefCell<BTreeMap<u64, u64>>,
     peak: Cell<usize>,
     /// That of the last permit.
     round: Cell<u64>,
@@ -27,14 +38,15 @@ pub(crate) struct Permits {
 
 struct Waiter {
     round: u64,
-    request: BeginHeavy,
-    responder: Responder,
+    request: PermitRequest,
+    granted: oneshot::Sender<Result<(), Error>>,
 }
 
 impl Permits {
-    pub fn new(context: Rc<CoreContext>) -> Self {
+    pub fn new(cores: u16, memory: Arc<Ledger>) -> Self {
         Self {
-            context,
+            running_max: HEAVY_MIN.max(cores.into()),
+            memory,
             running: RefCell::default(),
             peak: Cell::new(0),
             round: Cell::new(0),
@@ -47,9 +59,11 @@ impl Permits {
         (self.running.borrow().len(), self.peak.get())
     }
 
-    /// Grants a permit once it fits. A full queue refuses its last request, which is one of the
+    /// Queues a request now, and resolves once its permit fits.
+    /// A full queue refuses its last request, which is one of the
     /// connection that has the most.
-    pub fn begin(&self, request: BeginHeavy, responder: Responder) {
+    pub fn begin(&self, request: PermitRequest) -> impl Future<Output = Result<(), Error>> + use<> {
+        let (granted, outcome) = oneshot::channel();
         let mut waiting = self.waiting.borrow_mut();
         let own = waiting
             .iter()
@@ -61,57 +75,44 @@ impl Permits {
             Waiter {
                 round,
                 request,
-                responder,
+                granted,
             },
         );
         let refused = waiting.remove(HEAVY_WAITING_MAX);
         drop(waiting);
         if let Some(refused) = refused {
-            self.context
-                .mailbox
-                .respond(refused.responder, Err(Limit::HeavyRequests.into()));
+            let _ = refused.granted.send(Err(Limit::HeavyRequests.into()));
         }
         self.grant();
+        async { outcome.await.unwrap_or(Err(Error::Stopped)) }
     }
 
     /// Releases a permit, or withdraws the request for it.
     pub fn end(&self, id: u64) {
         if self.running.borrow_mut().remove(&id).is_none() {
-            let place = self
-                .waiting
-                .borrow()
-                .iter()
-                .position(|it| it.request.id == id);
-            if let Some(withdrawn) = place.and_then(|at| self.waiting.borrow_mut().remove(at)) {
-                // Nobody reads this, but it frees the reply's slot.
-                self.context
-                    .mailbox
-                    .respond(withdrawn.responder, Err(Error::Stopped));
-            }
+            self.waiting.borrow_mut().retain(|it| it.request.id != id);
         }
         self.grant();
     }
 
     fn grant(&self) {
-        let fits = |it: &mut Waiter| self.admits(it.request.cost);
+        let fits = |it: &mut Waiter| self.admits(it.request.bytes);
         while let Some(next) = { self.waiting.borrow_mut().pop_front_if(fits) } {
             self.round.set(next.round);
             self.running
                 .borrow_mut()
-                .insert(next.request.id, next.request.cost);
+                .insert(next.request.id, next.request.bytes);
             self.peak
                 .update(|peak| peak.max(self.running.borrow().len()));
-            self.context.mailbox.respond(next.responder, Ok(().erase()));
+            let _ = next.granted.send(Ok(()));
         }
     }
 
     /// Work that exceeds the whole budget runs alone.
-    fn admits(&self, cost: ReadCost) -> bool {
+    fn admits(&self, bytes: u64) -> bool {
         let running = self.running.borrow();
-        let bytes = running.values().map(|it| it.bytes());
+        let all = running.values().copied().fold(bytes, u64::saturating_add);
         running.is_empty()
-            || running.len() < HEAVY_MIN.max(usize::from(self.context.cores))
-                && bytes.fold(cost.bytes(), u64::saturating_add)
-                    <= HEAVY_BYTES.min(self.context.memory.room())
+            || running.len() < self.running_max && all <= HEAVY_BYTES.min(self.memory.room())
     }
 }

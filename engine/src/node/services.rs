@@ -1,4 +1,4 @@
-//! The node-wide services, which only core 0 runs. This starts them and passes each request and
+//! The node-wide services, which only core 0 runs. This starts them and passes each event and peer
 //! message to the one that it is for.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,11 +10,15 @@ use futures::future::{select, try_join_all};
 use crate::env::Env;
 use crate::error::Error;
 use crate::group::types::Peer;
+use crate::ids::CoreId;
 use crate::limits::UNKNOWN_LEASE_TTL_S;
+use crate::node::auto_compaction;
 use crate::node::checkpoints::fetch::Fetcher;
 use crate::node::checkpoints::send::Sender;
 use crate::node::checkpoints::{CheckpointState, Checkpoints};
-use crate::node::compaction::{Compactions, auto};
+use crate::node::compaction::Compactions;
+use crate::node::context::CoreContext;
+use crate::node::context::remote::Remote;
 use crate::node::full_members::{FullMembers, REMEDY};
 use crate::node::hash_checks::HashChecks;
 use crate::node::leadership::Leadership;
@@ -22,12 +26,10 @@ use crate::node::leadership::epochs::Epochs;
 use crate::node::local_member::LocalMember;
 use crate::node::membership::Roster;
 use crate::node::membership::joining::Joining;
-use crate::node::message::{
-    Alarms, EndHeavy, GrantLease, HashOfCompaction, NodeEvent, NodeRequest, PeerMessage, Reply,
-    Responder,
-};
+use crate::node::message::{NodeEvent, PeerMessage, Target};
 use crate::node::peer_requests::PeerRequests;
 use crate::node::permits::Permits;
+use crate::node::request::Alarms;
 
 pub(crate) struct Services<E: Env> {
     pub local: Rc<LocalMember<E>>,
@@ -36,10 +38,10 @@ pub(crate) struct Services<E: Env> {
     pub sender: Rc<Sender<E>>,
     requests: Rc<PeerRequests>,
     joining: Rc<Joining<E>>,
-    leadership: Rc<Leadership<E>>,
+    pub leadership: Rc<Leadership<E>>,
     epochs: Rc<Epochs<E>>,
-    compactions: Rc<Compactions<E>>,
-    checkpoints: Rc<Checkpoints<E>>,
+    pub compactions: Rc<Compactions<E>>,
+    pub checkpoints: Rc<Checkpoints<E>>,
     fetcher: Rc<Fetcher<E>>,
     hash_checks: Rc<HashChecks<E>>,
     full_members: FullMembers<E>,
@@ -59,7 +61,7 @@ impl<E: Env> Services<E> {
         let leadership = Rc::new(Leadership::new(&local, &roster, &compactions));
         let checkpoints = Rc::new(Checkpoints::new(&local, checkpoints));
         Self {
-            permits: Permits::new(local.context.clone()),
+            permits: Permits::new(local.context.cores, local.context.memory.clone()),
             full_members: FullMembers::new(&local, &leadership),
             sender: Rc::new(Sender::new(&local, &checkpoints)),
             joining: Rc::new(Joining::new(&local, &roster)),
@@ -75,12 +77,24 @@ impl<E: Env> Services<E> {
         }
     }
 
+    /// The services, from any core.
+    pub fn remote(context: &CoreContext) -> Remote<'_, Self> {
+        Remote::new(&context.mailbox, CoreId(0), Target::Services)
+    }
+
     /// Spawns the node-wide tasks, which run until the node stops.
     pub fn run(&self) {
         E::spawn(self.leadership.clone().run());
         E::spawn(self.joining.clone().run());
-        self.roster.run();
-        E::spawn(auto::run(self.local.clone()));
+        let leadership = self.leadership.clone();
+        self.roster.run(async move |change| {
+            leadership
+                .serving_reign()?
+                .reconfiguration
+                .change(change)
+                .await
+        });
+        E::spawn(auto_compaction::run(self.local.clone()));
         E::spawn(self.checkpoints.clone().run());
         self.hash_checks.run(&self.checkpoints);
     }
@@ -158,7 +172,8 @@ impl<E: Env> Services<E> {
         if !context.is_alone() || !context.members().was_forced() {
             return Ok(());
         }
-        let mut lost: BTreeSet<i64> = local.shards.attached_leases().await?;
+        let attached = local.shards.attached_leases().await?;
+        let mut lost = BTreeSet::from_iter(attached.into_iter().flatten());
         lost.retain(|id| !local.has_lease(*id));
         let reign = self.leadership.open_reign()?;
         let ttl_s = UNKNOWN_LEASE_TTL_S;
@@ -168,7 +183,7 @@ impl<E: Env> Services<E> {
                 ttl_s,
                 "granting a lost lease again"
             );
-            reign.leases.commit_grant(GrantLease { id, ttl_s })
+            reign.leases.commit_grant(id, ttl_s)
         };
         if let Err(error) = try_join_all(lost.into_iter().map(grant)).await {
             tracing::warn!(%error, "failed to grant the lost leases; the next start tries again");
@@ -190,6 +205,11 @@ impl<E: Env> Services<E> {
                 }
             }
             NodeEvent::Compacted(revision) => self.compactions.on_commit(revision),
+            NodeEvent::NoSpace => {
+                if let Ok(reign) = self.leadership.serving_reign() {
+                    E::spawn(async move { drop(reign.alarms.raise_own_no_space().await) });
+                }
+            }
             NodeEvent::MemoryFull => self.full_members.report(),
             NodeEvent::Abdicate => {
                 self.leadership.reign().inspect(|it| it.transfer.abdicate());
@@ -237,44 +257,10 @@ impl<E: Env> Services<E> {
         }
     }
 
-    /// Handles a node-wide request and replies to `responder`.
-    pub fn serve(&self, request: NodeRequest, responder: Responder) {
-        let (local, context) = (&self.local, &self.local.context);
-        // The caller may have seen a revision that another core has only just settled.
-        context.settler.take_metas();
-        let answer = match request {
-            NodeRequest::BeginHeavy(begin) => return self.permits.begin(begin, responder),
-            NodeRequest::EndHeavy(EndHeavy(id)) => return self.permits.end(id),
-            NodeRequest::Checkpoint(_) => {
-                let it = self.checkpoints.clone();
-                return context
-                    .mailbox
-                    .respond_later::<E, _>(responder, async move { it.make().await });
-            }
-            NodeRequest::Defragment(_) => {
-                let it = self.checkpoints.clone();
-                let work = async move { it.defragment().await };
-                return context.mailbox.respond_later::<E, _>(responder, work);
-            }
-            NodeRequest::ListLeases(_) => local.lease_ids().erase(),
-            NodeRequest::ListAlarms(_) => {
-                let mut alarms = BTreeSet::from_iter(local.state.borrow().visible_alarms());
-                alarms.extend(self.full_members.alarms());
-                Alarms::from_iter(alarms).erase()
-            }
-            NodeRequest::GroupStatus(_) => local.group_status().erase(),
-            NodeRequest::HashOfCompaction(HashOfCompaction(at)) => {
-                self.compactions.hash(at).erase()
-            }
-            NodeRequest::Members(_) => Box::new(local.known_members()).erase(),
-            NodeRequest::Snapshot(_) => Box::new(local.snapshot()).erase(),
-            for_leader => {
-                return match self.leadership.reign() {
-                    Some(reign) => reign.serve(for_leader, responder),
-                    None => context.mailbox.respond(responder, Err(Error::NoLeader)),
-                };
-            }
-        };
-        context.mailbox.respond(responder, Ok(answer));
+    /// The active alarms, with those of full members.
+    pub fn alarms(&self) -> Alarms {
+        let mut alarms = BTreeSet::from_iter(self.local.state.borrow().visible_alarms());
+        alarms.extend(self.full_members.alarms());
+        Alarms::from_iter(alarms)
     }
 }

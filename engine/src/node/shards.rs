@@ -1,10 +1,10 @@
 //! Sends requests from one core to any shard, or to all cores.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::join_all;
 use smallvec::{SmallVec, smallvec};
 
 use crate::env::Env;
@@ -14,14 +14,13 @@ use crate::keys::KeyRange;
 use crate::limits::STEP_KEYS;
 use crate::node::confirmation::Confirmation;
 use crate::node::context::CoreContext;
+use crate::node::context::remote::{Remote, Remotes};
 use crate::node::cost::ReadCost;
-use crate::node::message::{
-    Ask, AttachedLeases, CoreRequest, LeaseKeys, LeaseSample, ReadProgress, Reply, Request,
-    SampleLease, ShardRequest, WeighLease, WeighReads,
-};
+use crate::node::message::{Ask, Reply, Request, ShardRequest, Target};
 use crate::node::request::RangeRequest;
 use crate::node::route::{ShardList, shard_of};
-use crate::node::shard::Shard;
+use crate::node::shard::{Shard, read};
+use crate::node::store::LeaseSample;
 use crate::node::txn::plan::TxnPlan;
 
 /// Shards by their owners, ascending.
@@ -135,55 +134,43 @@ impl<E: Env> Shards<E> {
         request: R,
     ) -> Result<R::Reply, Error> {
         let request = request.erase();
+        let bytes = Some(request.reserved_bytes());
         let receiver = match self.get(shard) {
             Some(own) => {
-                let (responder, receiver) = self.context.mailbox.local(request.reserved_bytes())?;
+                let (responder, receiver) = self.context.mailbox.local(bytes)?;
                 own.submit(request, responder);
                 receiver
             }
             None => {
                 let ask = Ask::Shard(shard, request);
-                self.context.mailbox.ask(self.owner(shard), ask)?
+                self.context.mailbox.ask(self.owner(shard), ask, bytes)?
             }
         };
         R::Reply::restore(receiver.await?)
     }
 
-    /// Sends a request to all shards concurrently. Returns the replies in shard order.
-    ///
-    /// # Errors
-    /// See [`Shards::ask`].
-    pub(crate) async fn ask_all<R: Request<Erased = ShardRequest>>(
-        &self,
-        request: impl Fn() -> R,
-    ) -> Result<Vec<R::Reply>, Error> {
-        self.ask_each(self.all().collect(), request).await
+    /// A shard on any core, to call it with a closure.
+    pub(crate) fn at(&self, shard: ShardId) -> Remote<'_, Shard<E>> {
+        let (mailbox, own) = (&self.context.mailbox, self.get(shard).map(Rc::as_ref));
+        Remote::new(mailbox, self.owner(shard), Target::Shard(shard)).or_own(own)
     }
 
-    /// The same for some shards.
-    pub(crate) async fn ask_each<R: Request<Erased = ShardRequest>>(
-        &self,
-        shards: ShardList,
-        request: impl Fn() -> R,
-    ) -> Result<Vec<R::Reply>, Error> {
-        let all = shards.into_iter().map(|shard| self.ask(shard, request()));
-        join_all(all).await.into_iter().collect()
+    pub(crate) fn each(&self, shards: impl IntoIterator<Item = ShardId>) -> Remotes<'_, Shard<E>> {
+        Remotes(shards.into_iter().map(|shard| self.at(shard)).collect())
     }
 
-    /// Sends a request to every core, including this one, and collects the replies.
-    ///
-    /// # Errors
-    /// The node is stopping.
-    pub(crate) async fn ask_cores<R: Request<Erased = CoreRequest>>(
-        &self,
-        request: impl Fn() -> R,
-    ) -> Result<Vec<R::Reply>, Error> {
-        let asked = self
-            .context
-            .mailbox
-            .all_cores()
-            .map(|core| self.context.mailbox.ask_core(core, request()));
-        join_all(asked).await.into_iter().collect()
+    pub(crate) fn every(&self) -> Remotes<'_, Shard<E>> {
+        self.each(self.all())
+    }
+
+    /// The shards of each core. Those of this one are reached by mail too.
+    pub(crate) fn cores(&self) -> Remotes<'_, Self> {
+        Remotes::on_all_cores(&self.context.mailbox, Target::Shards)
+    }
+
+    /// Waits until every core has ended its current turn, and has handled this one's earlier mail.
+    pub(crate) async fn barrier(&self) -> Result<(), Error> {
+        self.cores().with(|_| ()).await.map(drop)
     }
 
     /// Returns the keys attached to a lease, sorted. Empty if the lease does not exist.
@@ -198,13 +185,20 @@ impl<E: Env> Shards<E> {
 
     /// The keys of several leases in no order, with one visit to each shard.
     pub(crate) async fn keys_of_leases(&self, ids: &[i64]) -> Result<Vec<Bytes>, Error> {
-        let keys = self.ask_each(self.lease_holders(ids), || LeaseKeys(ids.to_vec()));
+        let (holders, sent) = (self.lease_holders(ids), Arc::<[i64]>::from(ids));
+        let at_hand = holders.with(move |shard| read::lease_keys(shard, &sent));
+        if let Ok(keys) = Result::<Vec<_>, _>::from_iter(at_hand.await?) {
+            return Ok(keys.into_iter().flatten().collect());
+        }
+        let (holders, ids) = (self.lease_holders(ids), Arc::<[i64]>::from(ids));
+        let keys = holders.call(async move |shard| read::wait_for_lease_keys(&shard, &ids).await);
         Ok(keys.await?.into_iter().flatten().collect())
     }
 
     pub(crate) async fn sample_lease(&self, id: i64, many: usize) -> Result<LeaseSample, Error> {
         let parts = self
-            .ask_each(self.lease_holders(&[id]), || SampleLease { id, many })
+            .lease_holders(&[id])
+            .with(move |shard| shard.store.borrow().sample_lease(id, many))
             .await?;
         let is_whole = parts.iter().all(|it| it.is_whole);
         let mut keys = Vec::from_iter(parts.into_iter().flat_map(|it| it.keys));
@@ -214,34 +208,38 @@ impl<E: Env> Shards<E> {
     }
 
     pub(crate) async fn weigh_lease(&self, id: i64) -> Result<ReadCost, Error> {
-        let costs = self.ask_each(self.lease_holders(&[id]), || WeighLease(id));
+        let holders = self.lease_holders(&[id]);
+        let costs = holders.with(move |shard| ReadCost::of_lease(&shard.store.borrow(), id));
         Ok(costs.await?.into_iter().sum())
     }
 
     /// The shards that may have keys of these leases. Only a leader can rule any out.
-    fn lease_holders(&self, ids: &[i64]) -> ShardList {
+    fn lease_holders(&self, ids: &[i64]) -> Remotes<'_, Shard<E>> {
         let of = |id: &i64| self.context.writes.leases.shards(LeaseId(*id));
         let holders = match self.context.order.is_open() {
             true => ShardMask(ids.iter().fold(0, |all, id| all | of(id).0)),
             false => ShardMask::ALL,
         };
-        holders.among(self.context.shards).collect()
+        self.each(holders.among(self.context.shards)).limited(0)
     }
 
-    /// The leases that have keys.
-    pub(crate) async fn attached_leases(&self) -> Result<BTreeSet<i64>, Error> {
-        Ok(self
-            .ask_all(|| AttachedLeases)
-            .await?
-            .into_iter()
-            .flatten()
-            .collect())
+    /// For each shard, the leases that have keys there.
+    pub(crate) async fn attached_leases(&self) -> Result<Vec<Vec<i64>>, Error> {
+        self.every()
+            .with(|shard| shard.store.borrow().index.attached_leases())
+            .await
+    }
+
+    /// For each log, the number of entries that each member has stored. A follower knows only how
+    /// many it has applied itself.
+    pub(crate) async fn progress_by_log(&self) -> Result<Vec<BTreeMap<u64, u64>>, Error> {
+        self.every().with(|shard| shard.group.progress()).await
     }
 
     /// Each member's entries, added up over all logs.
     pub(crate) async fn progress(&self) -> Result<BTreeMap<u64, u64>, Error> {
         let mut sums = BTreeMap::new();
-        for (member, len) in self.ask_all(|| ReadProgress).await?.into_iter().flatten() {
+        for (member, len) in self.progress_by_log().await?.into_iter().flatten() {
             *sums.entry(member).or_default() += len;
         }
         Ok(sums)
@@ -253,12 +251,10 @@ impl<E: Env> Shards<E> {
     /// Too many requests are in flight, or the node is stopping.
     pub(crate) async fn weigh(&self, reads: Vec<RangeRequest>) -> Result<ReadCost, Error> {
         let holders = self.holders_of_any(reads.iter().map(|read| &read.range));
-        let weigh = WeighReads {
-            reads: reads.into(),
-            shards: holders.len(),
-        };
-        let costs = self.ask_each(holders, || weigh.clone()).await?;
-        Ok(costs.into_iter().sum())
+        let (reads, count) = (Arc::<[RangeRequest]>::from(reads), holders.len());
+        let holders = self.each(holders).limited(0);
+        let costs = holders.with(move |shard| read::weigh(shard, &reads, count));
+        Ok(costs.await?.into_iter().sum())
     }
 
     /// Shards that a transaction may read or write, ascending.

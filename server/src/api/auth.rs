@@ -9,7 +9,6 @@ use bytes::Bytes;
 use engine::auth::{Accounts, Change, Permission, ROOT, User};
 use engine::env::Env;
 use engine::error::{AuthError, Error};
-use engine::node::message::LogInUser;
 use prost::Message;
 use proto::etcdserverpb as pb;
 
@@ -160,11 +159,8 @@ impl<E: Env> Api<E> {
                 return token.ok_or_else(|| Status::new(Code::Unknown, VERIFY_ONLY));
             }
             let user = accounts.users.get(&request.name);
-            let login = LogInUser {
-                user: request.name.clone(),
-                password: user.ok_or(AuthError::WrongPassword)?.password.clone(),
-            };
-            match self.core.context().mailbox.ask_node(login).await {
+            let hash = user.ok_or(AuthError::WrongPassword)?.password.clone();
+            match self.core.accounts.log_in(request.name.clone(), hash).await {
                 Err(Error::Auth(AuthError::StalePermit)) => {}
                 done => return Ok(done?),
             }

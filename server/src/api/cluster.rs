@@ -6,11 +6,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use engine::env::Env;
 use engine::group::types::Members;
-use engine::node::message::ChangeMembers;
+use engine::node::request::ChangeMembers;
 use proto::etcdserverpb as pb;
 
 use super::{Api, decode};
-use crate::config::{identity, urls::Url};
+use crate::config::identity;
+use crate::config::urls::Url;
 use crate::grpc::{Code, Metadata, Reply, Status};
 
 /// Maximum total size of a member's peer URLs, which every member holds in memory.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use engine::env::Env;
 use engine::error::Error;
 use engine::group::types::Members;
-use engine::node::message::ChangeMembers;
+use engine::node::request::ChangeMembers;
 use futures::future::{Either, select};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -214,7 +214,7 @@ impl<E: Env> Api<E> {
             return Err(Status::new(Code::FailedPrecondition, text));
         }
         if request.target_id != own {
-            let handed = self.core.cluster.hand_over(request.target_id).await;
+            let handed = self.core.cluster.hand_over(Some(request.target_id)).await;
             handed.map_err(|error| match error {
                 // etcd maps this error to no gRPC code.
                 Error::Timeout => Status::new(Code::Unknown, TRANSFER_TIMED_OUT),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use engine::env::Env;
-use engine::node::message::migration::Piece;
+use engine::node::request::migration::Piece;
 use proto::stoapb::{StepRequest, StepResponse};
 
 use super::{Api, decode};
@@ -22,7 +22,7 @@ impl<E: Env> Api<E> {
             bytes: request.piece,
             is_last: request.last,
         };
-        let state = self.core.context().mailbox.ask_node(piece).await?;
+        let state = self.core.maintenance.migrate(piece).await?;
         Ok(Reply::encode(&StepResponse {
             header: self.pb_header(state.revision),
             standby: state.is_standby,

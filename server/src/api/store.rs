@@ -17,9 +17,10 @@ use engine::error::{AuthError, Error};
 use engine::keys::KeyRange;
 use engine::limits::RETRIES_MAX;
 use engine::node::check;
-use engine::node::message::{ChangeAccounts, Lease, RevokeLease, Vouch};
+use engine::node::message::Vouch;
 use engine::node::request::{
-    DeleteReply, DeleteRequest, PutReply, PutRequest, RangeReply, RangeRequest, TxnReply,
+    DeleteReply, DeleteRequest, Lease, PutReply, PutRequest, RangeReply, RangeRequest, RevokeLease,
+    TxnReply,
 };
 use engine::node::txn::plan::{FlatOp, TxnPlan};
 use futures::future::select;
@@ -334,11 +335,7 @@ impl<E: Env> Store<E> {
     /// Changes users and roles. The leader checks the caller's role.
     pub async fn change_accounts(&self, change: Change) -> Result<(), Error> {
         let user = self.caller.as_ref().map(|caller| caller.user.clone());
-        self.core
-            .context()
-            .mailbox
-            .ask_node(ChangeAccounts { change, user })
-            .await
+        self.core.accounts.change(change, user).await
     }
 }
 

@@ -111,7 +111,7 @@ async fn give_up_lead(core: &Core) {
         return;
     }
     // The call also fails if another transfer was faster.
-    if let Err(error) = core.cluster.hand_over(0).await
+    if let Err(error) = core.cluster.hand_over(None).await
         && context.status.leader() == core.about().member
     {
         return tracing::warn!(%error, "leadership transfer failed at shutdown");

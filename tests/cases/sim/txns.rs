@@ -4,8 +4,7 @@ use std::pin::pin;
 
 use engine::error::Error;
 use engine::keys::KeyRange;
-use engine::node::message::RevokeLease;
-use engine::node::request::*;
+use engine::node::request::{RevokeLease, *};
 use futures::future::join;
 use tests::sim::node::SimCore;
 use tests::sim::tasks::{sleep, timeout};

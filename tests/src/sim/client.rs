@@ -8,17 +8,15 @@ use std::time::Duration;
 use engine::error::{Class, Error};
 use engine::event::Event;
 use engine::keys::KeyRange;
-use engine::node::message::RevokeLease;
-use engine::node::request::RangeRequest;
+use engine::node::request::{RangeRequest, RevokeLease};
 use engine::watch::{CreateRequest, Kind};
 use testkit::random::Random;
 
-use crate::sim::executor;
 use crate::sim::invariants::linearizability::not_older;
 use crate::sim::model::{Model, Reply, Watched};
 use crate::sim::node::SimCore;
-use crate::sim::tasks;
 use crate::sim::workload::{KEYS, REFUSALS, Request, Workload, directory, key};
+use crate::sim::{executor, tasks};
 
 /// A shared handle to the model and the first failure.
 #[derive(Clone, Default)]

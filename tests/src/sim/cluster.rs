@@ -14,9 +14,8 @@ use engine::error::Error;
 use engine::group::types::Members;
 use engine::keys::KeyRange;
 use engine::level;
-use engine::node::message::ChangeMembers;
 use engine::node::options::Checks;
-use engine::node::request::RangeRequest;
+use engine::node::request::{ChangeMembers, RangeRequest};
 use testkit::random::Random;
 
 use crate::sim::audit;

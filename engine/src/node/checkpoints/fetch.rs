@@ -28,7 +28,7 @@ use crate::node::install::files::{IncomingFile, IndexRewriter, PageRewriter, Rew
 use crate::node::install::merge::{covered_len, merge};
 use crate::node::install::{PART_BYTES, adopt};
 use crate::node::local_member::LocalMember;
-use crate::node::message::{CheckpointFile, PeerMessage, ReadProgress};
+use crate::node::message::{CheckpointFile, PeerMessage};
 use crate::node::peer_requests::PeerRequests;
 use crate::node::transfers::Outcome;
 
@@ -324,7 +324,7 @@ impl<E: Env> Fetcher<E> {
         let progress = self
             .local
             .shards
-            .ask_all(|| ReadProgress)
+            .progress_by_log()
             .await
             .unwrap_or_default();
         let own = |progress: &BTreeMap<u64, u64>| progress.get(&self.local.about.member).copied();

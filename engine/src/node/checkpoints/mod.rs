@@ -26,8 +26,9 @@ use crate::node::context::full_disk::record_space_check;
 use crate::node::counts;
 use crate::node::install::HELD;
 use crate::node::local_member::LocalMember;
-use crate::node::message::{DefragmentShard, ReleaseCheckpoint, ReleaseLog, WriteCheckpoint};
 use crate::node::options::WAL_DIR;
+use crate::node::shard::lane::writer::LaneWriter;
+use crate::node::shard::upkeep::checkpoint::WriteCheckpoint;
 use crate::node::space::pace::ReclaimPace;
 use crate::node::space::reserve::Reserve;
 use crate::node::space::shortage::SpaceShortage;
@@ -281,7 +282,12 @@ impl<E: Env> Checkpoints<E> {
             version: if is_current { INDEX_VERSION } else { 1 },
             last: allows_deltas.then(|| state.shards.clone()),
         };
-        let parts = self.local.shards.ask_all(|| write.clone()).await?;
+        let parts = self
+            .local
+            .shards
+            .every()
+            .call(async move |shard| shard.checkpointer.write(&write).await)
+            .await?;
         let mut lanes: BTreeMap<u16, LogEnd> = BTreeMap::new();
         for part in &parts {
             let last = lanes.entry(part.end.lane).or_default();
@@ -326,7 +332,8 @@ impl<E: Env> Checkpoints<E> {
         let needs = self
             .local
             .shards
-            .ask_all(|| ReleaseCheckpoint(generation))
+            .every()
+            .call(async move |shard| shard.checkpointer.release(generation).await)
             .await?;
         if self.local.context.space.is_reserve_released() {
             // Refill the reserve before the log can take the freed space: the next checkpoint has
@@ -345,7 +352,11 @@ impl<E: Env> Checkpoints<E> {
             *least = need.oldest.min(*least);
         }
         let released = oldest.iter().filter_map(|(lane, lsn)| {
-            Some(self.local.context.ask_lane(*lane, ReleaseLog((*lsn)?)))
+            let (writer, lsn) = (LaneWriter::<E>::remote(&self.local.context, *lane), (*lsn)?);
+            Some(writer.call(async move |lane| {
+                lane.release(lsn).await;
+                Ok(())
+            }))
         });
         join_all(released)
             .await
@@ -396,7 +407,9 @@ impl<E: Env> Checkpoints<E> {
     async fn rewrite_all(&self) -> Result<(), Error> {
         self.local
             .shards
-            .ask_all(|| DefragmentShard)
+            .every()
+            .limited(0)
+            .call(async |shard| shard.reclaimer.defragment().await)
             .await
             .map(drop)
     }
@@ -406,7 +419,9 @@ impl<E: Env> Checkpoints<E> {
         self.release_reserve().await?;
         let mut all = Ok(());
         for shard in self.local.shards.all() {
-            all = all.and(self.local.shards.ask(shard, DefragmentShard).await);
+            let shard = self.local.shards.at(shard).limited(0);
+            let rewritten = shard.call(async |shard| shard.reclaimer.defragment().await);
+            all = all.and(rewritten.await);
         }
         all
     }

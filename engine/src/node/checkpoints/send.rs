@@ -7,11 +7,13 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use crate::env::{Disk, DiskFile, Env, OpenMode};
+use crate::mvcc::pages::cached_image;
 use crate::node::checkpoints::Checkpoints;
 use crate::node::checkpoints::renewal::{Renewal, Renewals};
 use crate::node::install::{HELD, PART_BYTES};
 use crate::node::local_member::LocalMember;
-use crate::node::message::{CheckpointFile, PeerMessage, ReadCached, ScrubShard};
+use crate::node::message::{CheckpointFile, PeerMessage};
+use crate::node::shard::upkeep::verify;
 use crate::node::shard::upkeep::verify::DIGEST_RATE;
 use crate::node::transfers::{Outcome, Transfers};
 
@@ -189,7 +191,9 @@ impl<E: Env> Sender<E> {
             CheckpointFile::Pages(shard, file) if shard.0 < self.local.context.shards => self
                 .local
                 .shards
-                .ask(shard, ReadCached { file, range })
+                .at(shard)
+                .limited(0)
+                .with(move |shard| cached_image(&shard.pages(), file, range))
                 .await
                 .ok()?,
             _ => return None,
@@ -209,7 +213,10 @@ impl<E: Env> Sender<E> {
             CheckpointFile::Pages(shard, number) if shard.0 < self.local.context.shards => {
                 let only = Some(number);
                 // It fails only if the node stops.
-                let _ = shards.ask(shard, ScrubShard { rate, only }).await;
+                let _ = shards
+                    .at(shard)
+                    .call(async move |shard| verify::scrub(&shard, rate, only).await)
+                    .await;
             }
             _ => {}
         }

@@ -13,8 +13,7 @@ use crate::ids::CoreId;
 use crate::node::counts::{self, Counts};
 use crate::node::load::{Load, LoadReservation};
 use crate::node::message::{
-    Answer, Ask, CoreRequest, FreeMemory, Message, NodeEvent, NodeRequest, Reply, Request,
-    Responder,
+    Answer, Ask, CoreRequest, Message, NodeEvent, Reply, Request, Responder,
 };
 use crate::node::pressure::Cores;
 use crate::node::replies::{self, Replies, Sender};
@@ -74,13 +73,13 @@ impl Mailbox {
         self.mail.send(to, message);
     }
 
-    /// Sends a request to `core` and returns the receiver for its response.
+    /// Sends a request to `core` and returns the receiver for its response. `bytes` are as in
+    /// [`Load::hold`].
     ///
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
-    pub fn ask(&self, core: CoreId, ask: Ask) -> Result<Receiver, Error> {
-        self.check_running()?;
-        let held = self.load.hold(ask.reserved_bytes())?;
+    pub fn ask(&self, core: CoreId, ask: Ask, bytes: Option<usize>) -> Result<Receiver, Error> {
+        let held = self.admit(bytes)?;
         let (sender, receiver) = self.replies.open(held);
         let (from, token) = (self.core, self.asked.borrow_mut().insert(sender));
         self.send(core, Message::Ask { from, token, ask });
@@ -92,8 +91,12 @@ impl Mailbox {
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
     pub fn hold(&self, bytes: usize) -> Result<Option<LoadReservation>, Error> {
+        self.admit(Some(bytes))
+    }
+
+    pub(super) fn admit(&self, bytes: Option<usize>) -> Result<Option<LoadReservation>, Error> {
         self.check_running()?;
-        self.load.hold(Some(bytes))
+        self.load.hold(bytes)
     }
 
     /// Sends a request to `core` at once, and returns its reply.
@@ -102,27 +105,10 @@ impl Mailbox {
         core: CoreId,
         request: R,
     ) -> impl Future<Output = Result<R::Reply, Error>> + use<R> {
-        let receiver = self.ask(core, Ask::Core(request.erase()));
+        let request = request.erase();
+        let bytes = request.reserved_bytes();
+        let receiver = self.ask(core, Ask::Core(request), bytes);
         async { R::Reply::restore(receiver?.await?) }
-    }
-
-    /// Sends a node-wide request to core 0 and waits for the reply.
-    ///
-    /// # Errors
-    /// The request failed, too many requests are in flight, or the node is stopping.
-    pub async fn ask_node<R: Request<Erased = NodeRequest>>(
-        &self,
-        request: R,
-    ) -> Result<R::Reply, Error> {
-        let receiver = self.ask(CoreId(0), Ask::Node(request.erase()))?;
-        R::Reply::restore(receiver.await?)
-    }
-
-    /// Sends a one-way request to every core. Never rejected.
-    pub fn notify_cores(&self, request: &(impl Request<Erased = CoreRequest> + Clone)) {
-        for core in self.all_cores() {
-            self.send(core, Message::NotifyCore(request.clone().erase()));
-        }
     }
 
     /// Admits a request of `bytes` for this core and creates its response channel.
@@ -130,8 +116,7 @@ impl Mailbox {
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
     pub fn local(&self, bytes: Option<usize>) -> Result<(Responder, Receiver), Error> {
-        self.check_running()?;
-        let held = self.load.hold(bytes)?;
+        let held = self.admit(bytes)?;
         let (sender, receiver) = self.replies.open(held);
         Ok((Responder::Local(sender), receiver))
     }
@@ -210,7 +195,8 @@ impl Mailbox {
 
 impl Cores for Mailbox {
     fn free_memory(&self) {
-        self.notify_cores(&FreeMemory);
+        self.all_cores()
+            .for_each(|core| self.send(core, Message::FreeMemory));
     }
 
     fn check_running(&self) -> Result<(), Error> {

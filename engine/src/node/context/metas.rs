@@ -10,8 +10,8 @@ use crate::auth::{Accounts, Record};
 use crate::format::effects::Meta;
 use crate::ids::LeaseId;
 use crate::node::context::mailbox::Mailbox;
-use crate::node::context::{Clock, CoreId, MemberView};
-use crate::node::message::{NodeEvent, NoteCompaction, PendingMeta};
+use crate::node::context::{Clock, CoreContext, CoreId, MemberView};
+use crate::node::message::{NodeEvent, PendingMeta};
 use crate::node::shared::Shared;
 use crate::node::shared::alarms::{ALARM_NO_SPACE, ALARM_STANDBY};
 use crate::node::state::NodeState;
@@ -87,7 +87,8 @@ impl Metas {
                     || self.shared.index_memory.has_reached(25) =>
             {
                 self.shared.order.set_oldest_readable(revision);
-                self.mailbox.notify_cores(&NoteCompaction(revision));
+                CoreContext::on_all_cores(&self.mailbox)
+                    .notify(move |core| core.watching.with(|hub| hub.compacted(revision)));
                 self.mailbox.report(NodeEvent::Compacted(revision));
             }
             // Only the leader evaluates puts, and a new one publishes all leases.

@@ -5,6 +5,7 @@ pub(crate) mod full_disk;
 pub(crate) mod mailbox;
 mod member_view;
 pub(crate) mod metas;
+pub(crate) mod remote;
 mod settler;
 
 use std::ops::Deref;
@@ -21,17 +22,16 @@ use crate::error::{AuthError, Error};
 use crate::format::superblock::Superblock;
 use crate::group::Timing;
 use crate::group::types::Members;
-use crate::ids::{CoreId, LaneId};
+use crate::ids::CoreId;
 use crate::node::budget::Budget;
 use crate::node::claims::Claims;
 use crate::node::context::mailbox::Mailbox;
 use crate::node::context::metas::Metas;
+use crate::node::context::remote::Remotes;
 use crate::node::counts::Counts;
 use crate::node::layout::Layout;
 use crate::node::load::{Load, LoadMax};
-use crate::node::message::{
-    Ask, LaneRequest, MakeCheckpoint, Message, PeerMessage, Reply, Request, SetAlarm,
-};
+use crate::node::message::{MakeCheckpoint, Message, NodeEvent, PeerMessage, Target};
 use crate::node::pacer::Background;
 use crate::node::pressure::{Cores, Pressure};
 use crate::node::shared::Shared;
@@ -78,7 +78,7 @@ pub struct CoreContext {
     pub peers: Rc<dyn Peers<PeerMessage>>,
     shared: Shared,
 
-    pub mailbox: Rc<Mailbox>,
+    pub(crate) mailbox: Rc<Mailbox>,
     pub settler: Settler,
     /// On core 0 only.
     pub(crate) metas: Option<Rc<Metas>>,
@@ -180,19 +180,9 @@ impl CoreContext {
         self.member_view.set(members);
     }
 
-    /// Sends a request to the core that writes `lane` and waits for the reply.
-    ///
-    /// # Errors
-    /// The node is stopping.
-    pub(crate) async fn ask_lane<R: Request<Erased = LaneRequest>>(
-        &self,
-        lane: LaneId,
-        request: R,
-    ) -> Result<R::Reply, Error> {
-        let receiver = self
-            .mailbox
-            .ask(self.layout.writer(lane), Ask::Lane(request.erase()))?;
-        R::Reply::restore(receiver.await?)
+    /// The context of each core, this one included.
+    pub(crate) fn on_all_cores(mailbox: &Mailbox) -> Remotes<'_, Self> {
+        Remotes::on_all_cores(mailbox, Target::Context)
     }
 
     #[cfg(any(test, feature = "testing"))]
@@ -208,19 +198,12 @@ impl CoreContext {
 
     /// Requests a checkpoint so that log segments can be released.
     pub fn ask_checkpoint(&self) {
-        drop(
-            self.mailbox
-                .ask(CoreId(0), Ask::Node(MakeCheckpoint.erase())),
-        );
+        drop(self.mailbox.ask_core(CoreId(0), MakeCheckpoint));
     }
 
-    /// Asks core 0 to raise the NOSPACE alarm for this member.
+    /// Has core 0 raise the NOSPACE alarm for this member, without waiting for that.
     pub fn raise_no_space(&self) {
-        // No need to wait: the request that triggered this has already been rejected.
-        drop(
-            self.mailbox
-                .ask(CoreId(0), Ask::Node(SetAlarm::OWN_NO_SPACE.erase())),
-        );
+        self.mailbox.report(NodeEvent::NoSpace);
     }
 
     /// # Errors
@@ -272,3 +255,6 @@ impl CoreContext {
         self.mailbox.check_running()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -8,7 +8,9 @@ use crate::group::types::{Members, Membership};
 use crate::ids::CoreId;
 use crate::node::context::CoreContext;
 use crate::node::markers;
-use crate::node::message::{ChangeMembers, ConfirmLeader, ReadMembers, TransferLeadership};
+use crate::node::message::ConfirmLeader;
+use crate::node::reign::Reign;
+use crate::node::request::ChangeMembers;
 use crate::node::services::Services;
 use crate::node::transfers::Transfers;
 
@@ -38,11 +40,10 @@ impl<E: Env> Cluster<E> {
     /// # Errors
     /// The node is stopping.
     pub async fn members(&self) -> Result<Members, Error> {
-        self.context
-            .mailbox
-            .ask_node(ReadMembers)
+        Services::<E>::remote(&self.context)
+            .limited(0)
+            .with(|it| it.local.known_members())
             .await
-            .map(|members| *members)
     }
 
     /// Linearizable form of [`Cluster::members`]: includes every change acknowledged before the
@@ -65,24 +66,31 @@ impl<E: Env> Cluster<E> {
     /// This node is not the leader, the change is invalid, or it would leave the cluster without a
     /// healthy quorum.
     pub async fn change_members(&self, change: ChangeMembers) -> Result<Members, Error> {
-        self.context
-            .mailbox
-            .ask_node(change)
+        Reign::<E>::remote(&self.context)
+            .limited(0)
+            .call(async move |reign| reign.reconfiguration.change(change).await)
             .await
-            .map(|members| *members)
     }
 
-    /// Transfers leadership to `to`, or to the member with the most complete logs if `to` is 0.
+    /// Transfers leadership to `to`, or else to the member with the most complete logs.
     /// In-flight requests complete first; new requests wait for the next leader. The target has an
     /// election timeout for each step: catching up, storing the last entries, and taking over. `Ok`
     /// means that this node no longer leads; its successor may be another member, or not known yet.
     ///
     /// # Errors
     /// This node is not the leader, or it still is when the time is up.
-    pub async fn hand_over(&self, to: u64) -> Result<(), Error> {
-        self.context
-            .mailbox
-            .ask_node(TransferLeadership { to })
+    pub async fn hand_over(&self, to: Option<u64>) -> Result<(), Error> {
+        let mut services = Services::<E>::remote(&self.context);
+        // A member that stops hands over however many requests it has.
+        if to.is_some() {
+            services = services.limited(0);
+        }
+        // It may begin during the takeover, unlike other calls to the reign.
+        services
+            .call(async move |it| {
+                let reign = it.leadership.reign().ok_or(Error::NoLeader)?;
+                reign.transfer.to(to).await
+            })
             .await
     }
 

@@ -12,8 +12,8 @@ use crate::limits::UNKNOWN_LEASE_TTL_S;
 use crate::mvcc::dump::{DumpBatch, DumpHead};
 use crate::node::connection::ConnectionId;
 use crate::node::core::Core;
-pub use crate::node::message::NodeSnapshot;
-use crate::node::message::{CloseDump, GatherDump, OpenDump, ReadDump, ReadNodeState, RewindDump};
+pub use crate::node::local_member::NodeSnapshot;
+use crate::node::services::Services;
 use crate::node::shards::Shards;
 
 /// An open dump, closed on drop.
@@ -55,18 +55,20 @@ impl<E: Env> Dump<E> {
             given: None,
         };
         let (id, connection) = (dump.id, ConnectionId::current());
-        let opened = core.shards.ask_all(|| OpenDump { id, connection }).await?;
-        dump.compacted = opened.into_iter().fold(dump.compacted, i64::max);
+        let every = || core.shards.every().limited(0);
+        let opened = every().with(move |shard| shard.dumps.open(id, connection));
+        for compacted in opened.await? {
+            dump.compacted = dump.compacted.max(compacted?);
+        }
         let is_follower = !core.context.order.is_open();
         // Read the revision and leases atomically on core 0, after sweeping is suspended. They are
         // consistent because a lease is removed only after the deletion of its keys has settled.
-        dump.kept = *core.context.mailbox.ask_node(ReadNodeState).await?;
-        let gather = GatherDump {
-            id,
-            at: dump.kept.revision,
-            compacted: dump.compacted,
-        };
-        let attached = core.shards.ask_all(|| gather.clone()).await?;
+        let services = Services::<E>::remote(&core.context).limited(0);
+        dump.kept = services.with(|it| it.local.snapshot()).await?;
+        let (at, compacted) = (dump.kept.revision, dump.compacted);
+        let attached = every()
+            .call(async move |shard| shard.dumps.gather(id, at, compacted).await)
+            .await?;
         // A follower may have a put, but not yet the grant of its lease, which is in another log.
         // Restored without it, the key would never expire.
         if is_follower {
@@ -94,7 +96,10 @@ impl<E: Env> Dump<E> {
     /// # Errors
     /// The node is stopping.
     pub async fn rewind(&mut self, values: bool) -> Result<(), Error> {
-        self.shards.ask_all(|| RewindDump(self.id)).await?;
+        let (shards, id) = (self.shards.every().limited(0), self.id);
+        shards
+            .call(async move |shard| shard.dumps.rewind(id).await)
+            .await?;
         (self.values, self.given) = (values, None);
         self.heap.clear();
         self.feeds.clear();
@@ -136,12 +141,12 @@ impl<E: Env> Dump<E> {
         let feed = &self.feeds[place];
         let is_first = feed.batch.heads.is_empty();
         if feed.next == feed.batch.heads.len() && (is_first || !feed.batch.is_last) {
-            let read = ReadDump {
-                id: self.id,
-                values: self.values,
-            };
+            let (id, values) = (self.id, self.values);
+            let shard = self.shards.at(ShardId(place as u16)).limited(0);
             let mut pacer = self.shards.context.background.pacer();
-            let batch = *self.shards.ask(ShardId(place as u16), read).await?;
+            let batch = shard
+                .call(async move |shard| shard.dumps.read(id, values).await)
+                .await?;
             // No compaction frees anything while the dump is open.
             let context = &self.shards.context;
             pacer
@@ -162,13 +167,7 @@ impl<E: Env> Dump<E> {
 
 impl<E: Env> Drop for Dump<E> {
     fn drop(&mut self) {
-        E::spawn(close(self.shards.clone(), self.id));
-    }
-}
-
-async fn close<E: Env>(shards: Rc<Shards<E>>, id: u64) {
-    for shard in shards.all() {
-        // Exempt from admission control, so this fails only if the node is stopping.
-        let _ = shards.ask(shard, CloseDump(id)).await;
+        let (shards, id) = (self.shards.every(), self.id);
+        shards.notify(move |shard| shard.dumps.close(id));
     }
 }

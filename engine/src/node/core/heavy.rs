@@ -6,34 +6,32 @@
 //! The work runs in its own task that holds the permit, so canceled callers cannot leave work
 //! running outside the budget.
 
+use std::marker::PhantomData;
 use std::rc::Rc;
 
 use futures::channel::oneshot;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::ids::CoreId;
 use crate::node::connection::ConnectionId;
 use crate::node::context::CoreContext;
 use crate::node::cost::ReadCost;
-use crate::node::message::{Ask, BeginHeavy, EndHeavy, Message, Request};
+use crate::node::message::size;
+use crate::node::permits::PermitRequest;
+use crate::node::services::Services;
 use crate::node::wait::Wait;
 
 /// A permit for heavy work, or the place in the queue for one. Released on drop.
-struct Permit {
+struct Permit<E: Env> {
     context: Rc<CoreContext>,
     id: u64,
+    env: PhantomData<E>,
 }
 
-impl Drop for Permit {
+impl<E: Env> Drop for Permit<E> {
     fn drop(&mut self) {
-        // Bypass `ask`: it can reject the request, which would leak the permit.
-        let message = Message::Ask {
-            from: self.context.core,
-            token: usize::MAX,
-            ask: Ask::Node(EndHeavy(self.id).erase()),
-        };
-        self.context.mailbox.send(CoreId(0), message);
+        let id = self.id;
+        Services::<E>::remote(&self.context).notify(move |it| it.permits.end(id));
     }
 }
 
@@ -48,18 +46,21 @@ pub(super) async fn with_permit<E: Env, T: 'static>(
     request_bytes: usize,
     work: impl AsyncFnOnce() -> Result<T, Error> + 'static,
 ) -> Result<T, Error> {
-    let permit = Permit {
+    let permit = Permit::<E> {
         context: context.clone(),
         id: context.entropy.next_u64(),
+        env: PhantomData,
     };
-    let begin = BeginHeavy {
+    let begin = PermitRequest {
         id: permit.id,
         connection: ConnectionId::current(),
-        cost,
-        request_bytes,
+        bytes: cost.bytes(),
     };
     let waiting = Wait::Permit.begin();
-    context.mailbox.ask_node(begin).await?;
+    Services::<E>::remote(context)
+        .limited(size::waiting(request_bytes))
+        .call(|it| it.permits.begin(begin))
+        .await?;
     drop(waiting);
     let (sender, receiver) = oneshot::channel();
     E::spawn(async move {

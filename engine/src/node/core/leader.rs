@@ -13,7 +13,8 @@ use crate::error::Error;
 use crate::node::confirmation::Confirmation;
 use crate::node::connection::ConnectionId;
 use crate::node::context::CoreContext;
-use crate::node::message::{Position, Vouch, WaitForProposals};
+use crate::node::message::{Position, Vouch};
+use crate::node::reign::Reign;
 use crate::node::shards::Shards;
 use crate::node::wait::Wait;
 
@@ -97,7 +98,9 @@ impl<E: Env> Leader<E> {
 
     async fn confirm_refusal(&self, epoch: u64) -> Result<(), Error> {
         // Core 0 names the revision. It ends a lease for puts just before its revoke takes one.
-        let proposed = self.context.mailbox.ask_node(WaitForProposals);
+        let proposed = Reign::<E>::remote(&self.context)
+            .limited(0)
+            .call(async |reign| reign.term.wait_for_proposals().await);
         let (last, _) = try_join(proposed, self.confirmation.revision()).await?;
         self.confirmation.wait_settled_in(epoch, last).await
     }

@@ -10,9 +10,10 @@ use crate::error::Error;
 use crate::ids::LeaseId;
 use crate::node::context::CoreContext;
 use crate::node::core::quota;
-use crate::node::message::{
-    GrantLease, Lease, LeaseTimeLeft, ListLeases, RenewLeases, RevokeLease, Vouch,
-};
+use crate::node::message::Vouch;
+use crate::node::reign::Reign;
+use crate::node::request::{Lease, RevokeLease};
+use crate::node::services::Services;
 use crate::node::shards::Shards;
 use crate::node::{check, counts};
 
@@ -37,9 +38,9 @@ impl<E: Env> Leases<E> {
     pub async fn grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
         quota::check(&self.shards, check::LEASE_COST_BYTES).await?;
         self.context.alarms.check_writable()?;
-        self.context
-            .mailbox
-            .ask_node(GrantLease { id, ttl_s })
+        Reign::<E>::remote(&self.context)
+            .limited(0)
+            .call(async move |reign| reign.leases.grant(id, ttl_s).await)
             .await
     }
 
@@ -49,7 +50,10 @@ impl<E: Env> Leases<E> {
     /// The lease does not exist, or the request's authorization is stale.
     pub async fn revoke(&self, revoke: RevokeLease) -> Result<i64, Error> {
         self.context.alarms.check_writable()?;
-        self.context.mailbox.ask_node(revoke).await
+        Reign::<E>::remote(&self.context)
+            .limited(0)
+            .call(async move |reign| reign.revokes.revoke(revoke).await)
+            .await
     }
 
     /// Renews leases under one confirmation of the leader. Returns the store's revision and their
@@ -72,7 +76,10 @@ impl<E: Env> Leases<E> {
             (ids.len() - rest.len()) as u64,
         );
         if !rest.is_empty() {
-            let decided = context.mailbox.ask_node(RenewLeases(rest)).await?;
+            // Not limited: other clients' load must not cost anybody a lease.
+            let decided = Reign::<E>::remote(context)
+                .call(async move |reign| reign.term.during(reign.leases.renew(&rest)).await?)
+                .await?;
             (open.into_iter().zip(decided)).for_each(|(ttl_s, decided)| *ttl_s = decided);
         }
         Ok((revision, ttls))
@@ -102,7 +109,10 @@ impl<E: Env> Leases<E> {
             true => self.keys(id).await?,
             false => Vec::new(),
         };
-        let mut lease = self.context.mailbox.ask_node(LeaseTimeLeft(id)).await?;
+        let mut lease = Reign::<E>::remote(&self.context)
+            .limited(0)
+            .call(async move |reign| reign.term.during(reign.leases.time_left(id)).await?)
+            .await?;
         let mut read_at = lease.revision;
         if keys && lease.ttl_s >= 0 {
             lease.keys = attached;
@@ -143,7 +153,10 @@ impl<E: Env> Leases<E> {
     /// # Errors
     /// This node is not the leader.
     pub async fn list(&self) -> Result<(i64, Vec<i64>), Error> {
-        let ids = self.context.mailbox.ask_node(ListLeases).await?;
+        let ids = Services::<E>::remote(&self.context)
+            .limited(0)
+            .with(|it| it.local.lease_ids())
+            .await?;
         Ok((self.context.order.settled(), ids))
     }
 }

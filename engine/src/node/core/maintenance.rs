@@ -5,12 +5,14 @@ use std::rc::Rc;
 use crate::env::Env;
 use crate::error::Error;
 use crate::node::context::CoreContext;
+use crate::node::context::remote::Remote;
 use crate::node::core::heavy::with_permit;
 use crate::node::cost::ReadCost;
 use crate::node::hashes;
-use crate::node::message::{
-    CompactHistory, DefragmentNode, HashKv, HashOfCompaction, ListAlarms, ReadGroupStatus, SetAlarm,
-};
+use crate::node::reign::Reign;
+use crate::node::request::HashKv;
+use crate::node::request::migration::{Piece, StandbyState};
+use crate::node::services::Services;
 use crate::node::shards::Shards;
 use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
 
@@ -70,7 +72,7 @@ impl<E: Env> Maintenance<E> {
         let space = &self.context.space;
         let db_size_in_use = space.live_bytes() as i64;
         let db_size = db_size_in_use + space.garbage_bytes() as i64;
-        let group = self.context.mailbox.ask_node(ReadGroupStatus).await?;
+        let group = self.services().with(|it| it.local.group_status()).await?;
         // A leader may have been elected since core 0 replied.
         let leader = match group.leader {
             0 => self.context.status.leader(),
@@ -121,7 +123,7 @@ impl<E: Env> Maintenance<E> {
     /// # Errors
     /// The node is stopping.
     pub async fn alarms(&self) -> Result<Vec<(u64, u8)>, Error> {
-        self.context.mailbox.ask_node(ListAlarms).await
+        self.services().with(Services::alarms).await
     }
 
     /// Compacts the history below `revision` and returns the store's revision. With `physical`,
@@ -131,9 +133,9 @@ impl<E: Env> Maintenance<E> {
     /// `revision` is already compacted or in the future.
     pub async fn compact(&self, revision: i64, physical: bool) -> Result<i64, Error> {
         self.context.alarms.check_writable()?;
-        self.context
-            .mailbox
-            .ask_node(CompactHistory { revision, physical })
+        Reign::<E>::remote(&self.context)
+            .limited(0)
+            .call(async move |reign| reign.compact(revision, physical).await)
             .await
     }
 
@@ -148,9 +150,13 @@ impl<E: Env> Maintenance<E> {
         member: u64,
         on: bool,
     ) -> Result<Vec<(u64, u8)>, Error> {
-        self.context
-            .mailbox
-            .ask_node(SetAlarm { member, kind, on })
+        let (of, is) = ((member != 0).then_some(member), (kind != 0).then_some(kind));
+        Reign::<E>::remote(&self.context)
+            .limited(0)
+            .call(async move |reign| match on {
+                true => reign.alarms.raise(member, kind).await,
+                false => reign.alarms.clear(of, is).await,
+            })
             .await
     }
 
@@ -159,7 +165,9 @@ impl<E: Env> Maintenance<E> {
     /// # Errors
     /// The disk is full or has failed.
     pub async fn defragment(&self) -> Result<(), Error> {
-        self.context.mailbox.ask_node(DefragmentNode).await
+        self.services()
+            .call(async |it| it.checkpoints.defragment().await)
+            .await
     }
 
     /// Writes a checkpoint, using the space reserve if the disk is full.
@@ -171,7 +179,7 @@ impl<E: Env> Maintenance<E> {
     pub async fn checkpoint_now(&self) -> Result<(), Error> {
         self.context
             .mailbox
-            .ask_node(crate::node::message::MakeCheckpoint)
+            .ask_core(crate::ids::CoreId(0), crate::node::message::MakeCheckpoint)
             .await
     }
 
@@ -190,9 +198,8 @@ impl<E: Env> Maintenance<E> {
         let is_compacted = revision >= 0 && revision <= self.context.order.compacted();
         if is_compacted
             && let Some(kept) = self
-                .context
-                .mailbox
-                .ask_node(HashOfCompaction(revision))
+                .services()
+                .with(move |it| it.compactions.hash(revision))
                 .await?
         {
             return Ok(HashKv {
@@ -204,5 +211,20 @@ impl<E: Env> Maintenance<E> {
         let shards = self.shards.clone();
         let work = async move || hashes::for_client(&shards, revision).await;
         with_permit::<E, _>(&self.context, cost, 0, work).await
+    }
+
+    /// Takes a piece of a step of `stoa migrate`, and runs the step once it is whole.
+    ///
+    /// # Errors
+    /// This node is not the leader, or the step is malformed or fails.
+    pub async fn migrate(&self, piece: Piece) -> Result<StandbyState, Error> {
+        Reign::<E>::remote(&self.context)
+            .limited(piece.bytes.len())
+            .call(async move |reign| reign.term.during(reign.standby.take(piece)).await?)
+            .await
+    }
+
+    fn services(&self) -> Remote<'_, Services<E>> {
+        Services::remote(&self.context).limited(0)
     }
 }

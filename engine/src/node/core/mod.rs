@@ -1,27 +1,29 @@
 //! One core of the node. It owns some shards and dispatches the messages that reach it. Each kind
 //! of client request has a type of its own here. The server holds one `Core` on each executor.
 
+pub mod accounts;
 pub mod cluster;
 pub mod dump;
-mod guests;
+
 mod heavy;
 pub mod leader;
 pub mod leases;
-mod log;
+
 pub mod maintenance;
 mod quota;
 pub mod reads;
 pub mod watches;
 pub mod writes;
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use self::accounts::AccountRequests;
 use self::cluster::Cluster;
 use self::leader::Leader;
 use self::leases::Leases;
-use self::log::Log;
 use self::maintenance::Maintenance;
 use self::reads::Reads;
 use self::watches::Watches;
@@ -31,15 +33,15 @@ use crate::error::Error;
 use crate::group::DeliveryWatch;
 use crate::ids::ShardId;
 use crate::node::context::CoreContext;
+use crate::node::context::remote::Remotes;
 use crate::node::message::{
-    Ask, CoreRequest, DropVoid, EndLeadership, EnterEpoch, FreeMemory, InterestBarrier, Message,
-    NoteCompaction, NoteLeader, PeerMessage, PublishCounts, ReleaseClaim, Reply, Responder,
-    SkipVoid, UpdateMembers,
+    Ask, Call, CoreRequest, Message, PeerMessage, ReleaseClaim, Reply, Responder, Target,
 };
 use crate::node::options::{About, Limits};
 use crate::node::read::{own, shares};
 use crate::node::services::Services;
 use crate::node::shard::Shard;
+use crate::node::shard::lane::writer::LaneWriter;
 use crate::node::shards::Shards;
 use crate::node::shared::vitals::REPORT_INTERVAL;
 use crate::node::write::here;
@@ -64,13 +66,14 @@ pub struct Core<E: Env> {
     pub leases: Leases<E>,
     pub watches: Rc<Watches<E>>,
     pub maintenance: Maintenance<E>,
+    pub accounts: AccountRequests<E>,
     pub cluster: Cluster<E>,
     pub leader: Leader<E>,
     context: Rc<CoreContext>,
     about: About,
     shards: Rc<Shards<E>>,
     /// `None` if the core writes no lane.
-    log: Option<Rc<Log<E>>>,
+    log: Option<Rc<LaneWriter<E>>>,
     /// On core 0 only.
     services: Option<Rc<Services<E>>>,
     participant: Rc<Participant<E>>,
@@ -82,7 +85,7 @@ impl<E: Env> Core<E> {
         let (shards, limits, disk) = (parts.shards, parts.limits, parts.disk);
         let (context, services) = (shards.context.clone(), parts.services.map(Rc::new));
         let reads = Rc::new(Reads::new(&shards));
-        let log = |lane| Log::new(&context, lane, disk.clone(), &limits);
+        let log = |lane| LaneWriter::new(&context, lane, disk.clone(), &limits);
         Self {
             writes: Writes::new(&parts.participant, reads.clone(), limits.txn_ops_max),
             reads,
@@ -92,6 +95,7 @@ impl<E: Env> Core<E> {
             log: parts.lane.map(log).map(Rc::new),
             cluster: Cluster::new(context.clone(), disk, services.clone()),
             leader: Leader::new(&shards),
+            accounts: AccountRequests::new(&shards),
             context,
             about: parts.about,
             shards,
@@ -184,35 +188,26 @@ impl<E: Env> Core<E> {
     /// # Errors
     /// The node is stopping.
     pub async fn report_all(&self) -> Result<(), Error> {
-        self.shards.ask_cores(|| PublishCounts).await.map(drop)
+        let cores = Remotes::<Self>::on_all_cores(&self.context.mailbox, Target::Core);
+        let reported = cores.limited(0).with(|core| {
+            let report = core.report.borrow().clone();
+            report.inspect(|report| report());
+        });
+        reported.await.map(drop)
     }
 
     /// Handles a message from any core, including this one.
     pub fn receive(self: &Rc<Self>, message: Message) {
         match message {
             Message::Ask { from, token, ask } => {
-                let responder = Responder::Remote { core: from, token };
-                match ask {
-                    Ask::Shard(shard, request) => match self.shards.get(shard) {
-                        Some(own) => own.submit(request, responder),
-                        None => self.context.mailbox.respond(responder, Err(Error::Stopped)),
-                    },
-                    Ask::Core(request) => self.serve(request, responder),
-                    Ask::Lane(request) => match &self.log {
-                        Some(log) => log.serve(request, responder),
-                        None => self.context.mailbox.respond(responder, Err(Error::Stopped)),
-                    },
-                    Ask::Node(request) => match &self.services {
-                        Some(services) => services.serve(request, responder),
-                        None => self.context.mailbox.respond(responder, Err(Error::Stopped)),
-                    },
-                }
+                self.answer(ask, Responder::Remote { core: from, token });
             }
-            Message::NotifyCore(request) => self.serve(request, Responder::Nobody),
+            Message::Notify(ask) => self.answer(ask, Responder::Nobody),
+            Message::FreeMemory => self.free_memory(),
             Message::Answer { token, answer } => self.context.mailbox.answered(token, answer),
             Message::Append(append) => {
                 if let Some(log) = &self.log {
-                    log.guests.append(append);
+                    log.remote_appends.append(append);
                 }
             }
             Message::Appended(answer) => {
@@ -305,79 +300,86 @@ impl<E: Env> Core<E> {
         }
     }
 
-    fn drop_void(&self, settled: i64) {
-        let context = &self.context;
-        context.writes.parts.take(context.core, |_, _| true);
-        self.owned()
-            .for_each(|shard| shard.applier.drop_void(settled));
-        context.settler.drop_void();
+    fn answer(self: &Rc<Self>, ask: Ask, responder: Responder) {
+        let mailbox = &self.context.mailbox;
+        match ask {
+            Ask::Shard(shard, request) => self.shards.own(shard).submit(request, responder),
+            Ask::Core(request) => self.serve(request, responder),
+            Ask::Call(target, call) => match (self.find(target), call) {
+                (Ok(it), Call::AtOnce(run)) => mailbox.respond(responder, Ok(run(it).erase())),
+                (Ok(it), Call::InTask(run)) => mailbox.respond_later::<E, _>(responder, run(it)),
+                (Err(error), _) => mailbox.respond(responder, Err(error)),
+            },
+        }
+    }
+
+    /// The argument for a closure from another core.
+    fn find(self: &Rc<Self>, target: Target) -> Result<Rc<dyn Any>, Error> {
+        Ok(match target {
+            Target::Core => self.clone(),
+            Target::Context => self.context.clone(),
+            Target::Shards => self.shards.clone(),
+            Target::Shard(shard) => self.shards.own(shard).clone(),
+            Target::LaneWriter => self.log.clone().expect("the layout gives this core a lane"),
+            Target::Services => self.services().clone(),
+            Target::Reign => self.services().leadership.serving_reign()?,
+        })
+    }
+
+    /// The services, for a request that came to core 0.
+    fn services(&self) -> &Rc<Services<E>> {
+        // The caller may have seen a revision that another core has only just settled.
+        self.context.settler.take_metas();
+        self.services.as_ref().expect("this is core 0")
     }
 
     fn serve(self: &Rc<Self>, request: CoreRequest, responder: Responder) {
+        let mailbox = &self.context.mailbox;
         match request {
             CoreRequest::Pick(ask) => {
-                let shards = self.shards.clone();
-                let work = async move { own::pick(&shards, &ask).await };
-                return self.context.mailbox.respond_soon::<E, _>(responder, work);
+                let it = self.shards.clone();
+                let work = async move { own::pick(&it, &ask).await };
+                mailbox.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::Encode(ask) => {
-                let shards = self.shards.clone();
-                let work = async move { own::encode(&shards, &ask).await };
-                return self.context.mailbox.respond_soon::<E, _>(responder, work);
+                let it = self.shards.clone();
+                let work = async move { own::encode(&it, &ask).await };
+                mailbox.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::Batch(ask) => {
+                let it = self.shards.clone();
+                let work = async move { shares::read(&it, &ask).await };
+                mailbox.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::Txn(txn) => here::serve(self.shards.clone(), txn, responder),
+            CoreRequest::Step(ask) => {
+                let it = self.participant.clone();
+                let work = async move { Ok(it.evaluate(&ask).await) };
+                mailbox.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::Release(ReleaseClaim(write)) => {
+                self.participant.release(write);
+                mailbox.respond(responder, Ok(().erase()));
             }
             CoreRequest::ConfirmLeader(ask) => {
                 let it = self.shards.confirmation.clone();
                 let work = async move { it.confirm_relayed(ask.0).await };
-                return self.context.mailbox.respond_soon::<E, _>(responder, work);
+                mailbox.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::VouchFor(ask) => {
                 let it = self.shards.confirmation.clone();
                 let work = async move { Ok(it.vouch(ask.0).await) };
-                return self.context.mailbox.respond_soon::<E, _>(responder, work);
+                mailbox.respond_soon::<E, _>(responder, work);
             }
             CoreRequest::ReachPosition(ask) => {
                 let it = self.shards.confirmation.clone();
                 let work = async move { it.in_time(it.reach(ask.0)).await };
-                return self.context.mailbox.respond_soon::<E, _>(responder, work);
+                mailbox.respond_soon::<E, _>(responder, work);
             }
-            CoreRequest::Batch(ask) => {
-                let shards = self.shards.clone();
-                let work = async move { shares::read(&shards, &ask).await };
-                return self.context.mailbox.respond_soon::<E, _>(responder, work);
-            }
-            CoreRequest::InterestBarrier(InterestBarrier) => {}
-            CoreRequest::FreeMemory(FreeMemory) => self.free_memory(),
-            CoreRequest::Txn(txn) => return here::serve(self.shards.clone(), txn, responder),
-            CoreRequest::Step(step) => {
-                let participant = self.participant.clone();
-                let work = async move { Ok(participant.evaluate(&step).await) };
-                return self.context.mailbox.respond_soon::<E, _>(responder, work);
-            }
-            CoreRequest::Release(ReleaseClaim(write)) => self.participant.release(write),
-            CoreRequest::DropVoid(DropVoid(settled)) => self.drop_void(settled),
-            CoreRequest::SkipVoid(SkipVoid(epoch)) => {
-                self.owned()
-                    .for_each(|shard| shard.applier.skip_void(epoch));
-            }
-            CoreRequest::EnterEpoch(EnterEpoch { epoch, settled }) => {
-                self.owned()
-                    .for_each(|shard| shard.applier.enter(epoch, settled));
-            }
-            CoreRequest::NoteLeader(NoteLeader) => self.context.leader_changed.notify(),
-            CoreRequest::UpdateMembers(UpdateMembers(members)) => self.context.set_members(members),
-            CoreRequest::EndLeadership(EndLeadership) => {
-                self.owned().for_each(|shard| shard.stop_leading());
-                self.context.claims.refuse_waiting();
-                self.context.settler.fail_waiting();
-            }
-            CoreRequest::NoteCompaction(NoteCompaction(revision)) => {
-                self.context.watching.with(|hub| hub.compacted(revision));
-            }
-            CoreRequest::PublishCounts(PublishCounts) => {
-                let report = self.report.borrow().clone();
-                report.inspect(|report| report());
+            CoreRequest::Checkpoint(_) => {
+                let it = self.services().checkpoints.clone();
+                mailbox.respond_later::<E, _>(responder, async move { it.make().await });
             }
         }
-        self.context.mailbox.respond(responder, Ok(().erase()));
     }
 }

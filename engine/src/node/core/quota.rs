@@ -7,7 +7,7 @@ use futures::future::select;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::node::message::{CompactShard, SetAlarm};
+use crate::node::reign::Reign;
 use crate::node::shards::Shards;
 
 /// How long a write over the quota waits for the last compaction to take effect. An open snapshot
@@ -34,12 +34,16 @@ async fn check_after_sweep<E: Env>(shards: &Shards<E>, bytes: u64) -> Result<(),
     let revision = context.order.compacted();
     if revision > 0 {
         let wait = true;
-        let swept = shards.ask_all(|| CompactShard { revision, wait });
+        let swept = shards
+            .every()
+            .call(async move |shard| shard.reclaimer.compact(revision, wait).await);
         select(pin!(swept), pin!(E::sleep(SWEEP_TIMEOUT))).await;
         if !context.space.exceeds_quota(bytes) {
             return Ok(());
         }
     }
-    context.mailbox.ask_node(SetAlarm::OWN_NO_SPACE).await?;
+    Reign::<E>::remote(context)
+        .call(async |reign| reign.alarms.raise_own_no_space().await)
+        .await?;
     Err(Error::NoSpace)
 }

@@ -15,12 +15,13 @@ use crate::mvcc::read::Extent;
 use crate::node::context::CoreContext;
 use crate::node::core::heavy::with_permit;
 use crate::node::cost::ReadCost;
-use crate::node::message::{GetInShard, MeasureReads, size};
+use crate::node::message::{GetInShard, size};
 use crate::node::read::txn::TxnRead;
 use crate::node::read::{Found, RangeRead, reply};
 use crate::node::request::{RangeReply, RangeRequest, ReadStrategy, TxnReply};
 use crate::node::route::{ShardList, shard_of};
 use crate::node::shard::read;
+use crate::node::shard::read::MeasureReads;
 use crate::node::shards::Shards;
 use crate::node::txn::plan::TxnPlan;
 use crate::node::{check, counts};
@@ -110,13 +111,14 @@ impl<E: Env> Reads<E> {
         let holders: ShardList = holders.among(self.context.shards).collect();
         let ask = MeasureReads {
             shards: holders.len(),
-            reads,
+            reads: reads.clone(),
             current: self.context.order.settled(),
         };
-        let Ok(shards) = self.shards.ask_each(holders, || ask.clone()).await else {
+        let holders = self.shards.each(holders).limited(0);
+        let Ok(shards) = holders.with(move |shard| read::measure(shard, &ask)).await else {
             return usize::MAX;
         };
-        let bytes = ask.reads.iter().enumerate().map(|(at, (read, _))| {
+        let bytes = reads.iter().enumerate().map(|(at, (read, _))| {
             let parts = shards.iter().map(|extents| extents[at]);
             Extent::joined_bytes(parts, read.limit())
         });

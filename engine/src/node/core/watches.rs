@@ -13,7 +13,8 @@ use crate::limits::HELD_PAGES_BYTES;
 use crate::mvcc::pages::HeldPages;
 use crate::node::context::CoreContext;
 use crate::node::counts;
-use crate::node::message::{History, InterestBarrier, PastEvents};
+use crate::node::message::size;
+use crate::node::shard::history::{self, History, PastEvents};
 use crate::node::shards::Shards;
 use crate::node::shared::watchers::Interest;
 use crate::node::task::yield_now;
@@ -68,7 +69,7 @@ impl<E: Env> Watches<E> {
             .watchers
             .set_interest(self.context.core, wanted.max(interest));
         // Barrier: once a core replies, it sends events for everything it evaluates.
-        self.shards.ask_cores(|| InterestBarrier).await?;
+        self.shards.barrier().await?;
         if !self.context.watching.is_open() {
             self.context.watching.open();
         }
@@ -140,7 +141,11 @@ impl<E: Env> Watches<E> {
                 revisions_max: share(job.revisions_max),
                 bytes_max: share(job.bytes_max),
             };
-            let ask = |at: &usize| self.shards.ask(shards[*at], wanted.clone());
+            let ask = |at: &usize| {
+                let (wanted, bytes) = (wanted.clone(), size::alone(&wanted.range));
+                let shard = self.shards.at(shards[*at]).limited(bytes);
+                shard.call(async move |shard| history::read(&shard, &wanted).await)
+            };
             for (at, past) in behind.iter().zip(join_all(behind.iter().map(ask)).await) {
                 let PastEvents { events, through } = past?;
                 merge.add(*at, events, through);

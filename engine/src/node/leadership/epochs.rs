@@ -11,7 +11,8 @@ use crate::ids::ShardId;
 use crate::node::counts;
 use crate::node::leadership::Leadership;
 use crate::node::local_member::LocalMember;
-use crate::node::message::{DropVoid, EnterEpoch, InterestBarrier, ShardWait, SkipVoid};
+use crate::node::message::ShardWait;
+use crate::node::shards::Shards;
 
 /// What each shard last reported that it waits for.
 struct Waits(Vec<ShardWait>);
@@ -76,7 +77,8 @@ impl<E: Env> Epochs<E> {
         self.is_entering.set(false);
         let (epoch, settled) = (order.epoch(), order.settled());
         if self.waits.borrow().has_lasting_gap(epoch, settled) {
-            context.mailbox.notify_cores(&SkipVoid(epoch));
+            let cores = self.local.shards.cores();
+            cores.notify(move |core| core.owned().for_each(|it| it.applier.skip_void(epoch)));
         }
     }
 
@@ -87,16 +89,31 @@ impl<E: Env> Epochs<E> {
         let (order, settled) = (&context.order, context.order.settled());
         assert!(!order.is_open(), "no revision is assigned between epochs");
         // A core that saw the order open may still be in the turn in which it takes a revision.
-        shards.ask_cores(|| InterestBarrier).await?;
+        shards.barrier().await?;
         counts::add(&context.counts.voided, order.last().abs_diff(settled));
         order.restart(settled);
         // Every shard must drop its void changes before any shard resumes.
-        shards.ask_cores(|| DropVoid(settled)).await?;
+        shards
+            .cores()
+            .with(move |core| drop_void(core, settled))
+            .await?;
         assert_eq!(order.last(), settled, "nothing commits between epochs");
         order.set_epoch(epoch);
-        let enter = || EnterEpoch { epoch, settled };
-        shards.ask_cores(enter).await.map(drop)
+
+        shards
+            .cores()
+            .with(move |core| core.owned().for_each(|it| it.applier.enter(epoch, settled)))
+            .await
+            .map(drop)
     }
+}
+
+/// Drops one core's void changes, which are those above `settled`. Nothing commits meanwhile.
+fn drop_void<E: Env>(shards: &Shards<E>, settled: i64) {
+    let context = &shards.context;
+    context.writes.parts.take(context.core, |_, _| true);
+    shards.owned().for_each(|it| it.applier.drop_void(settled));
+    context.settler.drop_void();
 }
 
 #[cfg(test)]

@@ -6,11 +6,7 @@ use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::{CORE_REQUEST_BYTES_MIN, NODE_REQUEST_BYTES};
 use crate::node::connection::ConnectionId;
-use crate::node::cost::ReadCost;
-use crate::node::message::{
-    Ask, AttachedLeases, BeginHeavy, GetInShard, InterestBarrier, LeaseKeys, MakeCheckpoint,
-    NoteCompaction, Request, ShardRequest, TransferLeadership, size,
-};
+use crate::node::message::{GetInShard, Request, ShardRequest, size};
 use crate::node::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op, PutRequest, RangeRequest, TxnRequest,
 };
@@ -18,7 +14,7 @@ use crate::node::txn::plan::TxnPlan;
 
 /// Bytes that a shard request reserves.
 fn of(request: impl Request<Erased = ShardRequest>) -> Option<usize> {
-    request.erase().reserved_bytes()
+    Some(request.erase().reserved_bytes())
 }
 
 fn put(len: usize) -> PutRequest {
@@ -131,15 +127,7 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
         assert!(load.hold(long).is_err(), "{long:?}");
         assert!(load.hold(short).is_ok(), "{short:?}");
     }
-    let waits = |request_bytes| {
-        let begin = BeginHeavy {
-            id: 1,
-            connection: None,
-            cost: ReadCost::TURN,
-            request_bytes,
-        };
-        Ask::Node(begin.erase()).reserved_bytes()
-    };
+    let waits = |bytes| Some(size::waiting(bytes));
     assert!(load.hold(waits(1 << 20)).is_err());
     assert!(load.hold(waits(4000)).is_ok());
     let _more = load.hold(of(put(1300))).unwrap();
@@ -148,38 +136,9 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
 }
 
 #[test]
-fn internal_requests_are_never_rejected() {
-    let load = Load::new(LoadMax {
-        requests: 0,
-        bytes: 0,
-    });
-    assert!(load.hold(of(LeaseKeys(vec![1]))).is_err());
-    for room in [
-        of(AttachedLeases),
-        Ask::Core(InterestBarrier.erase()).reserved_bytes(),
-        Ask::Core(NoteCompaction(1).erase()).reserved_bytes(),
-    ] {
-        assert!(load.hold(room).unwrap().is_none());
-    }
-}
-
-#[test]
 fn per_core_limit_is_a_share_with_a_floor() {
     assert_eq!(LoadMax::of_core(2).bytes, NODE_REQUEST_BYTES / 2);
     assert_eq!(LoadMax::of_core(64).bytes, CORE_REQUEST_BYTES_MIN);
-}
-
-/// The requests that fill the core may be waiting for exactly these, which are sent only once.
-#[test]
-fn full_core_admits_checkpoint_and_leader_transfer() {
-    let load = Load::new(LoadMax {
-        requests: 1,
-        bytes: 1,
-    });
-    let _full = load.hold(of(put(1))).unwrap();
-    for request in [MakeCheckpoint.erase(), TransferLeadership { to: 0 }.erase()] {
-        assert!(load.hold(Ask::Node(request).reserved_bytes()).is_ok());
-    }
 }
 
 fn txn_bytes(txn: &TxnRequest) -> usize {

@@ -27,7 +27,7 @@ use crate::group::types::LogId;
 use crate::node::local_member::LocalMember;
 use crate::node::markers;
 use crate::node::membership::Roster;
-use crate::node::message::{JoinReply, PeerMessage, Rejoin};
+use crate::node::message::{JoinReply, PeerMessage};
 
 /// Interval between queries to the peers.
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -78,7 +78,13 @@ impl<E: Env> Joining<E> {
             tracing::info!("joining existing cluster; not voting until caught up");
             let barriers = self.ask_for_admission().await?;
             let logs = self.local.shards.all().zip(barriers);
-            try_join_all(logs.map(|(shard, at)| self.local.shards.ask(shard, Rejoin(at)))).await?;
+            let rejoin = |(id, at)| {
+                self.local.shards.at(id).call(move |shard| async move {
+                    shard.group.rejoin(at).await;
+                    Ok(())
+                })
+            };
+            try_join_all(logs.map(rejoin)).await?;
         }
         // Remove the marker before voting: from then on the cluster relies on this member's data.
         let unmarked = markers::unmark(&self.local.disk, markers::JOINING).await;

@@ -19,7 +19,8 @@ use crate::env::signal::Signal;
 use crate::error::Error;
 use crate::group::types::{Members, Peer};
 use crate::node::local_member::LocalMember;
-use crate::node::message::{ChangeMembers, PeerMessage, UpdateMembers};
+use crate::node::message::PeerMessage;
+use crate::node::request::ChangeMembers;
 
 /// Retry interval for publishing this member's attributes.
 const PUBLISH_EVERY: Duration = Duration::from_millis(100);
@@ -57,9 +58,13 @@ impl<E: Env> Roster<E> {
         }
     }
 
-    pub fn run(self: &Rc<Self>) {
+    /// `change` makes a change of the membership, if this member leads.
+    pub fn run(
+        self: &Rc<Self>,
+        change: impl AsyncFn(ChangeMembers) -> Result<Members, Error> + 'static,
+    ) {
         E::spawn(self.clone().update_cores());
-        E::spawn(self.clone().publish_member());
+        E::spawn(self.clone().publish_member(change));
         E::spawn(self.clone().look_for_members());
     }
 
@@ -140,8 +145,9 @@ impl<E: Env> Roster<E> {
                 // Let the notice go out before the cores close the connections.
                 E::sleep(context.timing.heartbeat()).await;
             }
-            let update = || UpdateMembers(view.clone());
-            if self.local.shards.ask_cores(update).await.is_err() {
+            let (cores, sent) = (self.local.shards.cores(), view.clone());
+            let updated = cores.with(|core| core.context.set_members(sent));
+            if updated.await.is_err() {
                 return;
             }
             self.is_updating.set(false);
@@ -174,7 +180,10 @@ impl<E: Env> Roster<E> {
     /// Task that publishes this member's attributes, retrying whenever the log does not match them.
     /// A sole member publishes only to record its level, which determines the releases that can
     /// read the log.
-    async fn publish_member(self: Rc<Self>) {
+    async fn publish_member(
+        self: Rc<Self>,
+        change: impl AsyncFn(ChangeMembers) -> Result<Members, Error>,
+    ) {
         let (context, about) = (&self.local.context, &self.local.about.peer);
         let own = || {
             self.local
@@ -203,7 +212,7 @@ impl<E: Env> Roster<E> {
             if order.is_open() {
                 let own = ChangeMembers::Describe(self.local.about.member, self.local.own_member());
                 // The loop retries on failure.
-                let _ = context.mailbox.ask_node(own).await;
+                let _ = change(own).await;
             } else if context.status.leader() != 0 {
                 let member = PeerMessage::Member(Box::new(self.local.own_member()));
                 context.peers.send(context.status.leader(), member);

@@ -1,19 +1,8 @@
-//! What cores and members send each other to compare, scrub and repair their data.
-
-use std::num::NonZeroU64;
+//! What members send each other to compare and repair their data.
 
 use bytes::Bytes;
 
 use crate::ids::Revision;
-
-/// Verifies the pages of a shard.
-#[derive(Clone, Debug)]
-pub struct ScrubShard {
-    /// The most bytes to read per second.
-    pub rate: NonZeroU64,
-    /// One page file instead of all.
-    pub only: Option<u32>,
-}
 
 /// Computes a shard's [`Digest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,47 +1,40 @@
-//! Messages between the cores of a node. Each request has its own type and an associated reply type
-//! ([`Request`]). In transit both are erased to the enums below, which only this module and the
-//! request handlers wrap and unwrap.
+//! What cores and members send each other. Between cores, three kinds of message exist:
+//!
+//! - Puts, reads and transactions, and the confirmations that they wait for, have a type each, with
+//!   the type of its reply ([`Request`]). They travel in the enums below, and allocate nothing.
+//! - A [`NodeEvent`] goes up the layers, from a part that cannot name its receiver.
+//! - All else is a closure (`context/remote.rs`). Use one for a new call.
 
+mod call;
 mod checks;
 mod confirmation;
-pub mod migration;
+
 pub mod peer_wire;
 pub(crate) mod size;
 mod to_lane;
-mod to_node;
+
 mod to_owner;
 mod to_peer;
 mod to_shard;
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use futures::channel::oneshot;
-
-use crate::error::Error;
-use crate::format::effects::Meta;
-use crate::group::Stall;
-use crate::group::types::{LogId, Members};
-use crate::ids::{CoreId, Revision, ShardId};
-use crate::mvcc::dump::DumpBatch;
-use crate::mvcc::hash::HashRecord;
-use crate::mvcc::read::{Extent, Run};
-use crate::node::cost::ReadCost;
-use crate::node::replies::Sender;
-use crate::node::request::{PutReply, PutRequest};
-use crate::wal::WalError;
-use crate::watch::Part;
-
-pub use crate::node::store::LeaseSample;
+pub use call::*;
 pub use checks::*;
 pub use confirmation::*;
+use futures::channel::oneshot;
 pub use to_lane::*;
-pub use to_node::*;
 pub use to_owner::*;
 pub use to_peer::{CheckpointFile, JoinReply, PeerMessage};
 pub use to_shard::*;
 
-/// A request to a shard, to a core, or to core 0 for the whole node.
+use crate::error::Error;
+use crate::format::effects::Meta;
+use crate::group::Stall;
+use crate::ids::{CoreId, ShardId};
+use crate::mvcc::read::Run;
+use crate::node::replies::Sender;
+use crate::node::request::{PutReply, PutRequest};
+
+/// A request to a shard or to a core.
 pub trait Request {
     /// The recipient's request enum.
     type Erased;
@@ -107,33 +100,6 @@ requests! {
     Put(PutRequest) -> PutReply,
     WaitForRoom(WaitForRoom) -> (),
     Get(GetInShard) -> ShardRun,
-    Weigh(WeighReads) -> ReadCost,
-    Measure(MeasureReads) -> Vec<Extent>,
-    TakeLead(TakeLead) -> Option<u64>,
-    Progress(ReadProgress) -> BTreeMap<u64, u64>,
-    SetGroupMembers(SetGroupMembers) -> (),
-    WriteBarrier(WriteBarrier) -> LogId,
-    Rejoin(Rejoin) -> (),
-    History(History) -> PastEvents,
-    HashKeeps(HashKeeps) -> bool,
-    HashShare(HashShard) -> Vec<HashRecord>,
-    Digest(DigestShard) -> Digest,
-    Scrub(ScrubShard) -> (),
-    OpenDump(OpenDump) -> i64,
-    GatherDump(GatherDump) -> Vec<i64>,
-    RewindDump(RewindDump) -> (),
-    ReadDump(ReadDump) -> Box<DumpBatch>,
-    CloseDump(CloseDump) -> (),
-    LeaseKeys(LeaseKeys) -> Vec<Bytes>,
-    SampleLease(SampleLease) -> LeaseSample,
-    ReadKeys(ReadKeys) -> Vec<Bytes>,
-    WeighLease(WeighLease) -> ReadCost,
-    AttachedLeases(AttachedLeases) -> Vec<i64>,
-    Compact(CompactShard) -> (),
-    Defragment(DefragmentShard) -> (),
-    WriteCheckpoint(WriteCheckpoint) -> Box<ShardPart>,
-    ReadCached(ReadCached) -> Vec<Bytes>,
-    ReleaseCheckpoint(ReleaseCheckpoint) -> LogNeed,
 }
 
 requests! {
@@ -145,66 +111,16 @@ requests! {
     Txn(RunTxn) -> Written,
     Step(EvaluateStep) -> StepResult,
     Release(ReleaseClaim) -> (),
-    InterestBarrier(InterestBarrier) -> (),
-    DropVoid(DropVoid) -> (),
-    SkipVoid(SkipVoid) -> (),
-    EnterEpoch(EnterEpoch) -> (),
-    EndLeadership(EndLeadership) -> (),
-    NoteLeader(NoteLeader) -> (),
     ConfirmLeader(ConfirmLeader) -> Position,
     VouchFor(VouchFor) -> Option<Vouch>,
     ReachPosition(ReachPosition) -> (),
-    UpdateMembers(UpdateMembers) -> (),
-    NoteCompaction(NoteCompaction) -> (),
-    PublishCounts(PublishCounts) -> (),
-    FreeMemory(FreeMemory) -> (),
-}
-
-requests! {
-    /// A request to the core that writes a WAL lane.
-    LaneRequest:
-    Survey(SurveyLane) -> LaneSurvey,
-    Restate(Restate) -> Result<(), WalError>,
-    Release(ReleaseLog) -> (),
-}
-
-requests! {
-    /// A node-wide request, handled by core 0.
-    NodeRequest:
-    BeginHeavy(BeginHeavy) -> (),
-    EndHeavy(EndHeavy) -> (),
-    RevokeLease(RevokeLease) -> i64,
-    ChangeAccounts(ChangeAccounts) -> (),
-    LogIn(LogInUser) -> String,
-    GrantLease(GrantLease) -> Lease,
-    RenewLeases(RenewLeases) -> Vec<i64>,
-    LeaseTimeLeft(LeaseTimeLeft) -> Lease,
-    ListLeases(ListLeases) -> Vec<i64>,
-    Compact(CompactHistory) -> i64,
-    SetAlarm(SetAlarm) -> Alarms,
-    WaitForProposals(WaitForProposals) -> i64,
-    ListAlarms(ListAlarms) -> Alarms,
-    GroupStatus(ReadGroupStatus) -> GroupStatus,
-    HashOfCompaction(HashOfCompaction) -> Option<HashKv>,
-    Members(ReadMembers) -> Box<Members>,
-    ChangeMembers(ChangeMembers) -> Box<Members>,
-    TransferLeadership(TransferLeadership) -> (),
-    Snapshot(ReadNodeState) -> Box<NodeSnapshot>,
     Checkpoint(MakeCheckpoint) -> (),
-    Defragment(DefragmentNode) -> (),
-    Migrate(migration::Piece) -> migration::StandbyState,
 }
 
 replies! {
     Done(()),
-    Flag(bool),
-    Revision(i64),
-    Entry(LogId),
     Position(Position),
     Vouch(Option<Vouch>),
-    Member(Option<u64>),
-    Cost(ReadCost),
-    Extents(Vec<Extent>),
     Put(PutReply),
     Written(Written),
     Step(StepResult),
@@ -212,38 +128,16 @@ replies! {
     Picked(Option<Box<Picked>>),
     Runs(Vec<Run>),
     Shares(Shares),
-    History(PastEvents),
-    HashShare(Vec<HashRecord>),
-    Digest(Digest),
-    HashOf(Option<HashKv>),
-    Dump(Box<DumpBatch>),
-    Keys(Vec<Bytes>),
-    Sample(LeaseSample),
-    Checkpoint(Box<ShardPart>),
-    LogNeed(LogNeed),
-    Survey(LaneSurvey),
-    Restated(Result<(), WalError>),
-    Lease(Lease),
-    Leases(Vec<i64>),
-    Token(String),
-    Alarms(Alarms),
-    Status(GroupStatus),
-    Members(Box<Members>),
-    Progress(BTreeMap<u64, u64>),
-    Snapshot(Box<NodeSnapshot>),
-    Standby(migration::StandbyState),
+    Returned(Returned),
 }
 
 /// A request and its recipient.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub enum Ask {
     Shard(ShardId, ShardRequest),
     /// For the receiving core.
     Core(CoreRequest),
-    /// For the lane that the receiving core writes.
-    Lane(LaneRequest),
-    /// For core 0, on behalf of the node.
-    Node(NodeRequest),
+    Call(Target, Call),
 }
 
 /// One message from core to core.
@@ -257,7 +151,7 @@ pub enum Message {
         ask: Ask,
     },
     /// A one-way request to a core. Never rejected.
-    NotifyCore(CoreRequest),
+    Notify(Ask),
     /// The reply to a request.
     Answer {
         /// The request's token.
@@ -278,6 +172,8 @@ pub enum Message {
     Node(NodeEvent),
     /// A revision that the receiving core is waiting for has settled, or it has been routed events.
     Settled,
+    /// The receiving core is to give back what it holds beyond its share of the memory.
+    FreeMemory,
 }
 
 /// What core 0 has to know of.
@@ -297,6 +193,8 @@ pub enum NodeEvent {
     Abdicate,
     /// The indexes have reached their limit.
     MemoryFull,
+    /// This member has reached its quota, or its disk is full.
+    NoSpace,
 }
 
 /// What a shard's next entry waits for.
@@ -321,19 +219,6 @@ pub enum Responder {
     },
     /// The response is discarded.
     Nobody,
-}
-
-/// A staged record whose batch is being replicated.
-#[derive(Debug)]
-pub enum Staged {
-    /// A part of a transaction.
-    Part {
-        revision: Revision,
-        /// Events to deliver to watchers.
-        events: Option<Part>,
-    },
-    /// A change without a revision.
-    Meta(PendingMeta),
 }
 
 /// A change without a revision that has not been applied yet.

@@ -112,6 +112,6 @@ pub type StepResult = Result<Vec<Evaluated>, Halt>;
 #[derive(Clone, Debug)]
 pub struct ReleaseClaim(pub i64);
 
-/// Has a core give back what it holds beyond its share of the memory.
+/// Has core 0 write a checkpoint now. It is no closure, because its senders lie below the services.
 #[derive(Clone, Debug)]
-pub struct FreeMemory;
+pub struct MakeCheckpoint;

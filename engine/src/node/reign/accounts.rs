@@ -6,12 +6,12 @@
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::auth::{Accounts, Change, LogIn, NAME_BYTES_MAX, Record};
 use crate::env::Env;
 use crate::error::{AuthError, Error};
 use crate::format::effects::Meta;
-use crate::node::message::{ChangeAccounts, LogInUser};
 use crate::node::reign::proposals::Proposal;
 use crate::node::reign::term::Term;
 use crate::node::shard::admission::admit_log;
@@ -24,7 +24,7 @@ const TOKEN_LETTERS: usize = 16;
 
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-pub(super) struct AccountChanges<E: Env> {
+pub(crate) struct AccountChanges<E: Env> {
     term: Rc<Term<E>>,
     proposed: RefCell<Option<Accounts>>,
     /// Sequence number of the last login proposed.
@@ -40,9 +40,9 @@ impl<E: Env> AccountChanges<E> {
         }
     }
 
-    pub async fn change(&self, request: ChangeAccounts) -> Result<(), Error> {
+    pub async fn change(&self, change: Change, user: Option<Arc<str>>) -> Result<(), Error> {
         self.term.check_open()?;
-        match self.propose(request) {
+        match self.propose(change, user) {
             Ok(Some(proposal)) => self.term.outcome(proposal).await,
             Ok(None) => self.term.confirm_proposed().await,
             Err(refusal @ Error::Auth(_)) => self.term.confirm_proposed().await.and(Err(refusal)),
@@ -51,8 +51,8 @@ impl<E: Env> AccountChanges<E> {
     }
 
     /// Returns `None` if there is nothing to change.
-    fn propose(&self, request: ChangeAccounts) -> Result<Option<Proposal>, Error> {
-        let (term, ChangeAccounts { change, user }) = (&self.term, request);
+    fn propose(&self, change: Change, user: Option<Arc<str>>) -> Result<Option<Proposal>, Error> {
+        let term = &self.term;
         let mut accounts = self.proposed();
         accounts.check_admin(user.as_deref())?;
         term.context.alarms.check_not_standby()?;
@@ -74,12 +74,12 @@ impl<E: Env> AccountChanges<E> {
         )))
     }
 
-    pub async fn log_in(&self, login: LogInUser) -> Result<String, Error> {
+    pub async fn log_in(&self, user: String, password: Vec<u8>) -> Result<String, Error> {
         // It would not keep the token.
         if !self.term.context.status.is_ready() {
             return Err(Error::NoLeader);
         }
-        let Some(revision) = self.revision_for(&login) else {
+        let Some(revision) = self.revision_for(&user, &password) else {
             self.term.wait_for_proposals().await?;
             return Err(AuthError::StalePermit.into());
         };
@@ -90,7 +90,7 @@ impl<E: Env> AccountChanges<E> {
         let record = Record::LogIn(LogIn {
             number,
             revision,
-            user: login.user,
+            user,
             token: token.clone(),
         });
         self.term.log(Meta::Auth(record.encode())).await?;
@@ -98,10 +98,10 @@ impl<E: Env> AccountChanges<E> {
     }
 
     /// The auth revision at the end of the log, if the user still has that password there.
-    fn revision_for(&self, login: &LogInUser) -> Option<u64> {
+    fn revision_for(&self, user: &str, password: &[u8]) -> Option<u64> {
         let accounts = self.proposed();
-        let user = accounts.users.get(&login.user)?;
-        (accounts.is_enabled && user.password == login.password).then_some(accounts.revision)
+        let user = accounts.users.get(user)?;
+        (accounts.is_enabled && user.password == password).then_some(accounts.revision)
     }
 
     /// The accounts with all proposed changes.

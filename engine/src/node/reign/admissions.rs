@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use crate::env::Env;
 use crate::group::types::LogId;
-use crate::node::message::{PeerMessage, WriteBarrier};
+use crate::node::message::PeerMessage;
 use crate::node::reign::term::Term;
 
 /// A member's process, and its barriers once they have committed.
@@ -38,7 +38,9 @@ impl<E: Env> Admissions<E> {
         self.asked.borrow_mut().insert(member, (run, None));
         let this = self.clone();
         self.term.spawn(async move {
-            match this.term.shards.ask_all(|| WriteBarrier).await {
+            let shards = this.term.shards.every();
+            let written = shards.call(async |shard| shard.proposer.write_barrier().await);
+            match written.await {
                 Ok(barriers) => this
                     .asked
                     .borrow_mut()

@@ -8,16 +8,16 @@ use futures::future::try_join_all;
 use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::Meta;
-use crate::node::message::{Alarms, SetAlarm};
 use crate::node::reign::term::Term;
 use crate::node::reign::transfer::Transfer;
-use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE, THIS_MEMBER};
+use crate::node::request::Alarms;
+use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
 
 /// After a leadership transfer caused by a full disk, this member does not start another for this
 /// long.
 const KEEPS_LEAD_NS: u64 = 60_000_000_000;
 
-pub(super) struct AlarmChanges<E: Env> {
+pub(crate) struct AlarmChanges<E: Env> {
     term: Rc<Term<E>>,
     transfer: Rc<Transfer<E>>,
     /// A leadership transfer caused by a full disk is in progress.
@@ -56,7 +56,7 @@ impl<E: Env> AlarmChanges<E> {
         }
         self.is_yielding.set(true);
         tracing::warn!("the disk is full; transferring leadership");
-        let yielded = self.transfer.to(0).await.is_ok();
+        let yielded = self.transfer.to(None).await.is_ok();
         self.is_yielding.set(false);
         if yielded {
             self.keeps_lead_until_ns.set(now + KEEPS_LEAD_NS);
@@ -64,39 +64,49 @@ impl<E: Env> AlarmChanges<E> {
         yielded
     }
 
-    /// Raises an alarm or clears all matching alarms. Returns the affected alarms.
-    pub async fn set(&self, alarm: SetAlarm) -> Result<Alarms, Error> {
-        let (term, SetAlarm { member, kind, on }) = (&self.term, alarm);
-        let is_own = (member, kind, on) == (THIS_MEMBER, ALARM_NO_SPACE, true);
-        if is_own && term.context.space.is_full() && self.yield_on_full_disk().await {
-            return Ok(Vec::new());
+    /// Raises NOSPACE for this member, unless another one can take over from its full disk.
+    pub async fn raise_own_no_space(&self) -> Result<(), Error> {
+        let term = &self.term;
+        if term.context.space.is_full() && self.yield_on_full_disk().await {
+            return Ok(());
         }
-        if is_own && term.shard.lane.room.is_stalled() {
+        if term.shard.lane.room.is_stalled() {
             // Each refused write asks again, and the entries would pile up.
             return Err(Error::NoSpace);
         }
-        let changing: Alarms = if on && !matches!(kind, ALARM_NO_SPACE | ALARM_CORRUPT) {
-            // The log cannot encode other alarm kinds, so ignore them.
-            Vec::new()
-        } else if on {
-            // Member id 0 from a client is stored unchanged, as in etcd.
-            let own = member == THIS_MEMBER;
-            vec![(if own { term.about.member } else { member }, kind)]
-        } else {
-            let matches =
-                |(of, is): &(u64, u8)| (member == 0 || *of == member) && (kind == 0 || *is == kind);
-            term.state
-                .borrow()
-                .visible_alarms()
-                .filter(matches)
-                .collect()
-        };
+        let alarm = (term.about.member, ALARM_NO_SPACE);
+        self.log(&[alarm], true).await.map(drop)
+    }
+
+    /// Raises an alarm, and returns it. Member 0 is stored as it is, as in etcd.
+    pub async fn raise(&self, member: u64, kind: u8) -> Result<Alarms, Error> {
+        // The log cannot encode other kinds, so they are ignored.
+        let is_known = matches!(kind, ALARM_NO_SPACE | ALARM_CORRUPT);
+        let raised = Alarms::from_iter(is_known.then_some((member, kind)));
+        self.set(raised, true).await
+    }
+
+    /// Clears the alarms of a member and of a kind, and returns them. `None` matches any.
+    pub async fn clear(&self, member: Option<u64>, kind: Option<u8>) -> Result<Alarms, Error> {
+        let mut cleared = Alarms::from_iter(self.term.state.borrow().visible_alarms());
+        cleared.retain(|(of, _)| member.is_none_or(|member| member == *of));
+        cleared.retain(|(_, is)| kind.is_none_or(|kind| kind == *is));
+        self.set(cleared, false).await
+    }
+
+    async fn set(&self, alarms: Alarms, on: bool) -> Result<Alarms, Error> {
+        if !self.log(&alarms, on).await? {
+            self.term.confirm_proposed().await?;
+        }
+        Ok(alarms)
+    }
+
+    /// Returns whether any of them had to change.
+    async fn log(&self, alarms: &[(u64, u8)], on: bool) -> Result<bool, Error> {
+        let term = &self.term;
         let differs = |alarm: &&(u64, u8)| term.state.borrow().alarms.contains(alarm) != on;
         let log = |&(member, kind): &(u64, u8)| term.log(Meta::Alarm { member, kind, on });
-        let logged = try_join_all(changing.iter().filter(differs).map(log)).await?;
-        if logged.is_empty() && member != THIS_MEMBER {
-            term.confirm_proposed().await?;
-        }
-        Ok(changing)
+        let logged = try_join_all(alarms.iter().filter(differs).map(log)).await?;
+        Ok(!logged.is_empty())
     }
 }

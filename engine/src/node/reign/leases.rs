@@ -13,9 +13,9 @@ use crate::ids::LeaseId;
 use crate::lease::Renewal;
 use crate::limits::STEP_KEYS;
 use crate::node::counts;
-use crate::node::message::{GrantLease, Lease};
 use crate::node::reign::proposals::{InFlight, Proposal};
 use crate::node::reign::term::Term;
+use crate::node::request::Lease;
 use crate::node::shard::admission::{admit_log, admit_to_index};
 
 /// Poll interval while an expired lease waits for its revoke to begin.
@@ -37,23 +37,23 @@ impl<E: Env> Leases<E> {
         Self { term, in_flight }
     }
 
-    pub(super) async fn grant(&self, grant: GrantLease) -> Result<Lease, Error> {
+    pub async fn grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
         admit_to_index(&self.term.context)?;
         match self.term.context.alarms.no_space() {
             true => Err(Error::NoSpace),
-            false => self.commit_grant(grant).await,
+            false => self.commit_grant(id, ttl_s).await,
         }
     }
 
     /// Returns once puts on all cores can use the lease.
-    pub async fn commit_grant(&self, grant: GrantLease) -> Result<Lease, Error> {
+    pub async fn commit_grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
         let (term, context) = (&self.term, &self.term.context);
-        let id = match grant.id {
+        let id = match id {
             0 => term.state.borrow().leases.pick_id(&*context.entropy).0,
             id => id,
         };
         self.wait_for_outcome(id).await?;
-        let ttl_s = (term.state.borrow().leases).check_grant(LeaseId(id), grant.ttl_s)?;
+        let ttl_s = (term.state.borrow().leases).check_grant(LeaseId(id), ttl_s)?;
         let proposal = term.propose(Meta::Grant { id, ttl_s })?;
         self.in_flight.insert(id, &proposal);
         self.outcome(id, proposal).await?;
@@ -93,8 +93,8 @@ impl<E: Env> Leases<E> {
         Ok(())
     }
 
-    /// See [`RenewLeases`](crate::node::message::RenewLeases).
-    pub(super) async fn renew(&self, ids: &[i64]) -> Result<Vec<i64>, Error> {
+    /// Renews leases, once the leader is confirmed. Returns their TTLs, 0 for a missing one.
+    pub async fn renew(&self, ids: &[i64]) -> Result<Vec<i64>, Error> {
         self.term.context.alarms.check_not_standby()?;
         let mut ttls = try_join_all(ids.iter().map(|id| self.renew_unless_expired(*id))).await?;
         // As in etcd, delay the response until the expired leases are revoked.
@@ -132,7 +132,7 @@ impl<E: Env> Leases<E> {
         }
     }
 
-    pub(super) async fn time_left(&self, id: i64) -> Result<Lease, Error> {
+    pub async fn time_left(&self, id: i64) -> Result<Lease, Error> {
         self.wait_for_outcome(id).await?;
         let context = &self.term.context;
         let found =

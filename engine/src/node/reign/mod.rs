@@ -34,14 +34,13 @@ use crate::env::raft_runtime::Instant;
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::group::Stall;
-use crate::ids::ShardId;
+use crate::ids::{CoreId, ShardId};
 use crate::node::compaction::Compactions;
+use crate::node::context::CoreContext;
+use crate::node::context::remote::Remote;
 use crate::node::local_member::LocalMember;
 use crate::node::membership::Roster;
-use crate::node::message::{
-    Answer, CompactHistory, EndLeadership, LeaseTimeLeft, NodeRequest, RenewLeases, Reply,
-    Responder,
-};
+use crate::node::message::Target;
 
 /// What outlasts a reign.
 pub(crate) struct ReignParts<E: Env> {
@@ -57,10 +56,10 @@ pub(crate) struct Reign<E: Env> {
     pub leases: Rc<Leases<E>>,
     pub reconfiguration: Rc<Reconfiguration<E>>,
     pub admissions: Rc<Admissions<E>>,
-    revokes: Rc<Revokes<E>>,
-    accounts: AccountChanges<E>,
-    alarms: AlarmChanges<E>,
-    standby: Standby<E>,
+    pub revokes: Rc<Revokes<E>>,
+    pub accounts: AccountChanges<E>,
+    pub alarms: AlarmChanges<E>,
+    pub standby: Standby<E>,
     compactions: Rc<Compactions<E>>,
     /// The revision of the last compaction that was proposed.
     compacting: Cell<Option<i64>>,
@@ -122,7 +121,11 @@ impl<E: Env> Reign<E> {
         context.status.beat(0);
         context.status.set_reign(None);
         self.term.state.borrow_mut().leases.demote();
-        context.mailbox.notify_cores(&EndLeadership);
+        self.term.shards.cores().notify(|core| {
+            core.owned().for_each(|shard| shard.stop_leading());
+            core.context.claims.refuse_waiting();
+            core.context.settler.fail_waiting();
+        });
     }
 
     /// Handles a shard's report that this node holds its writes up.
@@ -138,47 +141,19 @@ impl<E: Env> Reign<E> {
         self.term.give_up(None, why);
     }
 
-    /// Handles a request that only the leader can, and replies to `responder`.
-    pub fn serve(self: Rc<Self>, request: NodeRequest, responder: Responder) {
-        let context = self.term.context.clone();
-        // A transfer waits for the takeover.
-        let is_early = !matches!(request, NodeRequest::TransferLeadership(_));
-        if self.term.has_ended() || is_early && !self.term.has_opened() {
-            return context.mailbox.respond(responder, Err(self.term.ended()));
-        }
-        E::spawn(async move {
-            let answer = self.answer(request).await;
-            context.mailbox.respond(responder, answer);
-        });
+    /// This node's reign, from any core. A call fails with [`Error::NoLeader`] unless the takeover
+    /// is over.
+    ///
+    /// A call that may have proposed something must outlast the term, to learn the outcome. The
+    /// others, and those that can be repeated, run [`Term::during`] it.
+    pub fn remote(context: &CoreContext) -> Remote<'_, Self> {
+        Remote::new(&context.mailbox, CoreId(0), Target::Reign)
     }
 
-    /// A request that may have proposed something outlasts the term, to learn the outcome. The
-    /// others, and those that can be repeated, end with it.
-    async fn answer(&self, request: NodeRequest) -> Result<Answer, Error> {
-        let (term, leases) = (&self.term, &self.leases);
-        Ok(match request {
-            NodeRequest::ChangeAccounts(it) => self.accounts.change(it).await?.erase(),
-            NodeRequest::LogIn(login) => self.accounts.log_in(login).await?.erase(),
-            NodeRequest::GrantLease(grant) => leases.grant(grant).await?.erase(),
-            NodeRequest::RevokeLease(it) => self.revokes.revoke(it).await?.erase(),
-            NodeRequest::RenewLeases(RenewLeases(ids)) => {
-                term.during(leases.renew(&ids)).await??.erase()
-            }
-            NodeRequest::LeaseTimeLeft(LeaseTimeLeft(id)) => {
-                term.during(leases.time_left(id)).await??.erase()
-            }
-            NodeRequest::Compact(compact) => self.compact(compact).await?.erase(),
-            NodeRequest::SetAlarm(alarm) => self.alarms.set(alarm).await?.erase(),
-            NodeRequest::WaitForProposals(_) => term.wait_for_proposals().await?.erase(),
-            NodeRequest::Migrate(piece) => term.during(self.standby.take(piece)).await??.erase(),
-            NodeRequest::ChangeMembers(it) => self.reconfiguration.change(it).await?.erase(),
-            NodeRequest::TransferLeadership(it) => self.transfer.to(it.to).await?.erase(),
-            other => return Err(Error::Internal(format!("not for the leader: {other:?}"))),
-        })
-    }
-
-    async fn compact(&self, compact: CompactHistory) -> Result<i64, Error> {
-        let (revision, order) = (compact.revision, &self.term.context.order);
+    /// Compacts the history below `revision`, and returns the store's revision. If `physical`, waits
+    /// for the sweep.
+    pub async fn compact(&self, revision: i64, physical: bool) -> Result<i64, Error> {
+        let order = &self.term.context.order;
         if revision <= order.oldest_readable() {
             return Err(Error::Compacted);
         }
@@ -195,7 +170,7 @@ impl<E: Env> Reign<E> {
         let proposal = self.term.propose(Meta::Compact { revision })?;
         self.compacting.set(Some(revision));
         self.term.outcome(proposal).await?;
-        self.compactions.wait_for(compact).await?;
+        self.compactions.wait_for(revision, physical).await?;
         Ok(order.settled())
     }
 }

@@ -20,9 +20,9 @@ use crate::env::signal::Signal;
 use crate::error::Error;
 use crate::group::types::{Members, Payload, Peer, majority};
 use crate::node::membership::Roster;
-use crate::node::message::{ChangeMembers, ReadProgress, SetGroupMembers};
 use crate::node::reign::term::Term;
 use crate::node::reign::transfer::Transfer;
+use crate::node::request::ChangeMembers;
 
 /// A member must be connected this long to count as healthy, as in etcd.
 const STEADY: Duration = Duration::from_secs(5);
@@ -83,12 +83,12 @@ impl<E: Env> Reconfiguration<E> {
         });
     }
 
-    pub(super) async fn change(&self, change: ChangeMembers) -> Result<Box<Members>, Error> {
+    pub async fn change(&self, change: ChangeMembers) -> Result<Members, Error> {
         let made = self.make_change(&change).await;
         if matches!(change, ChangeMembers::Promote(_)) {
             self.term.context.counts.promotion(made.as_ref().err());
         }
-        made.map(|()| Box::new(self.term.known_members()))
+        made.map(|()| self.term.known_members())
     }
 
     /// Logs the change in group 0, and waits until [`Self::complete_changes`] has done the rest.
@@ -135,7 +135,7 @@ impl<E: Env> Reconfiguration<E> {
         }
         if !voters.contains(&term.about.member) {
             // The leader does not remove itself; its successor does.
-            return self.transfer.to(0).await.and(Err(Error::NoLeader));
+            return self.transfer.to(None).await.and(Err(Error::NoLeader));
         }
         let mut joint = Members {
             version: after.version,
@@ -185,16 +185,15 @@ impl<E: Env> Reconfiguration<E> {
         let (term, shards) = (&self.term, &self.term.shards);
         let goal = Arc::new(members.clone().completed().with_updated_level());
         if !goal.is_full_voter(term.about.member) {
-            return self.transfer.to(0).await.and(Err(Error::NoLeader));
+            return self.transfer.to(None).await.and(Err(Error::NoLeader));
         }
         // Every core must leave single-member mode before another member can be part of a quorum.
         self.roster.wait_for_cores(&goal).await;
-        let set = SetGroupMembers {
-            reign: term.number,
-            members: goal.clone(),
+        let set = |id| {
+            let (shard, reign, goal) = (shards.at(id), term.number, goal.clone());
+            shard.call(async move |shard| shard.proposer.set_group_members(reign, &goal).await)
         };
-        let others = shards.all().skip(1);
-        try_join_all(others.map(|shard| shards.ask(shard, set.clone()))).await?;
+        try_join_all(shards.all().skip(1).map(set)).await?;
         if members.is_joint() {
             return self.log_members(Members::clone(&goal)).await;
         }
@@ -231,7 +230,7 @@ impl<E: Env> Reconfiguration<E> {
 
     async fn check_learner(&self, member: u64) -> Result<(), Error> {
         let (mut has, mut all) = (None, 0);
-        for progress in self.term.shards.ask_all(|| ReadProgress).await? {
+        for progress in self.term.shards.progress_by_log().await? {
             all += progress.get(&self.term.about.member).copied().unwrap_or(0);
             if let Some(len) = progress.get(&member) {
                 *has.get_or_insert(0) += len;

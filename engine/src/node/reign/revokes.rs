@@ -15,11 +15,12 @@ use crate::limits::STEP_KEYS;
 use crate::node::claims::{Access, Footprint, Resource};
 use crate::node::cost::ReadCost;
 use crate::node::counts;
-use crate::node::message::{LeaseSample, RevokeLease};
 use crate::node::reign::leases::Leases;
 use crate::node::reign::proposals::Proposal;
 use crate::node::reign::term::Term;
+use crate::node::request::RevokeLease;
 use crate::node::route::ShardList;
+use crate::node::store::LeaseSample;
 use crate::node::txn::job::Work;
 use crate::node::write::across::Claimed;
 use crate::node::write::commit::{Mandate, Parts};
@@ -31,7 +32,7 @@ const EXPIRE_EVERY: Duration = Duration::from_millis(500);
 /// A wake-up this late counts as a stall. Shorter delays are too small to cost a client its lease.
 const STALL_NS: u64 = 250_000_000;
 
-pub(super) struct Revokes<E: Env> {
+pub(crate) struct Revokes<E: Env> {
     term: Rc<Term<E>>,
     leases: Rc<Leases<E>>,
     /// Expiries that are not proposed yet.

@@ -16,9 +16,9 @@ use crate::format::effects::Meta;
 use crate::ids::LeaseId;
 use crate::limits::{HEAVY_BYTES, UNKNOWN_LEASE_TTL_S, VALUE_PIECE_BYTES};
 use crate::node::cost::ReadCost;
-use crate::node::message::CompactHistory;
-use crate::node::message::migration::{Action, CopiedRevision, Piece, StandbyState, Step};
+use crate::node::reign::Reign;
 use crate::node::reign::term::Term;
+use crate::node::request::migration::{Action, CopiedRevision, Piece, StandbyState, Step};
 use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_STANDBY};
 use crate::node::txn::job::Work;
 use crate::node::txn::plan::TxnPlan;
@@ -32,7 +32,7 @@ const STEP_BYTES_MAX: usize = 512 << 20;
 /// Revisions that are staged without yielding.
 const TURN_REVISIONS: usize = 128;
 
-pub(super) struct Standby<E: Env> {
+pub(crate) struct Standby<E: Env> {
     term: Rc<Term<E>>,
     unfinished: RefCell<VecDeque<(u64, AlignedVec)>>,
     /// Held while a step runs.
@@ -123,10 +123,9 @@ impl<E: Env> Standby<E> {
                 drop(turn);
                 // The sender may need the space for its next step.
                 let physical = true;
-                self.term
-                    .context
-                    .mailbox
-                    .ask_node(CompactHistory { revision, physical })
+                Reign::<E>::remote(&self.term.context)
+                    .limited(0)
+                    .call(async move |reign| reign.compact(revision, physical).await)
                     .await?;
             }
             Action::Promote(revision) if cutting != 0 => self.promote(revision).await?,

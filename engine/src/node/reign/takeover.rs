@@ -9,8 +9,8 @@ use crate::error::Error;
 use crate::format::fault::Fault;
 use crate::node::compaction::Compactions;
 use crate::node::markers;
-use crate::node::message::TakeLead;
 use crate::node::reign::term::Term;
+use crate::node::shard::proposer::TakeLead;
 
 /// How often a winner's patience is doubled after failures.
 const DOUBLINGS_MAX: u32 = 4;
@@ -27,7 +27,10 @@ pub(super) async fn take_groups<E: Env>(term: &Term<E>, failed: u32) -> Result<O
         members: term.membership().logged,
         patience: patience * (1 << failed.min(DOUBLINGS_MAX)),
     };
-    let take = |shard| term.shards.ask(shard, lead.clone());
+    let take = |id| {
+        let (shard, lead) = (term.shards.at(id), lead.clone());
+        shard.call(async move |shard| shard.proposer.take_lead(lead).await)
+    };
     let mut taken: FuturesUnordered<_> = term.shards.all().map(take).collect();
     while let Some(better) = taken.next().await {
         if let Some(better) = better? {

@@ -18,7 +18,6 @@ use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::{Epoch, LeaseId};
 use crate::node::local_member::LocalMember;
-use crate::node::message::AttachedLeases;
 use crate::node::reign::proposals::Proposal;
 use crate::node::reign::scope::Scope;
 use crate::node::shard::admission::admit_log;
@@ -115,6 +114,15 @@ impl<E: Env> Term<E> {
     }
 
     /// # Errors
+    /// The takeover is still running, or the term has ended.
+    pub fn check_serving(&self) -> Result<(), Error> {
+        match self.has_opened() && !self.has_ended() {
+            true => Ok(()),
+            false => Err(self.ended()),
+        }
+    }
+
+    /// # Errors
     /// No revisions are being assigned in this term.
     pub fn check_open(&self) -> Result<(), Error> {
         match !self.has_ended() && self.context.order.is_open() {
@@ -184,7 +192,7 @@ impl<E: Env> Term<E> {
 
     /// Waits until all proposals so far are committed, which they are in order. Returns a revision
     /// by which they are applied: a revoke waits for its own, and later proposals pass it.
-    pub(super) async fn wait_for_proposals(&self) -> Result<i64, Error> {
+    pub async fn wait_for_proposals(&self) -> Result<i64, Error> {
         let (last, revision) = (
             self.last_proposal.borrow().clone(),
             self.context.order.last(),
@@ -206,7 +214,7 @@ impl<E: Env> Term<E> {
 
     /// Makes the leases in the table the only ones that puts may use. No put may run meanwhile.
     pub(super) async fn publish_leases(&self) -> Result<(), Error> {
-        let attached = self.shards.ask_all(|| AttachedLeases).await?;
+        let attached = self.shards.attached_leases().await?;
         let holders = &self.context.writes.leases;
         holders.clear();
         for id in self.lease_ids() {

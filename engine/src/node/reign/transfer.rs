@@ -11,7 +11,6 @@ use std::time::Duration;
 use crate::env::Env;
 use crate::env::raft_runtime::within;
 use crate::error::Error;
-use crate::node::message::ReadProgress;
 use crate::node::reign::term::Term;
 
 /// How often a transfer checks what its target has stored.
@@ -51,7 +50,7 @@ impl<E: Env> Transfer<E> {
         tracing::warn!("leader disk is slow; transferring leadership");
         let this = self.clone();
         self.term.spawn(async move {
-            if this.to(0).await.is_err() && this.term.has_quorum_of_others() {
+            if this.to(None).await.is_err() && this.term.has_quorum_of_others() {
                 this.term
                     .give_up(None, "the disk holds up writes".to_owned());
             }
@@ -65,12 +64,13 @@ impl<E: Env> Transfer<E> {
         progress.retain(|member, _| !full.contains(member));
         if let Some(to) = self.term.successor_by(&progress) {
             tracing::warn!("the index is at its memory limit; transferring leadership");
-            self.term.spawn(async move { drop(this.to(to).await) });
+            self.term
+                .spawn(async move { drop(this.to(Some(to)).await) });
         }
     }
 
     /// See [`Cluster::hand_over`](crate::node::core::cluster::Cluster::hand_over).
-    pub(super) async fn to(&self, to: u64) -> Result<(), Error> {
+    pub async fn to(&self, to: Option<u64>) -> Result<(), Error> {
         let (term, context) = (&self.term, &self.term.context);
         let patience = context.timing.election();
         let prepared = term.during(within(patience, self.prepare(to))).await?;
@@ -95,14 +95,14 @@ impl<E: Env> Transfer<E> {
     }
 
     /// Returns the target once it has responded and caught up, at a moment when the order is open.
-    async fn prepare(&self, to: u64) -> Result<u64, Error> {
+    async fn prepare(&self, to: Option<u64>) -> Result<u64, Error> {
         let term = &self.term;
         term.wait_open().await;
         let to = match to {
-            0 => term
+            None => term
                 .successor_by(&term.shards.progress().await?)
                 .ok_or(Error::NoLeader)?,
-            to => to,
+            Some(to) => to,
         };
         if !term.probe_members(|answered| answered.contains(&to)).await {
             return Err(Error::Timeout);
@@ -132,11 +132,11 @@ impl<E: Env> Transfer<E> {
     /// Waits until `member` has stored the entries that the logs hold now.
     async fn wait_replicated_to(&self, member: u64) -> Result<(), Error> {
         let (shards, own) = (&self.term.shards, self.term.about.member);
-        let mut logs = shards.ask_all(|| ReadProgress).await?;
+        let mut logs = shards.progress_by_log().await?;
         let goal: Vec<_> = logs.iter().map(|log| log.get(&own).copied()).collect();
         while (logs.iter().zip(&goal)).any(|(log, goal)| log.get(&member) < goal.as_ref()) {
             E::sleep(PROGRESS_POLL_INTERVAL).await;
-            logs = shards.ask_all(|| ReadProgress).await?;
+            logs = shards.progress_by_log().await?;
         }
         Ok(())
     }

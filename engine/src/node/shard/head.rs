@@ -9,7 +9,7 @@ use futures::channel::oneshot;
 use crate::format::effects::{BatchWriter, Change, Meta, Put, change_bytes, put_bytes};
 use crate::ids::Revision;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, VALUE_PIECE_BYTES};
-use crate::node::message::{PendingMeta, Staged};
+use crate::node::message::PendingMeta;
 use crate::node::shared::writes::SentPart;
 use crate::watch::Part;
 
@@ -20,6 +20,19 @@ const VALUE_PIECE_HEAD: usize = 64;
 const PART_BYTES: usize = BATCH_BYTES_MAX / 8;
 
 const _: () = assert!(VALUE_PIECE_BYTES + 2 * VALUE_PIECE_HEAD <= BATCH_BYTES_MAX);
+
+/// A staged record whose batch is being replicated.
+#[derive(Debug)]
+pub enum Staged {
+    /// A part of a transaction.
+    Part {
+        revision: Revision,
+        /// Events to deliver to watchers.
+        events: Option<Part>,
+    },
+    /// A change without a revision.
+    Meta(PendingMeta),
+}
 
 /// The head of one shard.
 pub struct Head {

@@ -8,13 +8,42 @@ use crate::env::{Disk, Env};
 use crate::error::Error;
 use crate::event::{Event, KeyValue, Previous};
 use crate::ids::Revision;
+use crate::keys::KeyRange;
 use crate::limits::{PAGE_READS_MAX, READ_TURN_BYTES, READ_TURN_KEYS};
 use crate::mvcc::index::ChangeSearch;
-use crate::mvcc::pages::{Access, Fetch, Reading};
+use crate::mvcc::pages::{Access, Fetch, HeldPages, Reading};
 use crate::mvcc::{Value, Version};
-use crate::node::message::{History, PastEvents};
 use crate::node::shard::data::ShardData;
 use crate::node::store::{Store, pair};
+
+/// Which past events to read.
+#[derive(Clone, Debug)]
+pub struct History {
+    pub held: HeldPages,
+    pub range: KeyRange,
+    /// First revision.
+    pub from: i64,
+    /// Last revision, inclusive.
+    pub through: i64,
+    /// Give only the key and revision of puts.
+    pub no_put: bool,
+    /// Give only the key and revision of deletes.
+    pub no_delete: bool,
+    /// Include the previous key-value pairs.
+    pub previous: bool,
+    /// Stop after this many revisions that have events.
+    pub revisions_max: usize,
+    /// Stop after about this many bytes.
+    pub bytes_max: usize,
+}
+
+/// Historical watch events.
+#[derive(Clone, Debug)]
+pub struct PastEvents {
+    pub events: Vec<Event>,
+    /// `events` is complete up to and including this revision.
+    pub through: i64,
+}
 
 /// Reads events in whole revisions, stopping after the revision that reaches a limit in `wanted`.
 pub(crate) async fn read<E: Env>(

@@ -38,16 +38,10 @@ use crate::group::{Group, GroupError, Owner, Stall, Start};
 use crate::ids::ShardId;
 use crate::memory::ShardShare;
 use crate::mvcc::PageId;
-use crate::mvcc::hash::keeps_any;
-use crate::mvcc::pages::{Pinned, cached_image};
+use crate::mvcc::pages::Pinned;
 use crate::node::claims::Footprint;
 use crate::node::context::CoreContext;
-use crate::node::cost::ReadCost;
-use crate::node::message::{
-    Answer, CloseDump, CompactShard, HashKeeps, HashShard, LeaseKeys, NodeEvent, ReadDump,
-    ReadProgress, Rejoin, ReleaseCheckpoint, Reply, Responder, RewindDump, ShardRequest,
-    WeighReads,
-};
+use crate::node::message::{NodeEvent, Reply, Responder, ShardRequest};
 use crate::node::options::Limits;
 use crate::node::shard::applier::Applier;
 use crate::node::shard::base::Base;
@@ -68,21 +62,6 @@ use crate::node::shard::upkeep::repair::Repairer;
 use crate::node::shard::upkeep::{sealing, verify, warm};
 use crate::node::shard::writer::Writer;
 use crate::node::txn::effort::Stop;
-
-/// When to respond after an attempt.
-enum Outcome {
-    /// Once this revision is settled.
-    At(i64, Answer),
-    Now(Answer),
-    /// The request must run in a background task.
-    Background,
-}
-
-impl Outcome {
-    fn now(reply: impl Reply) -> Self {
-        Self::Now(reply.erase())
-    }
-}
 
 /// Delay between rounds of admitting parked writes. It lets one round stage its data before the
 /// next checks the staged size.
@@ -235,70 +214,25 @@ impl<E: Env> Shard<E> {
     }
 
     fn run(self: &Rc<Self>, request: ShardRequest, responder: Responder) {
-        match self.attempt(&request) {
-            Ok(Outcome::At(revision, answer)) => {
-                self.context.settler.respond_at(revision, responder, answer)
-            }
-            Ok(Outcome::Now(answer)) => self.context.mailbox.respond(responder, Ok(answer)),
-            Ok(Outcome::Background) => self.background(request, responder),
-            Err(Stop::Refused(_, error)) => self.context.mailbox.respond(responder, Err(error)),
-            Err(Stop::Behind) => self.parked.push(request, responder),
-            Err(Stop::Missing(pages)) => self.load_and_retry(pages, request, responder),
-            Err(Stop::Heavy(_)) => unreachable!("one key needs no permit"),
+        let (mailbox, settler) = (&self.context.mailbox, &self.context.settler);
+        let stop = match &request {
+            ShardRequest::Get(get) => match read::get(self, &get.request, get.at) {
+                Ok(found) => return mailbox.respond(responder, Ok(found.erase())),
+                Err(stop) => stop,
+            },
+            _ if self.has_backpressure() => Stop::Behind,
+            ShardRequest::WaitForRoom(_) => return mailbox.respond(responder, Ok(().erase())),
+            ShardRequest::Put(put) => match self.writer.put(put) {
+                Ok(reply) => return settler.respond_at(reply.revision, responder, reply.erase()),
+                Err(stop) => stop,
+            },
+        };
+        match stop {
+            Stop::Refused(_, error) => mailbox.respond(responder, Err(error)),
+            Stop::Behind => self.parked.push(request, responder),
+            Stop::Missing(pages) => self.load_and_retry(pages, request, responder),
+            Stop::Heavy(_) => unreachable!("one key needs no permit"),
         }
-    }
-
-    /// Tries to complete a request synchronously.
-    fn attempt(self: &Rc<Self>, request: &ShardRequest) -> Result<Outcome, Stop> {
-        let refused = |why| Stop::Refused(0, why);
-        Ok(match request {
-            ShardRequest::Put(_) | ShardRequest::WaitForRoom(_) if self.has_backpressure() => {
-                return Err(Stop::Behind);
-            }
-            ShardRequest::Put(request) => {
-                let reply = self.writer.put(request)?;
-                Outcome::At(reply.revision, reply.erase())
-            }
-            ShardRequest::WaitForRoom(_) => Outcome::now(()),
-            ShardRequest::Get(get) => Outcome::now(read::get(self, &get.request, get.at)?),
-            ShardRequest::Measure(ask) => Outcome::now(read::measure(self, ask)),
-            ShardRequest::Weigh(WeighReads { reads, shards }) => {
-                let store = self.store.borrow();
-                let costs = reads
-                    .iter()
-                    .map(|read| ReadCost::of_range(&store, read, *shards));
-                Outcome::now(costs.sum::<ReadCost>())
-            }
-            ShardRequest::LeaseKeys(LeaseKeys(leases)) => {
-                read::lease_keys(self, leases).map_or(Outcome::Background, Outcome::now)
-            }
-            ShardRequest::SampleLease(it) => {
-                Outcome::now(self.store.borrow().sample_lease(it.id, it.many))
-            }
-            ShardRequest::ReadKeys(it) => Outcome::now(self.store.borrow().keys_of(&it.0)),
-            ShardRequest::ReadCached(it) => {
-                let pages = &self.store.borrow().pages;
-                Outcome::now(cached_image(pages, it.file, it.range.clone()))
-            }
-            ShardRequest::WeighLease(lease) => {
-                Outcome::now(ReadCost::of_lease(&self.store.borrow(), lease.0))
-            }
-            ShardRequest::AttachedLeases(_) => {
-                Outcome::now(self.store.borrow().index.attached_leases())
-            }
-            ShardRequest::OpenDump(open) => {
-                Outcome::now(self.dumps.open(open.id, open.connection).map_err(refused)?)
-            }
-            ShardRequest::CloseDump(CloseDump(id)) => {
-                self.dumps.close(*id);
-                Outcome::now(())
-            }
-            ShardRequest::Progress(ReadProgress) => Outcome::now(self.group.progress()),
-            ShardRequest::HashKeeps(HashKeeps { at, compacting }) => {
-                Outcome::now(keeps_any(&self.store.borrow().index, *at, *compacting))
-            }
-            _ => Outcome::Background,
-        })
     }
 
     fn load_and_retry(
@@ -317,65 +251,6 @@ impl<E: Env> Shard<E> {
                 }
             }
         });
-    }
-
-    fn background(self: &Rc<Self>, request: ShardRequest, responder: Responder) {
-        let shard = self.clone();
-        E::spawn(async move {
-            let answer = shard.slow(request).await;
-            shard.context.mailbox.respond(responder, answer);
-        });
-    }
-
-    /// Handles the requests that [`Shard::submit`] cannot complete synchronously.
-    ///
-    /// # Errors
-    /// Depends on the request.
-    pub(crate) async fn slow(self: &Rc<Self>, request: ShardRequest) -> Result<Answer, Error> {
-        Ok(match request {
-            ShardRequest::History(wanted) => history::read(self, &wanted).await?.erase(),
-            ShardRequest::HashShare(HashShard(ask)) => hash::records(self, ask).await?.erase(),
-            ShardRequest::LeaseKeys(leases) => {
-                read::wait_for_lease_keys(self, &leases.0).await?.erase()
-            }
-            ShardRequest::Digest(ask) => verify::digest(self, ask).await?.erase(),
-            ShardRequest::Scrub(scrub) => verify::scrub(self, scrub).await?.erase(),
-            ShardRequest::GatherDump(gather) => self
-                .dumps
-                .gather(gather.id, gather.at, gather.compacted)
-                .await?
-                .erase(),
-            ShardRequest::RewindDump(RewindDump(id)) => self.dumps.rewind(id).await?.erase(),
-            ShardRequest::ReadDump(ReadDump { id, values }) => {
-                Box::new(self.dumps.read(id, values).await?).erase()
-            }
-            ShardRequest::Compact(CompactShard { revision, wait }) => {
-                self.reclaimer.compact(revision, wait).await?.erase()
-            }
-            ShardRequest::Defragment(_) => self.reclaimer.defragment().await?.erase(),
-            ShardRequest::WriteCheckpoint(write) => {
-                let part = self.checkpointer.write(&write).await?;
-                Box::new(part).erase()
-            }
-            ShardRequest::ReleaseCheckpoint(ReleaseCheckpoint(generation)) => {
-                self.checkpointer.release(generation).await?.erase()
-            }
-            ShardRequest::TakeLead(lead) => self.proposer.take_lead(lead).await?.erase(),
-            ShardRequest::SetGroupMembers(set) => self
-                .proposer
-                .set_group_members(set.reign, &set.members)
-                .await?
-                .erase(),
-            ShardRequest::WriteBarrier(_) => self.proposer.write_barrier().await?.erase(),
-            ShardRequest::Rejoin(Rejoin(barrier)) => {
-                self.group.rejoin(barrier).await;
-                ().erase()
-            }
-            other => {
-                let what = format!("not a background request: {other:?}");
-                return Err(Error::Internal(what));
-            }
-        })
     }
 
     /// Gives back what this shard holds beyond its share.

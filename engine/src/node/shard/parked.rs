@@ -47,7 +47,7 @@ impl Parked {
                 return false;
             };
             self.has_admitted.set(true);
-            bytes = bytes.saturating_sub(request.reserved_bytes().unwrap_or(0) as u64);
+            bytes = bytes.saturating_sub(request.reserved_bytes() as u64);
             submit(request, responder);
             if bytes == 0 {
                 break;

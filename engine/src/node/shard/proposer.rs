@@ -4,6 +4,8 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
 
 use crate::env::raft_runtime::within;
 use crate::format::effects::BatchWriter;
@@ -11,13 +13,23 @@ use crate::group::GroupError;
 use crate::group::types::{LogId, Members, Payload};
 use crate::ids::Epoch;
 use crate::node::counts;
-use crate::node::message::TakeLead;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::head::{Batch, Head};
 use crate::node::shard::{Env, Error, Group, Lead, ShardId};
 
 /// After a batch of at least this many operations, the next waits `batch_delay` for more.
 const GROUP_COMMIT_MIN_OPS: usize = 4;
+
+/// Under which leadership a group is to be taken over.
+#[derive(Clone, Debug)]
+pub struct TakeLead {
+    /// The term in which this node leads group 0.
+    pub reign: u64,
+    /// The members in group 0's log.
+    pub members: Arc<Members>,
+    /// How long to wait for entries that another member has.
+    pub patience: Duration,
+}
 
 pub(crate) struct Proposer<E: Env> {
     pub(super) data: Rc<ShardData<E>>,

@@ -1,5 +1,7 @@
 //! What one shard reads by itself: single keys, and estimates of ranges.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::env::{Disk, Env};
@@ -10,7 +12,7 @@ use crate::mvcc::pages::{Access, Pages, Pinned};
 use crate::mvcc::read::{ENTRY_BYTES, Extent, Run, Sort, share};
 use crate::mvcc::{PageId, Value};
 use crate::node::cost::ReadCost;
-use crate::node::message::{MeasureReads, ShardRun};
+use crate::node::message::ShardRun;
 use crate::node::request::RangeRequest;
 use crate::node::shard::data::ShardData;
 use crate::node::txn::effort::Stop;
@@ -88,6 +90,16 @@ pub(crate) async fn wait_for_lease_keys<E: Env>(
     lease_keys(shard, leases).or(Err(refusal))
 }
 
+/// Reads to estimate, each at `current` unless it names a revision.
+#[derive(Clone, Debug)]
+pub struct MeasureReads {
+    /// Each with the shards that may have its keys.
+    pub reads: Arc<[(RangeRequest, ShardMask)]>,
+    pub current: i64,
+    /// How many shards are asked.
+    pub shards: usize,
+}
+
 /// Estimates what each read returns, all within one turn's budget.
 pub(crate) fn measure<E: Env>(shard: &ShardData<E>, wanted: &MeasureReads) -> Vec<Extent> {
     let index = &shard.store.borrow().index;
@@ -102,6 +114,16 @@ pub(crate) fn measure<E: Env>(shard: &ShardData<E>, wanted: &MeasureReads) -> Ve
         Extent::of(index, &search, keys_max)
     };
     wanted.reads.iter().map(extent).collect()
+}
+
+/// Estimates the cost of this shard's part of `reads`, whose keys lie on so many `shards`.
+pub(crate) fn weigh<E: Env>(
+    shard: &ShardData<E>,
+    reads: &[RangeRequest],
+    shards: usize,
+) -> ReadCost {
+    let cost = |read| ReadCost::of_range(&shard.store.borrow(), read, shards);
+    reads.iter().map(cost).sum()
 }
 
 /// Loads and pins pages. Returns `None` if one was rewritten meanwhile and the caller must consult

@@ -1,7 +1,8 @@
 //! Which kinds of alarm are active, for the checks that precede every write.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 
 use crate::error::Error;
 
@@ -12,9 +13,6 @@ pub const ALARM_CORRUPT: u8 = 2;
 /// Marks the standby of a migration, and is hidden from clients. A restore raises it for member 0,
 /// and the first follower again for the ID of the cluster that it follows.
 pub const ALARM_STANDBY: u8 = 128;
-
-/// Placeholder for the local member id in alarms that the node raises itself.
-pub const THIS_MEMBER: u64 = u64::MAX;
 
 /// A copy of core 0's alarm list, without the members.
 #[derive(Debug, Default)]

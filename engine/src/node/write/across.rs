@@ -10,7 +10,7 @@ use crate::ids::{CoreId, ShardId};
 use crate::keys::KeyRange;
 use crate::node::claims::{Footprint, Resource};
 use crate::node::cost::ReadCost;
-use crate::node::message::{EvaluateStep, Message, ReleaseClaim, Request, Responder, RunTxn};
+use crate::node::message::{Ask, EvaluateStep, Message, ReleaseClaim, Request, Responder, RunTxn};
 use crate::node::route::{ShardList, shard_of};
 use crate::node::shards::ByCore;
 use crate::node::txn::job::{Evaluated, Halt, Job, Terms, Work};
@@ -107,9 +107,10 @@ impl<E: Env> Drop for Claimed<'_, E> {
         for (core, _) in &self.cores {
             match *core == context.core {
                 true => self.own.release(self.write),
-                false => context
-                    .mailbox
-                    .send(*core, Message::NotifyCore(ReleaseClaim(self.write).erase())),
+                false => context.mailbox.send(
+                    *core,
+                    Message::Notify(Ask::Core(ReleaseClaim(self.write).erase())),
+                ),
             }
         }
     }

@@ -10,7 +10,6 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::limits::READ_TURN_KEYS;
-use crate::node::message::ReadKeys;
 use crate::node::shards::Shards;
 use crate::node::shared::writes::Revoked;
 use crate::node::txn::program::ShardPlan;
@@ -45,7 +44,10 @@ pub(crate) async fn number<E: Env>(
             if feed.keys.len() == 0 && !feed.ids.is_empty() {
                 shards.context.steps.next::<E>().await;
                 let ids = feed.ids[..feed.ids.len().min(READ_TURN_KEYS)].to_vec();
-                let keys = shards.ask(feed.shard, ReadKeys(ids)).await?;
+                let keys = shards
+                    .at(feed.shard)
+                    .with(move |shard| shard.store.borrow().keys_of(&ids))
+                    .await?;
                 if keys.is_empty() {
                     return Ok(None);
                 }

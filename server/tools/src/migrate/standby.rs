@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use client::{Options, Status};
 use engine::error::Error as StoreError;
-use engine::node::message::migration::{Action, CopiedChange, CopiedRevision, Step};
+use engine::node::request::migration::{Action, CopiedChange, CopiedRevision, Step};
 use engine::node::shared::alarms::ALARM_STANDBY;
 use engine::node::startup::restore::RestoreEnd;
 use proto::etcdserverpb as pb;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::error::Error;
 use engine::group::types::Members;
-use engine::node::message::ChangeMembers;
+use engine::node::request::ChangeMembers;
 
 use super::{Cluster, logged_members};
 use crate::sim::network::{Member, OUTSIDE};
@@ -54,7 +54,7 @@ impl Cluster {
         };
         let voters = Vec::from_iter(logged_members(&cores).last_voters());
         let to = self.fate.borrow_mut().pick(&voters);
-        let to = if to == cores[0].about().member { 0 } else { to };
+        let to = (to != cores[0].about().member).then_some(to);
         self.summary.borrow_mut().transfers += 1;
         drop(spawn_in(life, async move {
             cores[0].cluster.hand_over(to).await
@@ -66,7 +66,7 @@ impl Cluster {
         let (cores, to) = (self.net.serving(leader.id).expect("it serves"), to.id);
         self.summary.borrow_mut().transfers += 1;
         spawn_in(leader.life.get(), async move {
-            cores[0].cluster.hand_over(to).await
+            cores[0].cluster.hand_over(Some(to)).await
         })
     }
 

@@ -56,7 +56,7 @@ impl Cluster {
         self.pass(TRANSFER_AFTER)?;
         if leader.life.get() == life {
             drop(spawn_in(life, async move {
-                cores[0].cluster.hand_over(target).await
+                cores[0].cluster.hand_over(Some(target)).await
             }));
         }
         self.pass(TRANSFER_TAKES)?;

@@ -3,21 +3,61 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::env::Env;
 use crate::error::{Class, Error};
 use crate::format::checkpoint::IndexHead;
-use crate::format::manifest::{GroupImage, LogPosition, ShardImage};
+use crate::format::manifest::{GroupImage, LogEnd, LogPosition, ShardImage};
 use crate::group::types::{LogId, Members};
 use crate::group::{Group, codec};
 use crate::mvcc::Saver;
 use crate::mvcc::checkpoint::{IndexWriter, suits_delta};
-use crate::node::message::{LaneSurvey, LogNeed, Restate, ShardPart, SurveyLane, WriteCheckpoint};
+use crate::node::context::remote::Remote;
 use crate::node::shard::data::ShardData;
+use crate::node::shard::lane::writer::{LaneSurvey, LaneWriter};
 use crate::node::shard::sealing::seal_all;
 use crate::node::shard::upkeep::coverage::Coverage;
 use crate::node::shard::upkeep::reclaim::Reclaimer;
 use crate::wal::{Identity, Lsn};
+
+/// The checkpoint of which each shard writes a part.
+#[derive(Clone, Debug)]
+pub struct WriteCheckpoint {
+    pub generation: u64,
+    /// The settled revision to checkpoint.
+    pub settled: i64,
+    /// The epoch that the manifest will name.
+    pub epoch: u64,
+    /// The length of the log from which it no longer gives way to clients.
+    pub urgent_log_bytes: u64,
+    /// The format version for the index files.
+    pub version: u16,
+    /// The shards of the last checkpoint, if deltas may follow it.
+    pub last: Option<Arc<[ShardImage]>>,
+}
+
+/// A shard's part of a checkpoint, for the manifest.
+#[derive(Clone, Debug)]
+pub struct ShardPart {
+    /// The shard's index file.
+    pub shard: ShardImage,
+    /// The group's log position.
+    pub group: GroupImage,
+    /// The end of the lane, which shards share.
+    pub end: LogEnd,
+    /// Level required to read the log after the checkpoint, or 0 for any.
+    pub level: u16,
+}
+
+/// What a shard still needs of the WAL.
+#[derive(Clone, Debug)]
+pub struct LogNeed {
+    /// The oldest frame in its lane. `None` retains all.
+    pub oldest: Option<Lsn>,
+    /// Whether it needs frames, its vote perhaps, from a lane that it has left.
+    pub needs_other_lanes: bool,
+}
 
 pub(crate) struct Checkpointer<E: Env> {
     data: Rc<ShardData<E>>,
@@ -81,12 +121,7 @@ impl<E: Env> Checkpointer<E> {
         Ok(ShardPart {
             shard,
             group,
-            end: self
-                .data
-                .context
-                .ask_lane(self.data.lane.id, SurveyLane)
-                .await?
-                .end,
+            end: self.lane().with(LaneWriter::survey).await?.end,
             level: self.coverage.level_needed().max(level),
         })
     }
@@ -146,22 +181,16 @@ impl<E: Env> Checkpointer<E> {
     /// The group or the disk failed.
     pub async fn release(&self, generation: u64) -> Result<LogNeed, Error> {
         // Before the hard state is taken, which then has all that earlier frames say.
-        let lane = self
-            .data
-            .context
-            .ask_lane(self.data.lane.id, SurveyLane)
-            .await?;
+        let lane = self.lane().with(LaneWriter::survey).await?;
         let purge = self.purge_point(&lane);
         if let Some(covered) = self.coverage.covered() {
             self.group.checkpointed(covered, purge);
         }
-        let restate = Restate(self.group.log().hard_state());
-        match self
-            .data
-            .context
-            .ask_lane(self.data.lane.id, restate)
-            .await?
-        {
+        let state = self.group.log().hard_state();
+        let restated = self
+            .lane()
+            .call(async move |lane| Ok(lane.restate(&state).await));
+        match restated.await? {
             Ok(()) => {}
             // A full log: nothing is released this time.
             Err(error) if error.class() == Class::Retry => return Ok(self.log_need()),
@@ -202,5 +231,9 @@ impl<E: Env> Checkpointer<E> {
             oldest: self.needed.get(),
             needs_other_lanes: has_moved && self.needed.get().is_none(),
         }
+    }
+
+    fn lane(&self) -> Remote<'_, LaneWriter<E>> {
+        LaneWriter::remote(&self.data.context, self.data.lane.id)
     }
 }

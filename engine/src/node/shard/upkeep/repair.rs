@@ -18,6 +18,7 @@ use super::garbage::Collector;
 use crate::env::Env;
 use crate::env::raft_runtime::within;
 use crate::error::Error;
+use crate::ids::CoreId;
 use crate::limits::{REQUEST_BYTES_MAX, STEP_KEYS, WRITE_BYTES};
 use crate::mvcc::by_page::ByPage;
 use crate::mvcc::pages::{Scan, SealRecord};
@@ -93,7 +94,11 @@ impl<E: Env> Repairer<E> {
             pages.retire(file, self.data.begun.get());
         }
         self.data.account();
-        self.data.context.mailbox.ask_node(MakeCheckpoint).await
+        self.data
+            .context
+            .mailbox
+            .ask_core(CoreId(0), MakeCheckpoint)
+            .await
     }
 
     /// Moves the versions of the chosen pages to new ones. Returns the files in which some remain.

@@ -14,7 +14,7 @@ use crate::mvcc::pages::{PageError, Scan};
 use crate::mvcc::version::first_slots;
 use crate::mvcc::{PageId, Value, Version, hash};
 use crate::node::counts;
-use crate::node::message::{Digest, DigestShard, ScrubShard};
+use crate::node::message::{Digest, DigestShard};
 use crate::node::pacer::Pacer;
 use crate::node::shard::data::ShardData;
 
@@ -24,13 +24,15 @@ pub(crate) const DIGEST_RATE: NonZeroU64 = NonZeroU64::new(32 << 20).unwrap();
 /// Looking at a version takes about as long as hashing this many bytes.
 const VERSION_COST_BYTES: usize = 256;
 
-/// Reads the pages that exist now from disk.
+/// Reads the pages that exist now from disk, at up to `rate` bytes a second. `only` names one page
+/// file instead of all.
 ///
 /// # Errors
 /// The node stopped.
 pub(crate) async fn scrub<E: Env>(
     shard: &ShardData<E>,
-    ScrubShard { rate, only }: ScrubShard,
+    rate: NonZeroU64,
+    only: Option<u32>,
 ) -> Result<(), Error> {
     let pages = shard.pages();
     let pacer = &mut shard.context.background.pacer();

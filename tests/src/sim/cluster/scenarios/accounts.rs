@@ -2,7 +2,6 @@
 
 use engine::auth::{Change, ROOT, User};
 use engine::error::AuthError;
-use engine::node::message::{ChangeAccounts, LogInUser};
 use futures::future::join_all;
 
 use super::*;
@@ -11,10 +10,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(200);
 
 async fn change_as(core: &SimCore, user: &str, change: Change) -> Result<(), Error> {
     let user = Some(user.into());
-    core.context()
-        .mailbox
-        .ask_node(ChangeAccounts { change, user })
-        .await
+    core.accounts.change(change, user).await
 }
 
 async fn add_role(core: &SimCore, number: u64) -> Result<(), Error> {
@@ -24,10 +20,7 @@ async fn add_role(core: &SimCore, number: u64) -> Result<(), Error> {
 /// Logs in with the password that the user had at first.
 async fn log_in(core: &SimCore, user: &str) -> Result<String, Error> {
     let (user, password) = (user.into(), Vec::new());
-    core.context()
-        .mailbox
-        .ask_node(LogInUser { user, password })
-        .await
+    core.accounts.log_in(user, password).await
 }
 
 /// Returns the leader of distant members, with the administrators root and ann.

@@ -1,12 +1,17 @@
 //! The engine's own requests and replies. The server converts etcd's messages to and from them.
 
+mod leases;
+mod maintenance;
+pub mod migration;
+
 use bytes::Bytes;
 
+pub use self::leases::{Lease, RevokeLease};
+pub use self::maintenance::{Alarms, ChangeMembers, HashKv};
 use crate::error::Error;
 use crate::event::KeyValue;
 use crate::keys::KeyRange;
 use crate::mvcc::read::{Filter, Search, Sort};
-
 pub use crate::mvcc::read::{Order, SortTarget};
 
 /// Reads keys, as etcd's `RangeRequest`.

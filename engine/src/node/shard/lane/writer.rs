@@ -6,19 +6,21 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::select;
 
 use crate::env::Env;
+use crate::format::manifest::LogEnd;
 use crate::node::context::CoreContext;
 use crate::node::context::full_disk::record_space_check;
-use crate::node::core::guests::Guests;
-use crate::node::message::{
-    Answer, LaneRequest, LaneSurvey, ReleaseLog, Reply, Responder, Restate,
-};
+use crate::node::context::remote::Remote;
+use crate::node::message::Target;
 use crate::node::options::Limits;
+use crate::node::shard::lane::LaneId;
+use crate::node::shard::lane::remote_appends::RemoteAppends;
 use crate::node::space::log::{LogSpace, Stage};
 use crate::node::space::shortage::SpaceShortage;
-use crate::wal::{Lane, Lsn, WalError};
+use crate::wal::{FrameHead, Lane, Lsn, WalError};
 
 /// This many segments never count toward the checkpoint threshold by their size on disk.
 const SEGMENTS_SPARED: u64 = 3;
@@ -26,10 +28,23 @@ const SEGMENTS_SPARED: u64 = 3;
 /// Timeout for closing the log at shutdown.
 const CLOSE_MAX: Duration = Duration::from_secs(2);
 
-pub(super) struct Log<E: Env> {
+/// How far a lane has come.
+#[derive(Clone, Debug)]
+pub struct LaneSurvey {
+    /// The last durable frame.
+    pub end: LogEnd,
+    /// The LSN that the next frame will get.
+    pub next: Lsn,
+    /// Earlier frames need not be kept for lagging members.
+    pub kept_from: Lsn,
+    /// Whether the lane's files take much more space than its frames need.
+    pub has_excess: bool,
+}
+
+pub(crate) struct LaneWriter<E: Env> {
     context: Rc<CoreContext>,
     pub lane: Lane<E::Disk>,
-    pub guests: Guests<E::Disk>,
+    pub remote_appends: RemoteAppends<E::Disk>,
     space: LogSpace<E>,
     /// Bytes that are retained after a checkpoint, for lagging members.
     kept_bytes: u64,
@@ -41,7 +56,7 @@ pub(super) struct Log<E: Env> {
     shortage: SpaceShortage,
 }
 
-impl<E: Env> Log<E> {
+impl<E: Env> LaneWriter<E> {
     pub fn new(
         context: &Rc<CoreContext>,
         lane: Lane<E::Disk>,
@@ -50,7 +65,7 @@ impl<E: Env> Log<E> {
     ) -> Self {
         Self {
             context: context.clone(),
-            guests: Guests::new(context.clone(), lane.clone()),
+            remote_appends: RemoteAppends::new(context.clone(), lane.clone()),
             released: Cell::new(lane.next()),
             space: LogSpace {
                 lane: lane.clone(),
@@ -84,35 +99,29 @@ impl<E: Env> Log<E> {
         select(pin!(self.lane.ended()), pin!(E::sleep(CLOSE_MAX))).await;
     }
 
-    /// Handles a request and replies to `responder`.
-    pub fn serve(self: &Rc<Self>, request: LaneRequest, responder: Responder) {
-        let this = self.clone();
-        E::spawn(async move {
-            let answer = this.answer(request).await;
-            this.context.mailbox.respond(responder, Ok(answer));
-        });
+    /// The writer of `lane`, from any core.
+    pub fn remote(context: &CoreContext, lane: LaneId) -> Remote<'_, Self> {
+        let core = context.layout.writer(lane);
+        Remote::new(&context.mailbox, core, Target::LaneWriter)
     }
 
-    async fn answer(&self, request: LaneRequest) -> Answer {
-        let lane = &self.lane;
-        match request {
-            LaneRequest::Survey(_) => Reply::erase(LaneSurvey {
-                end: lane.end(),
-                next: lane.next(),
-                kept_from: lane.start_of_last(self.kept_bytes),
-                has_excess: self.excess_bytes() > 0,
-            }),
-            LaneRequest::Restate(Restate(frames)) => {
-                self.space.append_for_checkpoint(&frames).await.erase()
-            }
-            LaneRequest::Release(ReleaseLog(needed)) => {
-                self.release(needed).await;
-                ().erase()
-            }
+    pub fn survey(&self) -> LaneSurvey {
+        LaneSurvey {
+            end: self.lane.end(),
+            next: self.lane.next(),
+            kept_from: self.lane.start_of_last(self.kept_bytes),
+            has_excess: self.excess_bytes() > 0,
         }
     }
 
-    async fn release(&self, needed: Lsn) {
+    /// Writes a group's vote and purge point again. Returns when they and all frames before them are
+    /// durable. It does not wait for space, because freeing any depends on it.
+    pub async fn restate(&self, frames: &[(FrameHead, Bytes)]) -> Result<(), WalError> {
+        self.space.append_for_checkpoint(frames).await
+    }
+
+    /// Releases the frames below `needed`. Returns once their files are gone.
+    pub async fn release(&self, needed: Lsn) {
         self.lane.release(needed);
         // Log retained for other members does not count toward the next checkpoint.
         self.released.set(match self.context.is_alone() {

@@ -9,8 +9,8 @@ use std::time::Duration;
 use crate::env::Env;
 use crate::error::Error;
 use crate::node::local_member::LocalMember;
-use crate::node::message::CompactHistory;
 use crate::node::options::AutoCompaction;
+use crate::node::reign::Reign;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -117,9 +117,9 @@ pub(crate) async fn run<E: Env>(local: Rc<LocalMember<E>>) {
     let compact = async |revision| {
         context.alarms.check_writable()?;
         let physical = false;
-        context
-            .mailbox
-            .ask_node(CompactHistory { revision, physical })
+        Reign::<E>::remote(context)
+            .limited(0)
+            .call(async move |reign| reign.compact(revision, physical).await)
             .await
     };
     let mut compactor = Compactor::new(mode, order.settled(), now());

@@ -1,6 +1,9 @@
 //! A shard's side of its WAL lane. If another core writes the lane, the shard mails it each frame,
 //! and learns the frame's place when it is durable. All shards of a lane so share its syncs.
 
+mod remote_appends;
+pub(crate) mod writer;
+
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;

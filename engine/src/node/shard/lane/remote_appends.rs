@@ -14,13 +14,13 @@ use crate::node::message::{Append, Appended, Message};
 use crate::wal::{Lane, WalError};
 
 /// The other cores' shards that use a lane.
-pub(super) struct Guests<D: Disk> {
+pub(crate) struct RemoteAppends<D: Disk> {
     context: Rc<CoreContext>,
     lane: Lane<D>,
-    guests: RefCell<BTreeMap<ShardId, Guest<D>>>,
+    shards: RefCell<BTreeMap<ShardId, RemoteShard<D>>>,
 }
 
-struct Guest<D: Disk> {
+struct RemoteShard<D: Disk> {
     outgoing: Outgoing<D>,
     answers: Rc<Answers>,
     on_placed: OnPlaced,
@@ -36,13 +36,13 @@ struct Answers {
     failed: RefCell<Option<WalError>>,
 }
 
-impl<D: Disk> Guests<D> {
+impl<D: Disk> RemoteAppends<D> {
     pub fn new(context: Rc<CoreContext>, lane: Lane<D>) -> Self {
-        let guests = RefCell::default();
+        let shards = RefCell::default();
         Self {
             context,
             lane,
-            guests,
+            shards,
         }
     }
 
@@ -53,29 +53,29 @@ impl<D: Disk> Guests<D> {
             head,
             payload,
         } = append;
-        let mut guests = self.guests.borrow_mut();
-        let guest = guests.entry(shard).or_insert_with(|| self.guest(shard));
-        let answers = guest.answers.clone();
+        let mut shards = self.shards.borrow_mut();
+        let remote = shards.entry(shard).or_insert_with(|| self.connect(shard));
+        let answers = remote.answers.clone();
         let failed = answers.failed.borrow().clone();
         let frame = Frame {
             head,
             payload,
             done: Some(Box::new(move |written| answers.send(token, written))),
         };
-        match failed.map_or_else(|| guest.outgoing.put(frame, &guest.on_placed), Err) {
-            Ok(place) => guest.answers.places.borrow_mut().extend(place),
-            Err(error) => guest.answers.send(token, Err(error)),
+        match failed.map_or_else(|| remote.outgoing.put(frame, &remote.on_placed), Err) {
+            Ok(place) => remote.answers.places.borrow_mut().extend(place),
+            Err(error) => remote.answers.send(token, Err(error)),
         }
     }
 
-    fn guest(&self, shard: ShardId) -> Guest<D> {
+    fn connect(&self, shard: ShardId) -> RemoteShard<D> {
         let answers = Rc::new(Answers {
             context: self.context.clone(),
             shard,
             places: RefCell::default(),
             failed: RefCell::default(),
         });
-        Guest {
+        RemoteShard {
             outgoing: Outgoing::new(self.lane.clone()),
             answers: answers.clone(),
             on_placed: Rc::new(move |_, place| answers.places.borrow_mut().push_back(place)),

@@ -1,7 +1,5 @@
 //! Carries out committed compactions, in the same way on every member.
 
-pub(crate) mod auto;
-
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -12,7 +10,7 @@ use crate::error::Error;
 use crate::limits::KEPT_HASHES_MAX;
 use crate::node::hashes;
 use crate::node::local_member::LocalMember;
-use crate::node::message::{CompactHistory, CompactShard, HashKv, NoteCompaction};
+use crate::node::request::HashKv;
 
 pub(crate) struct Compactions<E: Env> {
     local: Rc<LocalMember<E>>,
@@ -70,21 +68,27 @@ impl<E: Env> Compactions<E> {
         );
         order.set_compacted(revision);
         self.propagated.notify();
-        shards.ask_cores(|| NoteCompaction(revision)).await?;
+        shards
+            .cores()
+            .with(move |core| core.context.watching.with(|hub| hub.compacted(revision)))
+            .await?;
         self.compact_shards(revision, false).await
     }
 
     /// Waits until all shards have begun a committed compaction or, if it is physical, ended it.
-    pub async fn wait_for(&self, compact: CompactHistory) -> Result<(), Error> {
+    pub async fn wait_for(&self, revision: i64, physical: bool) -> Result<(), Error> {
         let order = &self.local.context.order;
-        let is_hashed = || (order.compacted() >= compact.revision).then_some(());
+        let is_hashed = || (order.compacted() >= revision).then_some(());
         self.propagated.until(is_hashed).await;
-        self.compact_shards(compact.revision, compact.physical)
-            .await
+        self.compact_shards(revision, physical).await
     }
 
     async fn compact_shards(&self, revision: i64, wait: bool) -> Result<(), Error> {
-        let compact = || CompactShard { revision, wait };
-        self.local.shards.ask_all(compact).await.map(drop)
+        self.local
+            .shards
+            .every()
+            .call(async move |shard| shard.reclaimer.compact(revision, wait).await)
+            .await
+            .map(drop)
     }
 }

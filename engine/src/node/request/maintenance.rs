@@ -1,0 +1,42 @@
+//! Operators' requests and replies: members, alarms and hashes.
+
+use crate::group::types::Peer;
+
+/// A membership change, validated by the leader. The reply is the resulting membership.
+#[derive(Clone, Debug)]
+pub enum ChangeMembers {
+    /// Adds a member.
+    Add {
+        /// An id that no current or former member has.
+        member: u64,
+        peer_urls: Vec<String>,
+        /// Add it as a non-voting member.
+        is_learner: bool,
+    },
+    /// Removes a member permanently.
+    Remove(u64),
+    /// Promotes a learner to voter.
+    Promote(u64),
+    /// Updates a member's peer URLs.
+    Move { member: u64, peer_urls: Vec<String> },
+    /// Records the name, client URLs and level that a member has published.
+    Describe(u64, Peer),
+    /// Downgrades the cluster to this level ([`crate::level`]). 0 cancels the downgrade.
+    Downgrade(u16),
+}
+
+/// Alarms as `(member, etcd alarm type)`.
+pub type Alarms = Vec<(u64, u8)>;
+
+/// A hash of the history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HashKv {
+    /// The store's revision.
+    pub revision: i64,
+    /// etcd's CRC-32C.
+    pub hash: u32,
+    /// The compaction revision when the hash was computed.
+    pub compact_revision: i64,
+    /// The revision hashed.
+    pub hash_revision: i64,
+}
