@@ -7,35 +7,38 @@
 
 use std::rc::Rc;
 
-use super::Group;
 use super::message::Head;
 use super::raft::Ballot;
+use super::replica::Replica;
 use super::types::LogId;
+use crate::group::ApplyLoop;
 
 /// Entries by which a leader's state machine may lag. A lone member has no ticks.
 const HELD_MAX: u64 = 64;
 
-impl Group {
+pub(super) struct Commits {
+    pub replica: Rc<Replica>,
+    pub apply_loop: Rc<ApplyLoop>,
+    /// Has a clone for each write that waits for the state machine, which is not held meanwhile.
+    pub writers: Rc<()>,
+}
+
+impl Commits {
     /// Applies the log through `last`, which is committed.
     pub(super) fn commit_through(&self, last: Option<LogId>) {
-        let state = &self.0;
-        let newly = state.committed.get()..LogId::len(last);
-        state.committed.set(newly.end.max(newly.start));
-        if state.log.entries().has_newest_members_in(newly) {
-            state.log.changed().notify();
-        }
-        self.apply();
+        self.replica.note_committed(last);
+        self.apply_loop.apply();
     }
 
     /// The same ahead of the state machine, if the log has `last`. Returns whether that was done.
     fn commit_early(&self, last: LogId) -> bool {
-        let is_plain = self.0.machine.committed().is_some_and(|known| {
-            let entries = self.0.log.entries();
+        let is_plain = self.replica.machine.committed().is_some_and(|known| {
+            let entries = self.replica.log.entries();
             known.term == last.term
                 && entries.id_at(last.index) == Some(last)
                 && !entries.has_newest_members_in(known.index + 1..u64::MAX)
         });
-        if is_plain && last.index >= self.0.committed.get() {
+        if is_plain && last.index >= self.replica.committed_len() {
             self.commit_through(Some(last));
         }
         is_plain
@@ -43,43 +46,19 @@ impl Group {
 
     /// openraft has found `last` committed, and is about to tell its state machine.
     pub(super) fn on_decided(&self, last: LogId) {
-        let (state, first) = (&self.0, self.0.committed.get());
-        let may_hold = self.led_term().is_some()
-            && Rc::strong_count(&state.writers) == 1
-            && last.index < LogId::len(state.machine.committed()) + HELD_MAX;
+        let (replica, first) = (&self.replica, self.replica.committed_len());
+        let may_hold = self.replica.led_term().is_some()
+            && Rc::strong_count(&self.writers) == 1
+            && last.index < LogId::len(replica.machine.committed()) + HELD_MAX;
         match may_hold && self.commit_early(last) {
-            true => state.log.hold_machine(first),
-            false => state.log.release_machine(),
+            true => replica.log.hold_machine(first),
+            false => replica.log.release_machine(),
         }
     }
 
     /// Takes the commit in a message from `leader`. Returns `false` if openraft has to.
     pub(super) fn take_commit(&self, leader: u64, head: Head) -> bool {
-        self.ballot() == Ballot::new_committed(head.term, leader)
+        self.replica.ballot() == Ballot::new_committed(head.term, leader)
             && (head.committed).is_some_and(|it| it.term == head.term && self.commit_early(it))
-    }
-
-    /// Has the state machine catch up. Call it before a checkpoint, which can purge no further.
-    pub fn flush_commits(&self) {
-        let (state, ballot) = (&self.0, self.ballot());
-        state.log.release_machine();
-        let (term, leader) = (ballot.leader_id.term, ballot.leader_id.member);
-        let lags = LogId::len(state.machine.committed()) < state.committed.get();
-        // openraft takes this for a sign of life, and a dead leader's lease must end in time.
-        let is_alive =
-            || (self.heard_at()).is_some_and(|at| at.elapsed() < state.timing.heartbeat());
-        if lags && ballot.committed && leader != state.member && (state.id.0 > 0 || is_alive()) {
-            let committed = state.log.entries().id_at(self.committed_index());
-            if committed.is_some_and(|last| last.term == term) {
-                self.pass_on(
-                    leader,
-                    Head {
-                        term,
-                        after: committed,
-                        committed,
-                    },
-                );
-            }
-        }
     }
 }

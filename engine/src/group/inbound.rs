@@ -3,26 +3,30 @@
 //! before it has caught up (protocol.md, rule 12).
 
 use std::cell::Cell;
+use std::rc::Rc;
 
 use futures::FutureExt;
 use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 
-use super::Group;
 use super::message::{Head, LogMessage, Outcome, VoteKind};
 use super::raft::{Ballot, REQUESTS_MAX, Types};
+use super::replica::Replica;
 use super::stall::Standstill;
 use super::storage::MESSAGE_BYTES;
 use super::types::{Entry, LogId};
 use crate::env::raft_runtime::{Instant, spawn, spawn_boxed};
 use crate::error::Error;
+use crate::group::{Commits, Takeover};
 
 /// openraft keeps its answers to heartbeats until the first entries from their leader are durable.
 /// While the disk stands still, it gets this many.
 const UNFLUSHED_HEARTBEATS_MAX: u32 = 256;
 
 /// A replica's state as a follower.
-#[derive(Default)]
-pub(super) struct Inbound {
+pub struct Inbound {
+    replica: Rc<Replica>,
+    commits: Rc<Commits>,
+    takeover: Rc<Takeover>,
     unapplied_bytes_max: u64,
     /// Requests that openraft has not answered yet.
     pending: Cell<usize>,
@@ -43,38 +47,75 @@ pub(super) struct Inbound {
 }
 
 impl Inbound {
-    pub fn new(unapplied_bytes_max: u64) -> Self {
+    pub(super) fn new(
+        commits: &Rc<Commits>,
+        takeover: &Rc<Takeover>,
+        unapplied_bytes_max: u64,
+    ) -> Self {
         Self {
+            replica: commits.replica.clone(),
+            commits: commits.clone(),
+            takeover: takeover.clone(),
             unapplied_bytes_max,
-            ..Self::default()
+            pending: Cell::default(),
+            pending_bytes: Cell::default(),
+            admitted_from: Cell::default(),
+            heard_at: Cell::default(),
+            passed_on_at: Cell::default(),
+            passed_committed: Cell::default(),
+            asked_by: Cell::default(),
+            unflushed: Standstill::default(),
         }
     }
-}
 
-impl Group {
     /// When a leader was last heard from.
     pub fn heard_at(&self) -> Option<Instant> {
-        self.0.inbound.heard_at.get()
+        self.heard_at.get()
     }
 
     /// The leader that asked this node to take over, unless one has been heard from since.
     pub fn asked_by(&self) -> Option<u64> {
-        self.0.inbound.asked_by.get()
+        self.asked_by.get()
     }
 
     /// Lets a member with a new data directory follow, and waits until it has `barrier`: an entry
     /// that the others have committed without it since it started.
     pub async fn rejoin(&self, barrier: LogId) {
-        self.0.inbound.admitted_from.set(Some(barrier.term));
-        let is_committed = || (self.0.committed.get() > barrier.index).then_some(());
-        self.0.log.advanced().until(is_committed).await;
-        self.wait_durable(barrier.index).await;
+        self.admitted_from.set(Some(barrier.term));
+        let is_committed = || (self.replica.committed_len() > barrier.index).then_some(());
+        self.replica.log.advanced().until(is_committed).await;
+        self.replica.wait_durable(barrier.index).await;
+    }
+
+    /// Has the state machine catch up. Call it before a checkpoint, which can purge no further.
+    pub fn flush_commits(&self) {
+        let (replica, ballot) = (&self.replica, self.replica.ballot());
+        replica.log.release_machine();
+        let (term, leader) = (ballot.leader_id.term, ballot.leader_id.member);
+        let lags = LogId::len(replica.machine.committed()) < replica.committed_len();
+        // openraft takes this for a sign of life, and a dead leader's lease must end in time.
+        let is_alive =
+            || (self.heard_at()).is_some_and(|at| at.elapsed() < replica.timing.heartbeat());
+        if lags && ballot.committed && leader != replica.member && (replica.id.0 > 0 || is_alive())
+        {
+            let committed = replica.log.entries().id_at(self.replica.committed_index());
+            if committed.is_some_and(|last| last.term == term) {
+                self.pass_on(
+                    leader,
+                    Head {
+                        term,
+                        after: committed,
+                        committed,
+                    },
+                );
+            }
+        }
     }
 
     /// Handles a message from this group's replica on member `from`.
-    pub fn receive(&self, from: u64, message: LogMessage) {
+    pub fn receive(self: &Rc<Self>, from: u64, message: LogMessage) {
         if let Some(token) = message.answers() {
-            return self.0.network.calls.deliver(token, from, message);
+            return self.replica.network.calls.deliver(token, from, message);
         }
         match message {
             LogMessage::Append {
@@ -89,17 +130,17 @@ impl Group {
                 self.on_heartbeat(from, token, head);
             }
             LogMessage::Commit(head) if self.may_follow(from, head) => self.on_commit(from, head),
-            LogMessage::AskHeartbeat => self.send_heartbeats(),
+            LogMessage::AskHeartbeat => self.replica.send_heartbeats(),
             LogMessage::AskEnd { token } => {
                 // A member whose disk hangs can neither vote nor campaign, so it must not count.
-                let group = self.clone();
+                let this = self.clone();
                 self.serve(from, async move {
-                    group.0.log.wait_stored().await;
-                    let end = group.log_end();
+                    this.replica.log.wait_stored().await;
+                    let end = this.takeover.log_end();
                     Some(LogMessage::End { token, end })
                 });
             }
-            _ if !self.0.owner.is_whole() => {}
+            _ if !self.replica.owner.is_whole() => {}
             LogMessage::AskVote {
                 token,
                 kind,
@@ -110,8 +151,8 @@ impl Group {
                 reign,
                 term,
                 members,
-            } if reign >= self.0.owner.node_term() && self.0.id.0 > 0 => {
-                self.campaign(reign, term, members);
+            } if reign >= self.replica.owner.node_term() && self.replica.id.0 > 0 => {
+                self.takeover.campaign(reign, term, members);
             }
             LogMessage::TakeOver { term, last } => self.on_take_over(from, term, last),
             _ => {}
@@ -120,44 +161,41 @@ impl Group {
 
     /// Whether to process a leader's message. If so, records that the leader is alive.
     fn may_follow(&self, from: u64, head: Head) -> bool {
-        let (state, inbound) = (&self.0, &self.0.inbound);
-        let is_admitted = inbound
-            .admitted_from
-            .get()
-            .is_some_and(|it| head.term >= it);
-        if !is_admitted && !state.owner.is_whole() {
+        let replica = &self.replica;
+        let is_admitted = self.admitted_from.get().is_some_and(|it| head.term >= it);
+        if !is_admitted && !replica.owner.is_whole() {
             return false;
         }
-        if head.term < self.ballot().leader_id.term {
+        if head.term < self.replica.ballot().leader_id.term {
             // openraft refuses it.
             return true;
         }
-        let committed = head.after.filter(|at| at.index < state.committed.get());
-        let own = committed.and_then(|at| state.log.entries().id_at(at.index));
+        let committed = head.after.filter(|at| at.index < replica.committed_len());
+        let own = committed.and_then(|at| replica.log.entries().id_at(at.index));
         if let Some(own) = own.filter(|own| Some(*own) != committed) {
-            state.owner.fail(Error::Damaged(format!(
+            replica.owner.fail(Error::Damaged(format!(
                 "group {}: entry {} from member {from:x} conflicts with a committed \
                  entry; one of the two logs is damaged",
-                state.id, own.index
+                replica.id, own.index
             )));
             return false;
         }
         let now = Instant::current();
-        let before = inbound.heard_at.replace(Some(now));
-        if state.id.0 == 0 && before.is_none_or(|at| now - at >= state.timing.election()) {
-            state.log.changed().notify();
+        let before = self.heard_at.replace(Some(now));
+        if replica.id.0 == 0 && before.is_none_or(|at| now - at >= replica.timing.election()) {
+            replica.log.changed().notify();
         }
         true
     }
 
     fn on_commit(&self, from: u64, head: Head) {
-        if !self.take_commit(from, head) {
+        if !self.commits.take_commit(from, head) {
             self.pass_on(from, head);
         }
     }
 
     fn on_append(
-        &self,
+        self: &Rc<Self>,
         from: u64,
         (token, number): (u64, u64),
         mut head: Head,
@@ -167,7 +205,7 @@ impl Group {
         if !entries.is_empty() && self.is_backlog_full(&entries) {
             return;
         }
-        if self.take_commit(from, head) {
+        if self.commits.take_commit(from, head) {
             head.committed = None;
         }
         let term = head.term;
@@ -183,28 +221,28 @@ impl Group {
     /// Whether the entries on their way to the disk exceed their memory limit, or the unapplied
     /// ones do while some of them are committed.
     fn is_backlog_full(&self, next: &[Entry]) -> bool {
-        let (state, share) = (&self.0, self.0.owner.memory_share());
+        let (replica, share) = (&self.replica, self.replica.owner.memory_share());
         let is_large = || next.iter().map(Entry::batch_bytes).sum::<usize>() > MESSAGE_BYTES;
-        if state.inbound.pending_bytes.get() > share || share == 0 && is_large() {
+        if self.pending_bytes.get() > share || share == 0 && is_large() {
             return true;
         }
-        if state.owner.is_quorum_full() {
+        if replica.owner.is_quorum_full() {
             // The deletes that end this must commit even if they cannot be applied.
-            state.log.evict_unapplied();
+            replica.log.evict_unapplied();
             return false;
         }
-        let most = state.inbound.unapplied_bytes_max.min(share as u64);
-        let (applied, entries) = (state.log.applied_len(), state.log.entries());
-        applied < state.committed.get()
+        let most = self.unapplied_bytes_max.min(share as u64);
+        let (applied, entries) = (replica.log.applied_len(), replica.log.entries());
+        applied < replica.committed_len()
             && entries.cached_bytes() as u64 > most
             && entries.sizes_from(applied).sum::<usize>() as u64 > most
     }
 
     /// Answers without openraft, which may wait for the disk. All that a heartbeat asks is whether
     /// the vote still stands, and the log store learns of a new vote before any candidate does.
-    fn on_heartbeat(&self, from: u64, token: u64, head: Head) {
-        let (state, inbound) = (&self.0, &self.0.inbound);
-        let (term, is_whole) = (head.term, state.owner.is_whole());
+    fn on_heartbeat(self: &Rc<Self>, from: u64, token: u64, head: Head) {
+        let replica = &self.replica;
+        let (term, is_whole) = (head.term, replica.owner.is_whole());
         let answer = move |outcome| LogMessage::Heard {
             token,
             term,
@@ -212,54 +250,57 @@ impl Group {
             is_whole,
         };
         let matches = |at: LogId| {
-            Some(at) <= state.log.purged() || state.log.entries().id_at(at.index) == Some(at)
+            Some(at) <= replica.log.purged() || replica.log.entries().id_at(at.index) == Some(at)
         };
-        if self.ballot() != Ballot::new_committed(term, from) || !head.after.is_none_or(matches) {
+        if self.replica.ballot() != Ballot::new_committed(term, from)
+            || !head.after.is_none_or(matches)
+        {
             return self.append(from, head, Vec::new(), answer);
         }
-        state.owner.send(from, answer(Outcome::Accepted));
-        inbound.asked_by.set(None);
+        replica.owner.send(from, answer(Outcome::Accepted));
+        self.asked_by.set(None);
         // openraft still needs some of them, for its lease and for the commit index.
         let (now, committed) = (Instant::current(), head.committed.min(head.after));
-        let is_news = LogId::len(committed) > state.committed.get()
-            && !self.take_commit(from, Head { committed, ..head })
-            && inbound.passed_committed.replace(committed) != committed;
-        let is_due = now - inbound.passed_on_at.get() >= state.timing.heartbeat() / 2;
+        let is_news = LogId::len(committed) > replica.committed_len()
+            && !self.commits.take_commit(from, Head { committed, ..head })
+            && self.passed_committed.replace(committed) != committed;
+        let is_due = now - self.passed_on_at.get() >= replica.timing.heartbeat() / 2;
         if is_news || (is_due && self.count_unflushed_heartbeat()) {
-            inbound.passed_on_at.set(now);
+            self.passed_on_at.set(now);
             self.pass_on(from, head);
         }
     }
 
     /// Returns whether there is room for it.
     fn count_unflushed_heartbeat(&self) -> bool {
-        let (log, unflushed) = (&self.0.log, &self.0.inbound.unflushed);
+        let (log, unflushed) = (&self.replica.log, &self.unflushed);
         let durable = log.entries().durable_len();
         let is_waiting = durable < LogId::len(log.last()) || log.is_voting();
         unflushed.tick(durable, is_waiting) < UNFLUSHED_HEARTBEATS_MAX
     }
 
     /// Gives openraft a request without entries, and ignores its answer.
-    pub(super) fn pass_on(&self, from: u64, head: Head) {
+    fn pass_on(&self, from: u64, head: Head) {
         let request = request(from, head, Vec::new());
-        self.raft().append_entries(request).now_or_never();
+        self.replica.raft().append_entries(request).now_or_never();
     }
 
     fn append(
-        &self,
+        self: &Rc<Self>,
         from: u64,
         head: Head,
         entries: Vec<Entry>,
         answer: impl FnOnce(Outcome) -> LogMessage + 'static,
     ) {
-        let (group, bytes) = (
+        let (this, bytes) = (
             self.clone(),
             entries.iter().map(Entry::batch_bytes).sum::<usize>(),
         );
         self.serve(from, async move {
-            let pending = &group.0.inbound.pending_bytes;
+            let pending = &this.pending_bytes;
             pending.update(|all| all + bytes);
-            let appended = group
+            let appended = this
+                .replica
                 .raft()
                 .append_entries(request(from, head, entries))
                 .await;
@@ -274,7 +315,7 @@ impl Group {
     }
 
     fn on_vote_request(
-        &self,
+        self: &Rc<Self>,
         from: u64,
         token: u64,
         kind: VoteKind,
@@ -282,7 +323,7 @@ impl Group {
         last: Option<LogId>,
     ) {
         // A deposed leader must not take groups away from its successor.
-        let is_stale = |reign| self.0.id.0 > 0 && reign < self.0.owner.node_term();
+        let is_stale = |reign| self.replica.id.0 > 0 && reign < self.replica.owner.node_term();
         if matches!(kind, VoteKind::Transfer(reign) if is_stale(reign)) {
             return;
         }
@@ -291,7 +332,7 @@ impl Group {
             last_log_id: last.map(Into::into),
             leadership_transfer_from,
         };
-        let (raft, mut own) = (self.raft(), self.ballot());
+        let (raft, mut own) = (self.replica.raft(), self.replica.ballot());
         self.serve(from, async move {
             let response = match kind {
                 VoteKind::PreVote => raft.pre_vote(request(None)).await.ok()?,
@@ -317,31 +358,31 @@ impl Group {
     }
 
     fn on_take_over(&self, from: u64, term: u64, last: Option<LogId>) {
-        let (raft, leader) = (self.raft(), Ballot::new_committed(term, from));
-        if self.ballot() != leader {
+        let (raft, leader) = (self.replica.raft(), Ballot::new_committed(term, from));
+        if self.replica.ballot() != leader {
             return;
         }
-        self.0.inbound.asked_by.set(Some(from));
-        self.0.inbound.heard_at.set(Some(Instant::current()));
-        let request = TransferLeaderRequest::new(leader, self.0.member, last.map(Into::into));
+        self.asked_by.set(Some(from));
+        self.heard_at.set(Some(Instant::current()));
+        let request = TransferLeaderRequest::new(leader, self.replica.member, last.map(Into::into));
         // The leader asks again if nothing comes of it.
         spawn(async move { drop(raft.handle_transfer_leader(request).await) });
     }
 
     /// Runs a call to openraft and sends the answer to `from`. Drops it if too many are waiting.
-    fn serve(&self, from: u64, call: impl Future<Output = Option<LogMessage>> + 'static) {
-        let pending = &self.0.inbound.pending;
+    fn serve(self: &Rc<Self>, from: u64, call: impl Future<Output = Option<LogMessage>> + 'static) {
+        let pending = &self.pending;
         if pending.get() >= REQUESTS_MAX {
             return;
         }
         pending.set(pending.get() + 1);
-        let group = self.clone();
+        let this = self.clone();
         let mut task = Box::pin(async move {
             let answer = call.await;
-            group.0.inbound.pending.update(|pending| pending - 1);
+            this.pending.update(|pending| pending - 1);
             answer
                 .into_iter()
-                .for_each(|it| group.0.owner.send(from, it));
+                .for_each(|it| this.replica.owner.send(from, it));
         });
         // The first poll queues the request, so openraft gets them in the order of arrival.
         if task.as_mut().now_or_never().is_none() {
@@ -352,13 +393,13 @@ impl Group {
     /// The groups above 0 have no regular heartbeats. A follower asks for one after its start, and
     /// when it may have missed the news of a commit.
     pub(super) fn ask_heartbeat_if_behind(&self, leader: Option<u64>) {
-        let state = &self.0;
+        let replica = &self.replica;
         let is_behind = self.heard_at().is_none_or(|at| {
-            state.committed.get() < LogId::len(state.log.last())
-                && at.elapsed() >= state.timing.heartbeat()
+            replica.committed_len() < LogId::len(replica.log.last())
+                && at.elapsed() >= replica.timing.heartbeat()
         });
-        if let Some(leader) = leader.filter(|_| is_behind && state.id.0 > 0) {
-            state.owner.send(leader, LogMessage::AskHeartbeat);
+        if let Some(leader) = leader.filter(|_| is_behind && replica.id.0 > 0) {
+            replica.owner.send(leader, LogMessage::AskHeartbeat);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The leader's write path.
 
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,25 +10,33 @@ use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use openraft::impls::OneshotResponder;
 use openraft::raft::Precondition;
 
+use super::GroupError;
 use super::raft::{Batch, Types};
+use super::replica::Replica;
 use super::types::{LogId, Members, Payload};
-use super::{Group, GroupError};
 use crate::env::raft_runtime::sleep;
 
-impl Group {
+#[derive(Clone, Copy)]
+pub struct Proposals<'a> {
+    pub(super) replica: &'a Replica,
+    /// See `Commits::writers`.
+    pub(super) writers: &'a Rc<()>,
+}
+
+impl<'a> Proposals<'a> {
     /// Appends and replicates a batch as the leader of `term`. Resolves when the next one may be
     /// proposed: once this one is durable locally, or the other members have committed it first.
     ///
     /// # Errors
     /// This node does not lead in `term`.
-    pub fn propose(&self, term: u64, batch: Bytes) -> LocalBoxFuture<'_, Result<(), GroupError>> {
+    pub fn propose(self, term: u64, batch: Bytes) -> LocalBoxFuture<'a, Result<(), GroupError>> {
         Box::pin(async move {
-            let log = &self.0.log;
+            let log = &self.replica.log;
             let index = LogId::len(log.last());
             let may_go_on = || {
                 // Run ahead of the local disk only while the lane has space.
                 let committed = if log.has_room() {
-                    self.0.committed.get()
+                    self.replica.committed_len()
                 } else {
                     0
                 };
@@ -40,18 +49,11 @@ impl Group {
             if let Either::Right((written, _)) = select(stored, written).await {
                 let index = written?.index;
                 if !log.has_room() {
-                    self.wait_durable(index).await;
+                    self.replica.wait_durable(index).await;
                 }
             }
             Ok(())
         })
-    }
-
-    /// Waits until the entry at `index` is durable on this node.
-    pub(super) async fn wait_durable(&self, index: u64) {
-        let log = &self.0.log;
-        let is_durable = || (log.entries().durable_len() > index).then_some(());
-        log.advanced().until(is_durable).await;
     }
 
     /// Appends an entry as the leader of `term`, and waits until it is committed.
@@ -59,21 +61,21 @@ impl Group {
     /// # Errors
     /// This node does not lead in `term`, or stops to. The entry may or may not commit.
     pub fn write(
-        &self,
+        self,
         term: u64,
         payload: Payload,
-    ) -> LocalBoxFuture<'_, Result<LogId, GroupError>> {
+    ) -> LocalBoxFuture<'a, Result<LogId, GroupError>> {
         Box::pin(async move {
-            let _writer = self.0.writers.clone();
+            let _writer = self.writers.clone();
             self.commit(term, payload).await
         })
     }
 
-    async fn commit(&self, term: u64, payload: Payload) -> Result<LogId, GroupError> {
-        let (state, log) = (&self.0, &self.0.log);
+    async fn commit(self, term: u64, payload: Payload) -> Result<LogId, GroupError> {
+        let (replica, log) = (&self.replica, &self.replica.log);
         let written = pin!(async {
             // openraft takes no entries before the leader's first one has committed.
-            let is_established = || state.machine.committed().filter(|last| last.term >= term);
+            let is_established = || replica.machine.committed().filter(|last| last.term >= term);
             log.advanced().until(is_established).await;
             loop {
                 match self.submit(term, payload.clone()).await {
@@ -81,25 +83,25 @@ impl Group {
                     Err(Some(ClientWriteError::ForwardToLeader(refusal)))
                         if refusal.reason == ForwardReason::LeaseExpired =>
                     {
-                        sleep(state.timing.heartbeat() / 4).await;
+                        sleep(replica.timing.heartbeat() / 4).await;
                     }
                     written => return written.ok(),
                 }
             }
         });
-        let is_deposed = || (self.led_term() != Some(term)).then_some(None);
+        let is_deposed = || (self.replica.led_term() != Some(term)).then_some(None);
         let deposed = pin!(log.changed().until(is_deposed));
         let (written, _) = select(deposed, written).await.factor_first();
-        written.ok_or(GroupError::NotLeading(state.id))
+        written.ok_or(GroupError::NotLeading(replica.id))
     }
 
     /// The error is `None` if openraft has stopped.
     async fn submit(
-        &self,
+        self,
         term: u64,
         payload: Payload,
     ) -> Result<LogId, Option<ClientWriteError<Types>>> {
-        let raft = self.raft();
+        let raft = self.replica.raft();
         let written = match &payload {
             Payload::Batch(batch) => {
                 let (responder, written) = OneshotResponder::new_pair();
@@ -126,11 +128,14 @@ impl Group {
     /// of `term`. The goal has one voter set.
     ///
     /// # Errors
-    /// As for [`Group::write`].
-    pub async fn change_members(&self, term: u64, goal: &Members) -> Result<(), GroupError> {
+    /// As for [`Proposals::write`].
+    pub async fn change_members(self, term: u64, goal: &Members) -> Result<(), GroupError> {
         let (goal, voters) = (goal.without_attributes(), goal.last_voters());
         loop {
-            let now = self.membership().ok_or(GroupError::NotLeading(self.0.id))?;
+            let now = self
+                .replica
+                .membership()
+                .ok_or(GroupError::NotLeading(self.replica.id))?;
             let next = if *now.committed == goal && *now.logged == goal {
                 return Ok(());
             } else if now.logged.voters.contains(&voters) {

@@ -8,22 +8,27 @@ use std::pin::pin;
 use futures::future::{LocalBoxFuture, select};
 use smallvec::{SmallVec, smallvec};
 
-use super::Group;
 use super::message::{Head, LogMessage, Outcome};
+use super::replica::Replica;
+use crate::group::Followers;
 
 /// The members that have known no term after the leader's, at some time since the reads arrived.
 pub struct ReadQuorum<'a> {
-    group: &'a Group,
+    replica: &'a Replica,
     term: u64,
     heard: RefCell<SmallVec<[u64; 8]>>,
 }
 
 impl<'a> ReadQuorum<'a> {
     /// Begins with this node, which has been elected in `term`.
-    pub fn new(group: &'a Group, term: u64) -> Self {
-        assert!(term <= group.ballot().leader_id.term, "votes only rise");
-        let heard = RefCell::new(smallvec![group.0.member]);
-        Self { group, term, heard }
+    pub fn new(replica: &'a Replica, term: u64) -> Self {
+        assert!(term <= replica.ballot().leader_id.term, "votes only rise");
+        let heard = RefCell::new(smallvec![replica.member]);
+        Self {
+            replica,
+            term,
+            heard,
+        }
     }
 
     /// Whether this node and `asker`, which followed it in `term`, are a quorum by themselves.
@@ -35,13 +40,17 @@ impl<'a> ReadQuorum<'a> {
     /// Sends heartbeats until a quorum has answered. `false` if the term ends first.
     pub fn gather(self) -> LocalBoxFuture<'a, bool> {
         Box::pin(async move {
-            let state = &self.group.0;
+            let replica = &self.replica;
             // A change of voters may make a quorum of those that have answered.
             let is_decided = || (!self.leads() || self.has_majority()).then_some(());
             let accept = |from, answer| self.on_answer(from, &answer).and_then(|()| is_decided());
-            let answered = (state.network.calls.begin()).repeat(|token| self.ask(token), accept);
+            let answered = (replica.network.calls.begin()).repeat(|token| self.ask(token), accept);
             // The first is polled first, so only the leader of the term sends anything.
-            select(pin!(state.log.changed().until(is_decided)), pin!(answered)).await;
+            select(
+                pin!(replica.log.changed().until(is_decided)),
+                pin!(answered),
+            )
+            .await;
             assert!(is_decided().is_some(), "a minority confirms nothing");
             self.leads()
         })
@@ -49,17 +58,17 @@ impl<'a> ReadQuorum<'a> {
 
     fn ask(&self, token: u64) {
         assert!(self.leads(), "only a leader sends heartbeats");
-        let (state, term) = (&self.group.0, self.term);
+        let (replica, term) = (&self.replica, self.term);
         // A follower's read may wait for this commit.
-        let committed = state.log.decided().min(state.log.applied());
-        let members = self.group.matched().into_iter();
+        let committed = replica.log.decided().min(replica.log.applied());
+        let members = Followers { replica }.matched().into_iter();
         for (member, after) in members.filter(|it| !self.is_heard(it.0)) {
             let head = Head {
                 term,
                 after,
                 committed,
             };
-            (state.owner).send(member, LogMessage::Heartbeat { token, head });
+            (replica.owner).send(member, LogMessage::Heartbeat { token, head });
         }
     }
 
@@ -69,7 +78,7 @@ impl<'a> ReadQuorum<'a> {
         };
         if outcome != Outcome::Accepted {
             // openraft has to learn of the later vote, or of the lost entries.
-            self.group.send_heartbeats();
+            self.replica.send_heartbeats();
         }
         (!matches!(outcome, Outcome::Refused(_))).then(|| self.count(from, term))
     }
@@ -85,12 +94,12 @@ impl<'a> ReadQuorum<'a> {
     }
 
     fn leads(&self) -> bool {
-        self.group.led_term() == Some(self.term)
+        self.replica.led_term() == Some(self.term)
     }
 
     /// Goes by the newest voters in the log, as openraft does.
     fn has_majority(&self) -> bool {
-        let entries = self.group.0.log.entries();
+        let entries = self.replica.log.entries();
         entries.members_at(u64::MAX).is_some_and(|members| {
             assert!(!members.voters.is_empty(), "a log with a leader has voters");
             members.has_majority(|member| self.is_heard(member))

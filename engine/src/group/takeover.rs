@@ -3,16 +3,18 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use openraft::raft::VoteRequest;
 
+use super::GroupError;
 use super::message::{LogEnd, LogMessage};
 use super::raft::Ballot;
+use super::replica::Replica;
 use super::types::{Entry, LogId, Members, Payload};
-use super::{Group, GroupError};
 use crate::env::raft_runtime::{Instant, spawn, within};
 use crate::error::Error;
 
@@ -22,14 +24,22 @@ const ATTEMPTS: u32 = 7;
 /// Round trips that it takes to have another member elected, and to get its entries.
 const TRIPS_TO_CATCH_UP: u32 = 4;
 
-#[derive(Default)]
-pub(super) struct Takeover {
+pub struct Takeover {
+    replica: Rc<Replica>,
     /// The members that openraft was started with, for want of any in the log.
     assumed: RefCell<Option<Members>>,
     is_restarting: Cell<bool>,
 }
 
-impl Group {
+impl Takeover {
+    pub(super) fn new(replica: &Rc<Replica>) -> Self {
+        Self {
+            replica: replica.clone(),
+            assumed: RefCell::default(),
+            is_restarting: Cell::new(false),
+        }
+    }
+
     /// Makes this node the leader of a group above 0, and returns the term. It leads group 0 in the
     /// term `reign`, with `members`. If another member has more entries, that one is elected first,
     /// and has `patience` to send them.
@@ -37,19 +47,22 @@ impl Group {
     /// # Errors
     /// The entries did not come, or no election succeeded.
     pub async fn win(
-        &self,
+        self: &Rc<Self>,
         reign: u64,
         members: &Arc<Members>,
         patience: Duration,
     ) -> Result<u64, GroupError> {
-        let (state, began) = (&self.0, Instant::current());
-        let (timeout, is_sole) = (state.timing.election(), members.is_sole_voter(state.member));
+        let (replica, began) = (&self.replica, Instant::current());
+        let (timeout, is_sole) = (
+            replica.timing.election(),
+            members.is_sole_voter(replica.member),
+        );
         // What the slowest survey says of the members' distance and disks.
         let mut allowance = Duration::ZERO;
         // `silent` was asked for its entries, and sent none.
         let (mut wait, mut silent) = (timeout, None);
         loop {
-            if let Some(term) = self.led_term() {
+            if let Some(term) = self.replica.led_term() {
                 return Ok(term);
             }
             let limit = ATTEMPTS * patience + allowance;
@@ -62,10 +75,10 @@ impl Group {
                 self.survey(members, silent, (timeout + allowance) / 4),
             );
             let Some((best, end, took)) = survey.await.filter(|_| !left().is_zero()) else {
-                return Err(GroupError::NotLeading(state.id));
+                return Err(GroupError::NotLeading(replica.id));
             };
             allowance = allowance.max(TRIPS_TO_CATCH_UP * took);
-            if best == state.member {
+            if best == replica.member {
                 let election = self.run_for_leader(reign, members, wait);
                 within(left() + allowance, election).await;
                 wait = limit.min(2 * wait);
@@ -75,7 +88,7 @@ impl Group {
                 let followed = within(share, self.follow_best(reign, members, best, end)).await;
                 silent = followed.is_none().then_some(best);
             } else {
-                return Err(GroupError::Behind(state.id, best));
+                return Err(GroupError::Behind(replica.id, best));
             }
         }
     }
@@ -83,13 +96,13 @@ impl Group {
     pub(super) fn log_end(&self) -> LogEnd {
         let is_voter = |members: &Members| {
             let mut sets = members.voters.iter();
-            sets.any(|voters| voters.contains(&self.0.member))
+            sets.any(|voters| voters.contains(&self.replica.member))
         };
-        let membership = self.membership();
+        let membership = self.replica.membership();
         LogEnd {
-            last: self.0.log.last(),
-            term: self.ballot().leader_id.term,
-            is_whole: self.0.owner.is_whole(),
+            last: self.replica.log.last(),
+            term: self.replica.ballot().leader_id.term,
+            is_whole: self.replica.owner.is_whole(),
             may_campaign: membership
                 .is_none_or(|it| is_voter(&it.logged) || is_voter(&it.committed)),
         }
@@ -115,7 +128,7 @@ impl Group {
     /// The member with the greatest log in the first majority to answer, which that majority would
     /// elect. This node wins a tie, and `but` is not asked.
     async fn find_best_log(&self, members: &Members, but: Option<u64>) -> (u64, LogEnd) {
-        let (state, own) = (&self.0, self.0.member);
+        let (replica, own) = (&self.replica, self.replica.member);
         if members.is_sole_voter(own) {
             return (own, self.log_end());
         }
@@ -126,7 +139,7 @@ impl Group {
                 .keys()
                 .filter(|id| **id != own && Some(**id) != but);
             for other in others.filter(|id| !ends.borrow().contains_key(*id)) {
-                state.owner.send(*other, LogMessage::AskEnd { token });
+                replica.owner.send(*other, LogMessage::AskEnd { token });
             }
         };
         let choose = |from, answer| {
@@ -145,29 +158,30 @@ impl Group {
             let would_vote = |id| ends.get(&id).is_some_and(agrees);
             members.has_majority(would_vote).then_some((*best, *end))
         };
-        state.network.calls.begin().repeat(ask, choose).await
+        replica.network.calls.begin().repeat(ask, choose).await
     }
 
     /// Campaigns, and waits until that term has a leader or this node has voted for another. The
     /// voters have `wait` from when they are asked, and a quarter of it after one has refused.
-    async fn run_for_leader(&self, reign: u64, members: &Arc<Members>, wait: Duration) {
-        let (state, changed) = (&self.0, self.0.log.changed());
-        state.log.wait_voted().await;
-        let before = self.ballot().leader_id.term;
+    async fn run_for_leader(self: &Rc<Self>, reign: u64, members: &Arc<Members>, wait: Duration) {
+        let (replica, changed) = (&self.replica, self.replica.log.changed());
+        replica.log.wait_voted().await;
+        let before = self.replica.ballot().leader_id.term;
         self.campaign(reign, before, members.clone());
-        let has_begun = || self.ballot().leader_id.term > before || self.led_term().is_some();
+        let has_begun =
+            || self.replica.ballot().leader_id.term > before || self.replica.led_term().is_some();
         if within(wait, changed.until(|| has_begun().then_some(())))
             .await
             .is_none()
         {
             return;
         }
-        state.log.wait_voted().await;
+        replica.log.wait_voted().await;
         let is_over = || {
-            let ballot = self.ballot();
-            (ballot.committed || ballot.leader_id.member != state.member).then_some(())
+            let ballot = self.replica.ballot();
+            (ballot.committed || ballot.leader_id.member != replica.member).then_some(())
         };
-        let is_refused = || (state.network.refused_in.get() > before).then_some(());
+        let is_refused = || (replica.network.refused_in.get() > before).then_some(());
         if within(wait, changed.until(|| is_over().or_else(is_refused)))
             .await
             .is_some()
@@ -178,9 +192,9 @@ impl Group {
 
     /// Has `best` elected, and waits until this log has reached `end`.
     async fn follow_best(&self, reign: u64, members: &Arc<Members>, best: u64, end: LogEnd) {
-        let (state, before) = (&self.0, self.0.log.last());
+        let (replica, before) = (&self.replica, self.replica.log.last());
         let has_caught_up = || {
-            let last = state.log.last();
+            let last = replica.log.last();
             (last >= end.last && last != before).then_some(())
         };
         loop {
@@ -189,30 +203,34 @@ impl Group {
                 term: end.term,
                 members: members.clone(),
             };
-            state.owner.send(best, campaign);
-            let caught_up = state.log.advanced().until(has_caught_up);
-            if within(state.timing.heartbeat(), caught_up).await.is_some() {
+            replica.owner.send(best, campaign);
+            let caught_up = replica.log.advanced().until(has_caught_up);
+            if within(replica.timing.heartbeat(), caught_up)
+                .await
+                .is_some()
+            {
                 return;
             }
         }
     }
 
     /// Campaigns for the leader of group 0 in `reign`, unless this replica has left `term`.
-    pub(super) fn campaign(&self, reign: u64, term: u64, members: Arc<Members>) {
-        let is_due = self.ballot().leader_id.term == term && self.led_term().is_none();
-        if !is_due || self.is_voting() || self.0.takeover.is_restarting.replace(true) {
+    pub(super) fn campaign(self: &Rc<Self>, reign: u64, term: u64, members: Arc<Members>) {
+        let is_due =
+            self.replica.ballot().leader_id.term == term && self.replica.led_term().is_none();
+        if !is_due || self.replica.is_voting() || self.is_restarting.replace(true) {
             return;
         }
-        let group = self.clone();
+        let this = self.clone();
         // A task of its own, because a restart of openraft must not be abandoned halfway.
         spawn(async move {
-            match group.adopt_voters(&members).await {
+            match this.adopt_voters(&members).await {
                 Ok(()) => {
-                    group.0.network.sponsor.set(Some(reign));
-                    let _ = group.raft().trigger().elect(false).await;
-                    group.0.takeover.is_restarting.set(false);
+                    this.replica.network.sponsor.set(Some(reign));
+                    let _ = this.replica.raft().trigger().elect(false).await;
+                    this.is_restarting.set(false);
                 }
-                Err(error) => group.0.owner.fail(Error::Damaged(error.to_string())),
+                Err(error) => this.replica.owner.fail(Error::Damaged(error.to_string())),
             }
         });
     }
@@ -220,55 +238,57 @@ impl Group {
     /// Restarts openraft with the voters of group 0, if this log names none, as in a new, restored
     /// or upgraded cluster, or if `--force-new-cluster` has overruled them.
     async fn adopt_voters(&self, members: &Members) -> Result<(), GroupError> {
-        let (state, wanted) = (&self.0, members.without_attributes());
-        let own = self.membership().map(|it| it.logged);
-        let is_forced = members.was_forced() && members.is_sole_voter(state.member);
+        let (replica, wanted) = (&self.replica, members.without_attributes());
+        let own = self.replica.membership().map(|it| it.logged);
+        let is_forced = members.was_forced() && members.is_sole_voter(replica.member);
         let is_overruled = own
             .as_ref()
             .is_some_and(|own| is_forced && own.voters != wanted.voters);
-        let is_assumed = state.takeover.assumed.borrow().as_ref() == Some(&wanted);
+        let is_assumed = self.assumed.borrow().as_ref() == Some(&wanted);
         if !is_overruled && (own.is_some() || is_assumed) {
             return Ok(());
         }
-        self.stop_raft().await;
-        state.log.forget_leader();
+        self.replica.stop_raft().await;
+        replica.log.forget_leader();
         if is_overruled {
             let id = LogId {
-                term: self.ballot().leader_id.term + 1,
-                index: LogId::len(state.log.last()),
+                term: self.replica.ballot().leader_id.term + 1,
+                index: LogId::len(replica.log.last()),
             };
             let payload = Payload::Members(Arc::new(wanted));
-            self.decree(Entry { id, payload });
-        } else if self.membership().is_none() {
-            state.machine.assume(&wanted);
-            state.takeover.assumed.replace(Some(wanted));
+            self.replica.decree(Entry { id, payload });
+        } else if self.replica.membership().is_none() {
+            replica.machine.assume(&wanted);
+            self.assumed.replace(Some(wanted));
         }
         // openraft takes all that it finds for durable.
-        if let Some(last) = state.log.last() {
-            self.wait_durable(last.index).await;
+        if let Some(last) = replica.log.last() {
+            self.replica.wait_durable(last.index).await;
         }
-        self.start_raft().await
+        self.replica.start_raft().await
     }
 
     /// Starts a pre-vote, and an election if that succeeds. For group 0.
     pub fn stand_for_election(&self) {
-        self.raft().trigger().elect(true).now_or_never();
+        self.replica.raft().trigger().elect(true).now_or_never();
     }
 
     /// Asks `to` to campaign once it has the whole log, or, if `is_urgent`, at once. openraft's own
     /// transfer is not used, because a leader cannot resume after one that fails.
     pub fn hand_over(&self, to: u64, is_urgent: bool) {
-        let last = self.0.log.last().filter(|_| !is_urgent);
-        if let Some(term) = self.led_term() {
-            self.0.owner.send(to, LogMessage::TakeOver { term, last });
+        let last = self.replica.log.last().filter(|_| !is_urgent);
+        if let Some(term) = self.replica.led_term() {
+            self.replica
+                .owner
+                .send(to, LogMessage::TakeOver { term, last });
         }
     }
 
     /// Ends this node's leadership in `term`. openraft's leaders step down only for a later term,
     /// so this votes for nobody in the next one. Whoever wins that term is followed all the same.
     pub fn resign(&self, term: u64) {
-        let leader = Ballot::new_committed(term, self.0.member);
-        let (raft, term) = (self.raft(), term + 1);
+        let leader = Ballot::new_committed(term, self.replica.member);
+        let (raft, term) = (self.replica.raft(), term + 1);
         let request = VoteRequest {
             vote: Ballot::new(term, 0),
             last_log_id: Some(LogId { term, index: 0 }.into()),

@@ -125,7 +125,7 @@ impl<E: Env> LocalMember<E> {
     /// The other members that have caught up and have answered this one lately, as their leader.
     pub fn responsive_members(&self) -> BTreeSet<u64> {
         let since = Instant::current() - self.context.timing.election();
-        self.group.answered_since(since)
+        self.group.followers().answered_since(since)
     }
 
     /// Whether this member was told to get its data from an existing cluster, not from a restore.

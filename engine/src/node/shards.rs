@@ -233,7 +233,9 @@ impl<E: Env> Shards<E> {
     /// For each log, the number of entries that each member has stored. A follower knows only how
     /// many it has applied itself.
     pub(crate) async fn progress_by_log(&self) -> Result<Vec<BTreeMap<u64, u64>>, Error> {
-        self.every().with(|shard| shard.group.progress()).await
+        self.every()
+            .with(|shard| shard.group.followers().progress())
+            .await
     }
 
     /// Each member's entries, added up over all logs.

@@ -193,7 +193,7 @@ pub fn publish_logs(core: &Core, block: &CoreMetrics, applied_before: u64) {
             committed: group.committed_index(),
             kept: group.kept(),
             // A deposed leader keeps some groups until its successor takes them.
-            lacking: Some(group.lacking())
+            lacking: Some(group.followers().lacking())
                 .filter(|_| shard.leads())
                 .unwrap_or_default(),
         });

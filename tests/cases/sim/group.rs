@@ -121,12 +121,12 @@ fn answers(witness: &Witness) -> Vec<LogMessage> {
 }
 
 async fn elect(group: &Group, witness: &Witness) -> u64 {
-    group.stand_for_election();
+    group.takeover.stand_for_election();
     for _ in 0..3 {
         settle().await;
         answers(witness)
             .into_iter()
-            .for_each(|it| group.receive(1, it));
+            .for_each(|it| group.inbound.receive(1, it));
     }
     group.led_term().unwrap()
 }
@@ -140,12 +140,12 @@ fn only_a_heartbeat_sent_after_a_read_confirms_it() {
         assert_eq!((&mut first).now_or_never(), None);
         let early = answers(&witness).remove(0);
         assert_eq!((&mut second).now_or_never(), None);
-        group.receive(1, early.clone());
+        group.inbound.receive(1, early.clone());
         assert_eq!(first.now_or_never(), Some(true));
         assert_eq!((&mut second).now_or_never(), None);
-        group.receive(1, early);
+        group.inbound.receive(1, early);
         assert_eq!((&mut second).now_or_never(), None);
-        group.receive(1, answers(&witness).remove(0));
+        group.inbound.receive(1, answers(&witness).remove(0));
         assert_eq!(second.now_or_never(), Some(true));
     });
 }
@@ -160,7 +160,7 @@ fn asker_counts_only_as_another_voter_in_the_term_that_this_node_leads() {
         for (asker, its_term) in [(1, term + 1), (1, term - 1), (9, term), (3, term)] {
             assert!(!counts(asker, its_term), "{asker} in term {its_term}");
         }
-        group.resign(term);
+        group.takeover.resign(term);
         settle().await;
         assert!(!counts(1, term));
     });
@@ -172,7 +172,7 @@ fn former_leader_stops_asking_silent_members() {
         let (group, witness) = open().await;
         let term = elect(&group, &witness).await;
         group.send_heartbeats();
-        group.resign(term);
+        group.takeover.resign(term);
         for _ in 0..400 {
             witness.1.take();
             group.tick(None);
@@ -202,13 +202,13 @@ fn follower_purges_what_it_applied_ahead_of_openraft() {
             head: head(LogId::default(), 1),
             entries: (1..=4).map(entry).collect(),
         };
-        group.receive(1, append);
+        group.inbound.receive(1, append);
         settle().await;
-        group.receive(1, LogMessage::Commit(head(id(4), 3)));
+        group.inbound.receive(1, LogMessage::Commit(head(id(4), 3)));
         assert_eq!(group.status(), (4, 3));
         group.checkpointed(id(3), Some(id(3)));
         assert_eq!(group.log().purged(), Some(id(1)));
-        group.flush_commits();
+        group.inbound.flush_commits();
         settle().await;
         group.checkpointed(id(3), Some(id(3)));
         settle().await;
@@ -264,7 +264,7 @@ async fn follow(
             }
         };
         let term = head.term;
-        group.receive(
+        group.inbound.receive(
             1,
             LogMessage::Appended {
                 token,
@@ -293,6 +293,7 @@ fn member_that_drops_entries_gets_one_message_at_a_time() {
         // Each fills a message.
         for _ in 0..8 {
             group
+                .proposals()
                 .propose(term, vec![0; 300 << 10].into())
                 .await
                 .unwrap();

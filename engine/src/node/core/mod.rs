@@ -274,7 +274,10 @@ impl<E: Env> Core<E> {
             context.member_view.wait_for_others().await;
             E::sleep(context.timing.heartbeat()).await;
             let groups = self.owned().map(|shard| &shard.group);
-            let stall = deliveries.tick(context.timing, groups.map(|group| group.delivery()));
+            let stall = deliveries.tick(
+                context.timing,
+                groups.map(|group| group.followers().delivery()),
+            );
             self.owned().for_each(|shard| shard.tick(stall));
         }
     }
@@ -293,7 +296,7 @@ impl<E: Env> Core<E> {
                 .send(owner, Message::Peer { from, message });
         };
         match (message, &self.services) {
-            (PeerMessage::Log(_, message), _) => shard.group.receive(from, message),
+            (PeerMessage::Log(_, message), _) => shard.group.inbound.receive(from, message),
             (PeerMessage::Repair(_, token, it), _) => shard.repairer.receive(from, token, it),
             (message, Some(services)) if id == ShardId(0) => services.receive(from, message),
             (message, _) => self.shards.confirmation.receive(from, message),

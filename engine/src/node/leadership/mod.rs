@@ -118,7 +118,7 @@ impl<E: Env> Leadership<E> {
         while context.stopped().is_none() {
             context.status.beat(term.number);
             let (began, ended) = (Instant::current(), group.log().changed().until(has_ended));
-            if let Some(distance) = group.distance(began - timing.election()) {
+            if let Some(distance) = group.followers().distance(began - timing.election()) {
                 context.writes.rounds.set_distance(distance);
             }
             if context.is_alone() {
@@ -135,7 +135,7 @@ impl<E: Env> Leadership<E> {
             if local.is_sole_voter() || began.elapsed() > 2 * timing.heartbeat() {
                 patient_since = Instant::current();
             }
-            let confirmed = group.confirmed_at().unwrap_or_default();
+            let confirmed = group.followers().confirmed_at().unwrap_or_default();
             if confirmed.max(patient_since).elapsed() > timing.election() {
                 let why = "no response from a quorum within the election timeout".to_owned();
                 return Some(Resignation { to: None, why });
@@ -155,7 +155,7 @@ impl<E: Env> Leadership<E> {
         Seen {
             ballot: group.ballot(),
             is_voting: group.is_voting(),
-            heard_at: group.heard_at(),
+            heard_at: group.inbound.heard_at(),
         }
     }
 
@@ -168,7 +168,7 @@ impl<E: Env> Leadership<E> {
             self.observe();
             let is_able = context.status.is_recovered() && context.hung_core().is_none();
             if is_able && !seen.is_voting {
-                group.stand_for_election();
+                group.takeover.stand_for_election();
             }
         }
         let has_changed = || (self.seen() != seen).then_some(());
@@ -186,7 +186,7 @@ impl<E: Env> Leadership<E> {
             });
         }
         let vote = ballot.leader_id;
-        let is_heard = self.silent_since.get() != Some(local.group.heard_at());
+        let is_heard = self.silent_since.get() != Some(local.group.inbound.heard_at());
         let begins = won.filter(|term| *term > self.last_term.get());
         let leader = match won {
             Some(_) if begins.is_some() || status.reign().is_some() => local.about.member,
@@ -247,7 +247,7 @@ impl<E: Env> Leadership<E> {
     }
 
     fn election_reason(&self) -> String {
-        match (self.local.group.asked_by(), self.last_led_at()) {
+        match (self.local.group.inbound.asked_by(), self.last_led_at()) {
             (Some(leader), _) => format!("leadership transfer from member {leader:x}"),
             (None, Some(at)) => format!("no leader heartbeat for {} ms", at.elapsed().as_millis()),
             (None, None) => "no leader since startup".to_owned(),
@@ -256,7 +256,11 @@ impl<E: Env> Leadership<E> {
 
     /// When this node last led or heard from a leader, if it ever has.
     fn last_led_at(&self) -> Option<Instant> {
-        self.local.group.heard_at().max(self.led_until.get())
+        self.local
+            .group
+            .inbound
+            .heard_at()
+            .max(self.led_until.get())
     }
 
     /// Stops acting as the leader, whether or not group 0 has moved on.
@@ -280,7 +284,7 @@ impl<E: Env> Leadership<E> {
                 within(term.context.timing.election(), term.ask_to_lead(to)).await;
             }
             if term.group.led_term() == Some(term.number) {
-                term.group.resign(term.number);
+                term.group.takeover.resign(term.number);
             }
         });
     }

@@ -80,7 +80,7 @@ impl<E: Env> Joining<E> {
             let logs = self.local.shards.all().zip(barriers);
             let rejoin = |(id, at)| {
                 self.local.shards.at(id).call(move |shard| async move {
-                    shard.group.rejoin(at).await;
+                    shard.group.inbound.rejoin(at).await;
                     Ok(())
                 })
             };

@@ -232,7 +232,7 @@ impl<E: Env> Roster<E> {
 
     /// Whether this node has long been without a leader.
     pub fn is_lost(&self) -> bool {
-        let led_at = self.local.group.heard_at().unwrap_or_default();
+        let led_at = self.local.group.inbound.heard_at().unwrap_or_default();
         let silence = led_at.max(self.busy_at.get()).elapsed();
         silence >= 2 * self.local.context.timing.election() && !self.local.context.order.is_open()
     }

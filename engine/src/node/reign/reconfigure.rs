@@ -154,6 +154,7 @@ impl<E: Env> Reconfiguration<E> {
         assert!(members.version >= logged.version, "no change is undone");
         let written = term
             .group
+            .proposals()
             .write(term.number, Payload::Members(Arc::new(members)));
         written.await.map(drop).map_err(|_| Error::LeaderChanged)
     }

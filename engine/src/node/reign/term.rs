@@ -247,7 +247,7 @@ impl<E: Env> Term<E> {
     /// Asks `to` to campaign: once it has the whole log or, if `is_urgent`, at once.
     pub(super) fn hand_over(&self, to: u64, is_urgent: bool) {
         self.asked.set(Some(to));
-        self.group.hand_over(to, is_urgent);
+        self.group.takeover.hand_over(to, is_urgent);
     }
 
     /// Asks `to` to campaign, until group 0 has left this term.
@@ -262,7 +262,7 @@ impl<E: Env> Term<E> {
 
     /// The best member to lead next, judged by group 0 alone.
     pub fn successor(&self) -> Option<u64> {
-        self.successor_by(&self.group.progress())
+        self.successor_by(&self.group.followers().progress())
     }
 
     /// The voter that `has` the most entries, preferring reachable voters.
@@ -292,7 +292,7 @@ impl<E: Env> Term<E> {
         let began = Instant::current();
         self.group.send_heartbeats();
         loop {
-            let mut answered = self.group.answered_since(began);
+            let mut answered = self.group.followers().answered_since(began);
             answered.insert(self.about.member);
             if enough(&answered) || began.elapsed() > self.context.timing.election() {
                 return enough(&answered);

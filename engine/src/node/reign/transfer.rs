@@ -60,7 +60,7 @@ impl<E: Env> Transfer<E> {
 
     /// Hands over to a member that is not `full`, as this one is.
     pub fn leave_full_memory(self: &Rc<Self>, full: &BTreeSet<u64>) {
-        let (this, mut progress) = (self.clone(), self.term.group.progress());
+        let (this, mut progress) = (self.clone(), self.term.group.followers().progress());
         progress.retain(|member, _| !full.contains(member));
         if let Some(to) = self.term.successor_by(&progress) {
             tracing::warn!("the index is at its memory limit; transferring leadership");

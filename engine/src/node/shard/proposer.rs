@@ -68,7 +68,7 @@ impl<E: Env> Proposer<E> {
             let batch = batch.finish(self.lead.epoch());
             if self
                 .lead
-                .write(|term| self.group.propose(term, batch))
+                .write(|term| self.group.proposals().propose(term, batch))
                 .await
                 .is_err()
             {
@@ -128,6 +128,7 @@ impl<E: Env> Proposer<E> {
                 ShardId(0) => lead.reign,
                 _ => {
                     self.group
+                        .takeover
                         .win(lead.reign, &lead.members, lead.patience)
                         .await?
                 }
@@ -142,9 +143,12 @@ impl<E: Env> Proposer<E> {
                 // From here on the log names its own voters.
                 if self.group.membership().is_none() {
                     let voters = lead.members.without_attributes().into();
-                    self.group.write(term, Payload::Members(voters)).await?;
+                    self.group
+                        .proposals()
+                        .write(term, Payload::Members(voters))
+                        .await?;
                 }
-                self.group.write(term, fence).await
+                self.group.proposals().write(term, fence).await
             };
             match written.await {
                 Ok(at) => {
@@ -165,14 +169,14 @@ impl<E: Env> Proposer<E> {
             return Err(Error::NoLeader);
         }
         self.lead
-            .write(|term| self.group.change_members(term, members))
+            .write(|term| self.group.proposals().change_members(term, members))
             .await
     }
 
     /// Appends an empty entry, and returns its id once it is committed.
     pub async fn write_barrier(&self) -> Result<LogId, Error> {
         self.lead
-            .write(|term| self.group.write(term, Payload::Blank))
+            .write(|term| self.group.proposals().write(term, Payload::Blank))
             .await
     }
 }

@@ -101,7 +101,7 @@ impl<E: Env> Checkpointer<E> {
         } = *write;
         self.data.begun.set(generation);
         let last = self.coverage.advance(settled, epoch);
-        self.group.flush_commits();
+        self.group.inbound.flush_commits();
         let members = self.group.members_at(last);
         let encode = |members: &Members| codec::put_checkpointed(self.data.id.group(), members);
         self.reclaimer.set_saving(true);

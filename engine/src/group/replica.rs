@@ -1,0 +1,257 @@
+//! openraft's instance for one group, with the log, state machine and network that it runs on.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::LocalBoxFuture;
+use openraft::Raft;
+use openraft::async_runtime::watch::WatchReceiver;
+
+use super::calls::Calls;
+use super::client::Clients;
+use super::log_store::LogStore;
+use super::machine::Machine;
+use super::network::Network;
+use super::raft::{Ballot, Types};
+use super::types::{Entry, LogId, Members, Membership};
+use super::{GroupError, Owner, Start, Timing};
+use crate::env::raft_runtime::spawn;
+use crate::error::Error;
+use crate::group::raft;
+use crate::ids::GroupId;
+use crate::wal::WalError;
+
+pub struct Replica {
+    pub(super) id: GroupId,
+    /// This node's member id.
+    pub(super) member: u64,
+    pub(super) timing: Timing,
+    pub(super) log: LogStore,
+    pub(super) machine: Machine,
+    pub(super) network: Rc<Network>,
+    pub(super) owner: Rc<dyn Owner>,
+    /// Set while the group opens, and replaced only as `takeover` describes.
+    raft: RefCell<Option<Raft<Types, Machine>>>,
+    /// How often openraft has been stopped on purpose.
+    raft_stops: Cell<u64>,
+    /// Number of committed entries.
+    committed: Cell<u64>,
+}
+
+impl Replica {
+    /// A replica whose openraft does not run yet. Its state machine calls `on_commit`.
+    pub(super) fn new(start: Start, on_commit: impl Fn(&Machine) + 'static) -> Self {
+        let (id, covered, owner) = (start.id, start.covered, start.owner);
+        let reports = owner.clone();
+        let fail = move |error| {
+            // A stopped lane reports the cause itself.
+            if error != WalError::Stopped {
+                reports.fail(Error::from(error));
+            }
+        };
+        let checkpoint = (covered, start.members.clone());
+        let log = LogStore::new(id, (start.lane, start.reader), start.log, checkpoint, fail);
+        Self {
+            id,
+            member: start.member,
+            timing: start.timing,
+            machine: Machine::new(covered, start.members.as_deref(), on_commit),
+            network: Rc::new(Network {
+                owner: owner.clone(),
+                calls: Calls::new(start.seed),
+                log: log.clone(),
+                sponsor: Cell::default(),
+                answered: RefCell::default(),
+                round_trips: RefCell::default(),
+                voters_ends: RefCell::default(),
+                withheld: RefCell::default(),
+                dropping: RefCell::default(),
+                refused_in: Cell::default(),
+            }),
+            log,
+            owner,
+            raft: RefCell::default(),
+            raft_stops: Cell::new(0),
+            committed: Cell::new(LogId::len(covered)),
+        }
+    }
+
+    /// Number of entries that are known to be committed. It only rises.
+    pub(super) fn committed_len(&self) -> u64 {
+        self.committed.get()
+    }
+
+    pub(super) fn note_committed(&self, last: Option<LogId>) {
+        let newly = self.committed.get()..LogId::len(last);
+        self.committed.set(newly.end.max(newly.start));
+        if self.log.entries().has_newest_members_in(newly) {
+            self.log.changed().notify();
+        }
+    }
+
+    /// Appends an entry that no leader wrote. openraft must not be running.
+    pub(super) fn decree(&self, entry: Entry) {
+        self.log.enter_term(entry.id.term);
+        self.log.extend([entry], || ());
+    }
+
+    /// Boxed, so that openraft is compiled here and not in each crate that awaits it.
+    #[inline(never)]
+    pub(super) fn start_raft(self: &Rc<Self>) -> LocalBoxFuture<'_, Result<(), GroupError>> {
+        Box::pin(async {
+            let config = raft::config(self.id, self.timing);
+            let (clients, log) = (Clients(self.network.clone()), self.log.clone());
+            let raft = Raft::new(self.member, config, clients, log, self.machine.clone()).await;
+            let raft = raft.map_err(|error| GroupError::Open(self.id, error.to_string()))?;
+            self.watch_raft(&raft);
+            self.raft.replace(Some(raft));
+            Ok(())
+        })
+    }
+
+    pub(super) async fn stop_raft(&self) {
+        self.raft_stops.update(|stops| stops + 1);
+        let _ = self.raft().shutdown().await;
+        self.log.release_machine();
+    }
+
+    /// Stops the node if openraft ends by itself. This member would still answer heartbeats.
+    fn watch_raft(self: &Rc<Self>, raft: &Raft<Types, Machine>) {
+        let (this, stops) = (Rc::downgrade(self), self.raft_stops.get());
+        // Of all that ends with openraft, this changes the least often.
+        let mut snapshots = raft.watch_snapshot_progress();
+        spawn(async move {
+            while snapshots.changed().await.is_ok() {}
+            if let Some(this) = this.upgrade().filter(|it| it.raft_stops.get() == stops) {
+                let metrics = this.raft().metrics();
+                let cause = metrics.borrow_watched().running_state.clone().err();
+                let cause = cause.map_or("its task has ended".to_owned(), |it| it.to_string());
+                let failure = format!("group {}: Raft has failed: {cause}", this.id);
+                this.owner.fail(Error::Internal(failure));
+            }
+        });
+    }
+
+    pub fn raft(&self) -> Raft<Types, Machine> {
+        let raft = self.raft.borrow().clone();
+        raft.expect("the group is open")
+    }
+
+    pub fn log(&self) -> &LogStore {
+        &self.log
+    }
+
+    /// This member's latest vote.
+    pub fn ballot(&self) -> Ballot {
+        self.log.ballot().unwrap_or(Ballot::new(0, 0))
+    }
+
+    /// Whether that vote is not durable yet.
+    pub fn is_voting(&self) -> bool {
+        self.log.is_voting()
+    }
+
+    /// How long this member's last vote took to become durable.
+    pub fn vote_time(&self) -> Duration {
+        self.log.vote_time()
+    }
+
+    /// The term in which this node leads the group, if it does.
+    pub fn led_term(&self) -> Option<u64> {
+        let Ballot {
+            leader_id,
+            committed,
+        } = self.ballot();
+        (committed && leader_id.member == self.member).then_some(leader_id.term)
+    }
+
+    /// The term in which this node follows `leader`, if it does. It has voted in no later one,
+    /// which a member that has lost its disk cannot say.
+    pub fn followed_term(&self, leader: u64) -> Option<u64> {
+        let ballot = self.ballot();
+        let follows = ballot.committed && ballot.leader_id.member == leader;
+        (follows && self.owner.is_whole()).then_some(ballot.leader_id.term)
+    }
+
+    /// `None` while a group above 0 has not logged a membership. Group 0 always has one.
+    pub fn membership(&self) -> Option<Membership> {
+        self.log.entries().membership(self.committed.get())
+    }
+
+    /// The membership as of the entry `last`.
+    pub fn members_at(&self, last: Option<LogId>) -> Option<Arc<Members>> {
+        self.log.entries().members_at(LogId::len(last)).cloned()
+    }
+
+    /// Whether the group has ever had a leader. The bootstrap entry and a restored checkpoint both
+    /// have term 0.
+    pub fn has_had_leader(&self) -> bool {
+        self.log.last().is_some_and(|last| last.term > 0)
+    }
+
+    /// Whether the group was restored from a snapshot and has had no leader since.
+    pub fn is_restored(&self) -> bool {
+        let last = self.log.last();
+        last.is_some_and(|last| last.term == 0 && last.index > 0)
+    }
+
+    /// Sends heartbeats if this node leads.
+    pub fn send_heartbeats(&self) {
+        let raft = self.raft();
+        // This ends at once unless the queue of requests is full, and then it may be dropped.
+        futures::FutureExt::now_or_never(raft.trigger().heartbeat());
+    }
+
+    /// Number of retained entries. A member that lags by more needs a checkpoint.
+    pub fn kept(&self) -> u64 {
+        LogId::len(self.log.last()) - LogId::len(self.log.purged())
+    }
+
+    /// The index of the last committed entry, as far as this node knows; 0 if there is none.
+    pub fn committed_index(&self) -> u64 {
+        self.committed.get().saturating_sub(1)
+    }
+
+    /// Returns (last log index, last applied index). Each is 0 if there is no such entry.
+    pub fn status(&self) -> (u64, u64) {
+        let last = self.log.last().map_or(0, |last| last.index);
+        (last, self.log.applied_len().saturating_sub(1))
+    }
+
+    /// Records a durable checkpoint that covers the log through `covered`, and purges the entries
+    /// through `purge`. They are gone at once, without waiting for openraft to agree.
+    pub fn checkpointed(&self, covered: LogId, purge: Option<LogId>) {
+        // openraft has yet to read what its state machine has not seen.
+        let Some(covered) = self.machine.committed().min(Some(covered)) else {
+            return;
+        };
+        let purge = purge.min(Some(covered));
+        let members = self.members_at(Some(covered));
+        self.machine.set_checkpoint(covered, members.as_deref());
+        let Some(purge) = purge else { return };
+        self.log.purge(purge);
+        let raft = self.raft();
+        spawn(async move {
+            // These fail only if openraft has stopped. It reads the log anew if it starts again.
+            let _ = raft.trigger().snapshot().await;
+            let (mut snapshot, wanted) = (raft.watch_snapshot_progress(), Some(purge.into()));
+            let _ = snapshot.wait_until_ge(&wanted).await;
+            let _ = raft.trigger().purge_log(purge.index).await;
+        });
+    }
+
+    /// Waits until the entry at `index` is applied.
+    pub async fn wait_applied(&self, index: u64) {
+        let look = || (self.log.applied_len() > index).then_some(());
+        self.log.advanced().until(look).await;
+    }
+
+    /// Waits until the entry at `index` is durable on this node.
+    pub(super) async fn wait_durable(&self, index: u64) {
+        let log = &self.log;
+        let is_durable = || (log.entries().durable_len() > index).then_some(());
+        log.advanced().until(is_durable).await;
+    }
+}
