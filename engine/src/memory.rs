@@ -6,10 +6,14 @@
 //!    bytes lower that, so any number of queues together never take it all.
 //! 3. Large work reserves its bytes. It waits for them, and is then refused (`node/pressure.rs`).
 
+mod padded;
+
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+
+pub(crate) use self::padded::Padded;
 
 /// Stands for no limit, and leaves room for sums.
 const UNLIMITED: u64 = 1 << 56;

@@ -6,12 +6,11 @@
 use std::iter::Sum;
 use std::ops::Add;
 
-use crate::env::Disk;
 use crate::error::{Error, check_response_size};
 use crate::keys::KeyRange;
 use crate::limits::{HEAVY_BYTES, READ_TURN_BYTES, READ_TURN_KEYS};
+use crate::mvcc::Index;
 use crate::node::request::{RangeRequest, ReadStrategy, SortTarget};
-use crate::node::store::Store;
 
 /// Approximate memory per pair, excluding its key and value.
 const PAIR_BYTES: u64 = 96;
@@ -47,12 +46,13 @@ impl ReadCost {
 
     /// Estimates a range on one of the `shards` that have its keys: the picks, plus twice its part
     /// of the response.
-    pub(crate) fn of_range<D: Disk>(
-        store: &Store<D>,
+    pub(crate) fn of_range(
+        index: &Index,
+        mean_value_bytes: u64,
         request: &RangeRequest,
         shards: usize,
     ) -> Self {
-        let keys = store.index.count_at_most(&request.range);
+        let keys = index.count_at_most(&request.range);
         let wanted = keys.min(request.pairs_max().div_ceil(shards) as u64);
         let picks = match request.way() {
             ReadStrategy::Sorted(_) => keys,
@@ -60,7 +60,7 @@ impl ReadCost {
         };
         let value = match request.is_keys_only() || request.count_only {
             true => 0,
-            false => store.mean_value_bytes(),
+            false => mean_value_bytes,
         };
         let kept = match request.way() {
             _ if request.count_only => 0,
@@ -70,13 +70,13 @@ impl ReadCost {
             }
             _ => wanted,
         };
-        let pair = Self::of_pair(store.index.mean_key_bytes(), value);
-        Self(picks * (PICK_BYTES + store.index.mean_key_bytes()) + kept * 2 * pair.0)
+        let pair = Self::of_pair(index.mean_key_bytes(), value);
+        Self(picks * (PICK_BYTES + index.mean_key_bytes()) + kept * 2 * pair.0)
     }
 
     /// Estimates one shard's keys of a lease. Too many to count in a turn cost [`Self::TURN`].
-    pub(crate) fn of_lease<D: Disk>(store: &Store<D>, lease: i64) -> Self {
-        let mut lengths = store.index.attached_key_lengths(lease);
+    pub(crate) fn of_lease(index: &Index, lease: i64) -> Self {
+        let mut lengths = index.attached_key_lengths(lease);
         let counted = lengths.by_ref().take(READ_TURN_KEYS);
         let cost: Self = counted.map(|len| Self::of_pair(len as u64, 0)).sum();
         lengths.next().map_or(cost, |_| cost.max(Self::TURN))

@@ -11,35 +11,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::error::{Error, Limit};
-use crate::limits::{CORE_REQUEST_BYTES_MIN, CORE_REQUESTS_MAX, NODE_REQUEST_BYTES};
 use crate::memory::Ledger;
 use crate::node::connection::ConnectionId;
+use crate::node::options::LoadMax;
 
 /// The reserve is 1/N of a limit. A connection may take of it up to 1/N of what is still free.
 const RESERVE_PARTS: usize = 8;
 
 /// The least that a request takes in memory. Smaller ones, such as deletes, are only counted.
 const CALL_BYTES: usize = 1024;
-
-/// Limits on a core's in-flight requests.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LoadMax {
-    /// Maximum number of requests.
-    pub requests: usize,
-    /// Maximum total size. A larger request is admitted if no other bytes are reserved.
-    pub bytes: usize,
-}
-
-impl LoadMax {
-    /// One core's share of the limits on a node with `cores` cores.
-    pub fn of_core(cores: u16) -> Self {
-        let share = NODE_REQUEST_BYTES / usize::from(cores.max(1));
-        Self {
-            requests: CORE_REQUESTS_MAX,
-            bytes: share.max(CORE_REQUEST_BYTES_MIN),
-        }
-    }
-}
 
 /// Count and total size of a core's in-flight requests.
 #[derive(Debug)]

@@ -7,8 +7,8 @@ use std::time::Duration;
 use crate::format::identity::Identity;
 use crate::group::Timing;
 use crate::group::types::{Members, Peer};
+use crate::limits::{CORE_REQUEST_BYTES_MIN, CORE_REQUESTS_MAX, NODE_REQUEST_BYTES};
 use crate::node::layout::Layout;
-pub use crate::node::load::LoadMax;
 use crate::wal::LaneOptions;
 use crate::{level, limits};
 
@@ -216,4 +216,53 @@ pub enum AutoCompaction {
     Periodic(Duration),
     /// Retain this many revisions. Must be positive.
     Revision(i64),
+}
+
+/// Limits on a core's in-flight requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LoadMax {
+    /// Maximum number of requests.
+    pub requests: usize,
+    /// Maximum total size. A larger request is admitted if no other bytes are reserved.
+    pub bytes: usize,
+}
+
+impl LoadMax {
+    /// One core's share of the limits on a node with `cores` cores.
+    pub fn of_core(cores: u16) -> Self {
+        let share = NODE_REQUEST_BYTES / usize::from(cores.max(1));
+        Self {
+            requests: CORE_REQUESTS_MAX,
+            bytes: share.max(CORE_REQUEST_BYTES_MIN),
+        }
+    }
+}
+
+/// Those of a lone member with one core.
+#[cfg(test)]
+pub(crate) fn for_tests() -> NodeOptions {
+    NodeOptions {
+        identity: Identity::new(1, 2),
+        peer: Peer::default(),
+        others: Default::default(),
+        learners: Default::default(),
+        joins_existing: false,
+        is_reduced: false,
+        reduced_term: 0,
+        shards: None,
+        new_shards: 1,
+        cores: 1,
+        lanes: 1,
+        created_by: "test".to_owned(),
+        limits: Limits::default(),
+        timing: Timing {
+            heartbeat_ms: 100,
+            election_ms: 1000,
+        },
+        ttl_min_s: 2,
+        lane: LaneOptions::default(),
+        watch: crate::watch::Settings::default(),
+        page_cache_bytes: 0,
+        batch_delay: std::time::Duration::ZERO,
+    }
 }

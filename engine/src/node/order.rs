@@ -2,11 +2,13 @@
 //! belong to, and the compaction revision.
 
 use std::ops::Deref;
-use std::sync::atomic::{self, AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{self, AtomicBool, AtomicI64, AtomicU64};
 
 pub use revisions::PARTS_MAX;
-pub(crate) use revisions::Padded;
 use revisions::Revisions;
+
+use crate::memory::Padded;
 
 mod revisions;
 

@@ -165,7 +165,8 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::node::load::{Load, LoadMax};
+    use crate::node::load::Load;
+    use crate::node::options::LoadMax;
 
     #[test]
     fn each_receiver_gets_its_own_reply() {

@@ -209,7 +209,7 @@ impl<E: Env> Shards<E> {
 
     pub(crate) async fn weigh_lease(&self, id: i64) -> Result<ReadCost, Error> {
         let holders = self.lease_holders(&[id]);
-        let costs = holders.with(move |shard| ReadCost::of_lease(&shard.store.borrow(), id));
+        let costs = holders.with(move |shard| ReadCost::of_lease(&shard.store.borrow().index, id));
         Ok(costs.await?.into_iter().sum())
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::env::Env;
 use engine::error::Error;
-use engine::node::load::LoadMax;
+use engine::node::options::LoadMax;
 use futures::StreamExt;
 use futures::stream::{self, FuturesOrdered};
 use prost::Message;

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use engine::error::Error;
-use engine::node::load::LoadMax;
+use engine::node::options::LoadMax;
 use engine::node::request::{Op, PutRequest, TxnRequest};
 use tests::sim::node::{self, Shape};
 use tests::sim::tasks::spawn;

@@ -48,7 +48,7 @@ const FULL_TRIES_MAX: u32 = 5;
 const VERSION_BYTES: u64 = 32;
 
 /// Size of a write. A virtio disk takes 254 pages in one request, and would count a MiB as two.
-const WRITE_BYTES: usize = 254 * BLOCK_BYTES;
+const DEVICE_REQUEST_BYTES: usize = 254 * BLOCK_BYTES;
 
 /// Part requests in flight per file.
 const PARTS_AHEAD: usize = 4;
@@ -473,7 +473,9 @@ impl<E: Env> Fetcher<E> {
                 Fault::corrupt(&path, offset, "the file ends early")
             };
             let part = part.ok_or_else(early)?;
-            incoming.push(part, self.unless_scarce(WRITE_BYTES)).await?;
+            incoming
+                .push(part, self.unless_scarce(DEVICE_REQUEST_BYTES))
+                .await?;
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use crate::node::request::{
 };
 use crate::node::route::{ShardList, shard_of};
 use crate::node::shards::Shards;
-use crate::node::txn::job::{Halt, Terms};
+use crate::node::txn::job::{Halt, WriteLimits};
 use crate::node::txn::plan::{FlatOp, Invalid, TxnPlan};
 use crate::node::wait::Wait;
 use crate::node::write::participant::Participant;
@@ -152,25 +152,25 @@ impl<E: Env> Writes<E> {
         Ok(cost)
     }
 
-    /// `yields` is as in [`Terms`].
+    /// `yields` is as in [`WriteLimits`].
     async fn change(
         &self,
         plan: &Arc<TxnPlan>,
         stamp: u64,
         yields: bool,
     ) -> Result<TxnReply, Error> {
-        let (mut cost, mut is_outrun, bytes) = (ReadCost::default(), false, plan.bytes);
+        let (mut cost, mut was_stale, bytes) = (ReadCost::default(), false, plan.bytes);
         // An estimate takes a visit to each shard. So a write first tries without one, and its
         // shards divide the budget.
         let mut lacks_estimate = plan.span_count > 0 && large_reads(plan).next().is_some();
         let (mut estimate, mut reserved) = (ReadCost::default(), None);
         for _ in 0..WRITE_ATTEMPTS_MAX {
-            let shards: ShardList = match is_outrun {
+            let shards: ShardList = match was_stale {
                 true => self.shards.all().collect(),
                 false => self.shards.of_txn(plan),
             };
             let budget = cost.max(ReadCost::TURN);
-            let terms = Terms {
+            let limits = WriteLimits {
                 budget,
                 shard_budget: budget.divided(if lacks_estimate { shards.len() } else { 1 }),
                 reserved: reserved.as_ref().map_or(0, Charge::bytes),
@@ -181,7 +181,7 @@ impl<E: Env> Writes<E> {
                 plan: plan.clone(),
                 stamp,
                 shards,
-                terms,
+                limits,
             };
             let written = if cost.needs_permit() {
                 let own = self.participant.clone();
@@ -199,14 +199,14 @@ impl<E: Env> Writes<E> {
                     lacks_estimate = false;
                 }
                 // Evaluation stopped early, so `least` is only a lower bound.
-                Err(Halt::Heavy(least)) => cost = least.max(terms.budget).doubled(),
+                Err(Halt::Heavy(least)) => cost = least.max(limits.budget).doubled(),
                 Err(Halt::Behind(shard)) => {
                     let _waiting = Wait::Commit.begin();
                     self.shards.ask(shard, WaitForRoom(bytes)).await?;
                 }
-                Err(Halt::Outrun) => {
-                    assert!(!is_outrun, "nothing escapes a write on all shards");
-                    is_outrun = true;
+                Err(Halt::StaleShardSet) => {
+                    assert!(!was_stale, "nothing escapes a write on all shards");
+                    was_stale = true;
                 }
                 Err(Halt::Failed(refusal @ Error::NoMemoryToDelete { bytes })) => {
                     reserved.take();

@@ -9,7 +9,7 @@ use crate::mvcc::read::{Picks, Place, Run, Search};
 use crate::node::cost::ReadCost;
 use crate::node::request::TxnReply;
 use crate::node::route::ShardList;
-use crate::node::txn::job::{Evaluated, Halt, Job, Terms};
+use crate::node::txn::job::{Evaluated, Halt, Job, WriteLimits};
 use crate::node::txn::plan::TxnPlan;
 
 /// Picks the candidates for a range. The reply is `None` if that needs a permit.
@@ -93,7 +93,7 @@ pub struct RunTxn {
     pub stamp: u64,
     /// Those that may have its keys.
     pub shards: ShardList,
-    pub terms: Terms,
+    pub limits: WriteLimits,
 }
 
 pub type Written = Result<Box<TxnReply>, Halt>;

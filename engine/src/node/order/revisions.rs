@@ -9,7 +9,9 @@
 //! `engine/tests/revisions.rs` includes this file with its own atomics and checks every thread
 //! interleaving.
 
-use super::atomic::{AtomicI64, AtomicU64, Ordering::SeqCst};
+use super::atomic::Ordering::SeqCst;
+use super::atomic::{AtomicI64, AtomicU64};
+use crate::node::order::Padded;
 
 const PART_BITS: u32 = 20;
 
@@ -20,11 +22,6 @@ const TAG_MASK: u64 = !(PARTS_MAX as u64);
 
 /// Sentinel for a core that is not waiting for a revision.
 const NOTHING: i64 = i64::MAX;
-
-/// Cache-line padding that prevents false sharing.
-#[derive(Debug, Default)]
-#[repr(align(128))]
-pub struct Padded<T>(pub T);
 
 /// A node's revision counters and the revision each core is waiting for.
 #[derive(Debug)]

@@ -23,7 +23,7 @@ use crate::node::route::ShardList;
 use crate::node::store::LeaseSample;
 use crate::node::txn::job::Work;
 use crate::node::write::across::Claimed;
-use crate::node::write::commit::{Mandate, Parts};
+use crate::node::write::commit::{Parts, Preconditions};
 use crate::node::write::revoked;
 
 /// The pause between two rounds of revoking expired leases, as in etcd.
@@ -133,8 +133,8 @@ impl<E: Env> Revokes<E> {
         is_due: impl Fn() -> bool,
     ) -> Result<Option<Proposed>, Error> {
         let (context, id) = (&self.term.context, revoke.id);
-        let (mandate, holders) = (
-            Mandate::begin(context, revoke.stamp)?,
+        let (preconditions, holders) = (
+            Preconditions::begin(context, revoke.stamp)?,
             &context.writes.leases,
         );
         let visited = known.map_or(ShardMask::ALL, |_| holders.shards(LeaseId(id)));
@@ -159,7 +159,7 @@ impl<E: Env> Revokes<E> {
             .flat_map(|plan| &plan.changes)
             .for_each(|it| check(&it.change.key));
         let many = revoked::number(&self.term.shards, &plans, &mut check).await?;
-        mandate.check(context)?;
+        preconditions.check(context)?;
         if !is_due() || self.leases.is_in_flight(id) {
             return Err(Error::LeaseNotFound);
         }

@@ -122,7 +122,8 @@ pub(crate) fn weigh<E: Env>(
     reads: &[RangeRequest],
     shards: usize,
 ) -> ReadCost {
-    let cost = |read| ReadCost::of_range(&shard.store.borrow(), read, shards);
+    let store = shard.store.borrow();
+    let cost = |read| ReadCost::of_range(&store.index, store.mean_value_bytes(), read, shards);
     reads.iter().map(cost).sum()
 }
 

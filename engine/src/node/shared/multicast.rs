@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use smallvec::SmallVec;
 
 use crate::ids::CoreId;
-use crate::node::order::Padded;
+use crate::memory::Padded;
 
 /// Items, each with the number of its send.
 type Queue<T> = Vec<(i64, T)>;

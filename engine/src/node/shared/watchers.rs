@@ -1,9 +1,10 @@
 //! What each core publishes about its watchers: the events they need and the memory they hold.
 
-use std::sync::atomic::{AtomicI64, AtomicU8, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicI64, AtomicU8, AtomicUsize};
 
 use crate::ids::CoreId;
-use crate::node::order::Padded;
+use crate::memory::Padded;
 use crate::watch::Router;
 
 /// Which watch events a core needs from the shards.

@@ -20,14 +20,15 @@ pub mod reserve;
 pub(crate) mod shortage;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use crate::env::Disk;
 use crate::format::fault::{Fault, IoContext};
 use crate::ids::{CoreId, LaneId};
 use crate::limits::{PAGE_BYTES, QUOTA_BYTES_DEFAULT};
+use crate::memory::Padded;
 use crate::mvcc::pages;
-use crate::node::order::Padded;
 use crate::wal::Room;
 
 /// Garbage of up to 1/N of the quota is not worth collecting early.

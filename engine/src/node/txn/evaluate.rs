@@ -23,22 +23,12 @@ use crate::node::cost::ReadCost;
 use crate::node::request::{Compare, CompareResult, CompareTarget, DeleteRequest, PutRequest};
 use crate::node::store::{Store, pair};
 use crate::node::txn::effort::{Attempts, Effort, Seen, Stop};
+use crate::node::txn::job::Verdict;
 use crate::node::txn::program::{FlatOp, Planned, ShardPlan};
 use crate::node::txn::range_reply::{PENDING, Part};
 
 /// The newest state, staged versions included.
 pub const HEAD: i64 = i64::MAX;
-
-/// A compare's result on one shard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// The shard has no key in the range.
-    Absent,
-    /// All of the shard's keys in the range satisfy the compare.
-    Holds,
-    /// At least one key fails the compare.
-    Fails,
-}
 
 /// Combines the shards' verdicts. As in etcd, an empty range is compared as one zero-valued pair,
 /// except that a value compare fails.

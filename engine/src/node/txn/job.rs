@@ -7,7 +7,6 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::node::cost::ReadCost;
-use crate::node::txn::evaluate::Verdict;
 use crate::node::txn::plan::TxnPlan;
 use crate::node::txn::program::{Chosen, FlatOp, ShardPlan};
 
@@ -15,7 +14,7 @@ use crate::node::txn::program::{Chosen, FlatOp, ShardPlan};
 #[derive(Debug)]
 pub struct Job {
     pub work: Work,
-    pub terms: Terms,
+    pub limits: WriteLimits,
 }
 
 #[derive(Debug)]
@@ -58,7 +57,7 @@ impl Work {
 
 /// What holds for all steps of a write.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Terms {
+pub struct WriteLimits {
     /// Memory for the response.
     pub budget: ReadCost,
     /// Memory for each shard.
@@ -81,6 +80,17 @@ pub struct Evaluated {
     pub plan: Option<Result<ShardPlan, (usize, Error)>>,
 }
 
+/// A compare's result on one shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The shard has no key in the range.
+    Absent,
+    /// All of the shard's keys in the range satisfy the compare.
+    Holds,
+    /// At least one key fails the compare.
+    Fails,
+}
+
 /// Why an attempt at a write has ended without changing anything.
 #[derive(Debug)]
 pub enum Halt {
@@ -89,7 +99,7 @@ pub enum Halt {
     /// This shard applies backpressure.
     Behind(ShardId),
     /// Keys that concern it have appeared where it did not look.
-    Outrun,
+    StaleShardSet,
     /// Pages have to be loaded, which the evaluating core does by itself.
     Missing,
     Failed(Error),

@@ -13,9 +13,9 @@ use crate::node::cost::ReadCost;
 use crate::node::message::{Ask, EvaluateStep, Message, ReleaseClaim, Request, Responder, RunTxn};
 use crate::node::route::{ShardList, shard_of};
 use crate::node::shards::ByCore;
-use crate::node::txn::job::{Evaluated, Halt, Job, Terms, Work};
+use crate::node::txn::job::{Evaluated, Halt, Job, Work, WriteLimits};
 use crate::node::txn::program::ShardPlan;
-use crate::node::write::commit::{Mandate, stage_sent};
+use crate::node::write::commit::{Preconditions, stage_sent};
 use crate::node::write::participant::Participant;
 use crate::node::write::steps::{Prepared, conclude, plans_of, respond};
 
@@ -23,10 +23,10 @@ use crate::node::write::steps::{Prepared, conclude, plans_of, respond};
 pub(crate) async fn serve<E: Env>(own: &Participant<E>, txn: &RunTxn, responder: Responder) {
     let context = &own.shards.context;
     let ended = async {
-        let mandate = Mandate::begin(context, txn.stamp)?;
+        let preconditions = Preconditions::begin(context, txn.stamp)?;
         let claimed = Claimed::new(own, &txn.shards, txn.plan.footprint());
         let prepared = Prepared::new(context, txn, async |job| claimed.step(job).await).await;
-        conclude(context, txn, mandate, prepared)
+        conclude(context, txn, preconditions, prepared)
     };
     respond(&own.shards, responder, ended.await);
 }
@@ -68,12 +68,12 @@ impl<'a, E: Env> Claimed<'a, E> {
 
     /// Plans a write of the node's own, which has no compares and asks for no permit.
     pub async fn plan(&self, work: Work, budget: ReadCost) -> Result<Vec<ShardPlan>, Error> {
-        let terms = Terms {
+        let limits = WriteLimits {
             budget,
             shard_budget: budget,
-            ..Terms::default()
+            ..WriteLimits::default()
         };
-        let job = Arc::new(Job { work, terms });
+        let job = Arc::new(Job { work, limits });
         match self.step(&job).await {
             Ok(found) => plans_of(&self.own.shards.context, &job.work, found),
             Err(Halt::Failed(error)) => Err(error),

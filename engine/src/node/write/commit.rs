@@ -12,19 +12,19 @@ use crate::node::txn::program::{self, ShardPlan};
 
 /// Under which leadership and accounts a write began. Its plans are good under no others.
 #[derive(Clone, Copy)]
-pub(crate) struct Mandate {
+pub(crate) struct Preconditions {
     epoch: u64,
     stamp: u64,
 }
 
-impl Mandate {
+impl Preconditions {
     /// `stamp` is the version of the accounts that authorized the write, or 0.
     pub fn begin(context: &CoreContext, stamp: u64) -> Result<Self, Error> {
-        let mandate = Self {
+        let preconditions = Self {
             epoch: context.order.epoch(),
             stamp,
         };
-        mandate.check(context).map(|()| mandate)
+        preconditions.check(context).map(|()| preconditions)
     }
 
     pub fn check(self, context: &CoreContext) -> Result<(), Error> {

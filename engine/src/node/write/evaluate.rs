@@ -19,8 +19,8 @@ use crate::node::shard::read::load;
 use crate::node::shards::Shards;
 use crate::node::shared::watchers::Interest;
 use crate::node::txn::effort::{Attempts, Stop};
-use crate::node::txn::evaluate::{Evaluation, HEAD, Verdict};
-use crate::node::txn::job::{Evaluated, Halt, Job, Work};
+use crate::node::txn::evaluate::{Evaluation, HEAD};
+use crate::node::txn::job::{Evaluated, Halt, Job, Verdict, Work};
 use crate::node::txn::program::{FlatOp, ShardPlan};
 
 /// What a key takes, beside two copies of itself, while a range of them is deleted.
@@ -147,11 +147,11 @@ fn evaluate<E: Env>(
     holders: &Holders,
     attempts: &mut Attempts,
 ) -> Result<Evaluated, Stop> {
-    let (context, store, terms) = (&shard.context, shard.store.borrow(), job.terms);
+    let (context, store, limits) = (&shard.context, shard.store.borrow(), job.limits);
     let is_wanted = context.watchers.interest_of_any() == Interest::Previous;
     let previous = (is_wanted && !context.memory.is_scarce())
         .then(|| CHANGE_PREVIOUS_BYTES.min(shard.memory.queue_bytes() as usize / 4));
-    let evaluation = || Evaluation::new(&store, shard.id, previous, terms.shard_budget);
+    let evaluation = || Evaluation::new(&store, shard.id, previous, limits.shard_budget);
     let concerns = |owners: &[Option<ShardId>], masks: &[ShardMask], at: usize| match owners[at] {
         Some(owner) => owner == shard.id,
         None => masks[at].has(shard.id),
@@ -177,8 +177,8 @@ fn evaluate<E: Env>(
                 .ops()
                 .filter(|op| concerns(owners, masks, op.0))
                 .collect();
-            let evaluation = evaluation().deferring_values(terms.defers_values);
-            admit_deletes(shard, &own, terms.reserved)
+            let evaluation = evaluation().deferring_values(limits.defers_values);
+            admit_deletes(shard, &own, limits.reserved)
                 .and_then(|()| evaluation.plan(own.iter().copied()))
         }
         Work::Values(pairs) => evaluation().values(pairs),
@@ -189,7 +189,7 @@ fn evaluate<E: Env>(
             ..ShardPlan::default()
         }),
     };
-    let plan = match plan.and_then(|plan| admit_plan(shard, plan, terms.yields)) {
+    let plan = match plan.and_then(|plan| admit_plan(shard, plan, limits.yields)) {
         Ok(plan) => {
             counts::add(&context.counts.values_read, plan.values_read());
             Some(Ok(plan))

@@ -10,7 +10,7 @@ use crate::node::message::{Responder, RunTxn};
 use crate::node::shards::Shards;
 use crate::node::task::start;
 use crate::node::txn::job::Halt;
-use crate::node::write::commit::{Mandate, stage_sent};
+use crate::node::write::commit::{Preconditions, stage_sent};
 use crate::node::write::evaluate::Evaluator;
 use crate::node::write::steps::{Committed, Prepared, conclude, respond};
 
@@ -29,7 +29,7 @@ async fn run<E: Env>(shards: &Shards<E>, txn: &RunTxn) -> Result<Committed, Halt
     let mut evaluator = Evaluator::new(shards, &txn.shards, false);
     let (mut claim, mut loads) = (None, 0);
     loop {
-        let mandate = Mandate::begin(context, txn.stamp)?;
+        let preconditions = Preconditions::begin(context, txn.stamp)?;
         if loads < UNCLAIMED_LOADS_MAX {
             claim = context.claims.claim_if_taken(|| txn.plan.footprint());
         } else if claim.is_none() {
@@ -38,7 +38,7 @@ async fn run<E: Env>(shards: &Shards<E>, txn: &RunTxn) -> Result<Committed, Halt
         if let Some(claim) = &claim {
             claim.granted().await?;
         }
-        match attempt(shards, txn, &mut evaluator, mandate) {
+        match attempt(shards, txn, &mut evaluator, preconditions) {
             Err(Halt::Missing) => loads += 1,
             ended => return ended,
         }
@@ -51,7 +51,7 @@ fn attempt<E: Env>(
     shards: &Shards<E>,
     txn: &RunTxn,
     evaluator: &mut Evaluator<'_, E>,
-    mandate: Mandate,
+    preconditions: Preconditions,
 ) -> Result<Committed, Halt> {
     let prepared = Prepared::new(&shards.context, txn, async |job| evaluator.run(job));
     let prepared = prepared.now_or_never().expect("no step waits");
@@ -59,7 +59,7 @@ fn attempt<E: Env>(
     for (shard, key) in &created {
         shards.own(*shard).store.borrow_mut().index.list(key);
     }
-    let committed = conclude(&shards.context, txn, mandate, prepared);
+    let committed = conclude(&shards.context, txn, preconditions, prepared);
     stage_sent(shards);
     for (shard, key) in &created {
         shards.own(*shard).store.borrow_mut().index.unlist(key);

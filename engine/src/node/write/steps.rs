@@ -16,7 +16,7 @@ use crate::node::shards::Shards;
 use crate::node::txn::job::{Evaluated, Halt, Job, Work};
 use crate::node::txn::program::{self, ShardPlan};
 use crate::node::txn::{evaluate, unread};
-use crate::node::write::commit::{Mandate, Parts};
+use crate::node::write::commit::{Parts, Preconditions};
 
 /// How often other cores may take the revision first, before a write gives up on its few shards.
 const TAKE_TRIES: usize = 16;
@@ -38,8 +38,8 @@ impl Prepared {
         txn: &RunTxn,
         mut step: impl AsyncFnMut(&Arc<Job>) -> Result<Vec<Evaluated>, Halt>,
     ) -> Result<Self, Halt> {
-        let (plan, terms) = (&txn.plan, txn.terms);
-        let job_of = |work| Arc::new(Job { work, terms });
+        let (plan, limits) = (&txn.plan, txn.limits);
+        let job_of = |work| Arc::new(Job { work, limits });
         let mut job = job_of(Work::of_txn(plan.clone(), None));
         let mut found = step(&job).await?;
         let holds = |at: usize| {
@@ -62,7 +62,7 @@ impl Prepared {
             }
             plans => plans?,
         };
-        check_cost(context, plans.iter(), terms.budget)?;
+        check_cost(context, plans.iter(), limits.budget)?;
         let wanted = unread::choose(&plan.ops, &mut plans);
         if !wanted.is_empty() {
             let values = plans_of(
@@ -70,7 +70,7 @@ impl Prepared {
                 &job.work,
                 step(&job_of(Work::Values(wanted))).await?,
             )?;
-            check_cost(context, plans.iter().chain(&values), terms.budget)?;
+            check_cost(context, plans.iter().chain(&values), limits.budget)?;
             unread::fill(&mut plans, values);
         }
         Ok(Self { failed, plans })
@@ -90,7 +90,7 @@ impl Prepared {
         let first_change = firsts.map(|planned| planned.op).min();
         let revision = match first_change {
             None => checked_last(context, txn),
-            Some(_) if !may_be_outrun(context, txn) => {
+            Some(_) if !may_have_stale_shards(context, txn) => {
                 Some(Parts::of(context, &mut self.plans)?.send(context))
             }
             Some(_) => Parts::of(context, &mut self.plans)?.send_with(context, |parts| {
@@ -99,7 +99,7 @@ impl Prepared {
             }),
         };
         let (revision, flat) = (
-            revision.ok_or(Halt::Outrun)?,
+            revision.ok_or(Halt::StaleShardSet)?,
             (&txn.plan.root, &txn.plan.ops[..]),
         );
         let reply = program::assemble(flat, &self.failed, self.plans, first_change, revision);
@@ -112,18 +112,18 @@ impl Prepared {
 pub(super) fn conclude(
     context: &CoreContext,
     txn: &RunTxn,
-    mandate: Mandate,
+    preconditions: Preconditions,
     prepared: Result<Prepared, Halt>,
 ) -> Result<Committed, Halt> {
-    mandate.check(context)?;
+    preconditions.check(context)?;
     match prepared.and_then(|it| it.commit(context, txn)) {
-        Err(Halt::Failed(_)) if checked_last(context, txn).is_none() => Err(Halt::Outrun),
+        Err(Halt::Failed(_)) if checked_last(context, txn).is_none() => Err(Halt::StaleShardSet),
         ended => ended,
     }
 }
 
 /// Whether a shard that takes no part could gain a key in one of its ranges.
-fn may_be_outrun(context: &CoreContext, txn: &RunTxn) -> bool {
+fn may_have_stale_shards(context: &CoreContext, txn: &RunTxn) -> bool {
     txn.plan.span_count > 0 && txn.shards.len() < usize::from(context.shards)
 }
 
@@ -131,12 +131,12 @@ fn may_be_outrun(context: &CoreContext, txn: &RunTxn) -> bool {
 /// taken, so this sees all up to that revision.
 fn checked_last(context: &CoreContext, txn: &RunTxn) -> Option<i64> {
     let last = context.order.last();
-    let is_outrun = may_be_outrun(context, txn) && {
+    let was_stale = may_have_stale_shards(context, txn) && {
         let masks = txn.plan.spans().map(|it| context.directories.holders(it));
         let mut holders = ShardMask::from_iter(masks).among(context.shards);
         holders.any(|shard| txn.shards.binary_search(&shard).is_err())
     };
-    (!is_outrun).then_some(last)
+    (!was_stale).then_some(last)
 }
 
 /// The shards' plans for `work`. As in etcd, the error of the first failing operation wins.

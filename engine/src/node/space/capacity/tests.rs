@@ -1,36 +1,15 @@
 //! The options chosen for various volume sizes.
 
 use super::*;
-use crate::format::identity::Identity;
-use crate::group::Timing;
-use crate::group::types::Peer;
-use crate::node::options::Limits;
+use crate::node::options::{self, Limits};
 use crate::wal::LaneOptions;
 
 fn fitted(bytes: u64, lanes: u16) -> NodeOptions {
     let mut options = NodeOptions {
-        identity: Identity::new(1, 2),
-        peer: Peer::default(),
-        others: Default::default(),
-        learners: Default::default(),
-        joins_existing: false,
-        is_reduced: false,
-        reduced_term: 0,
-        shards: None,
         new_shards: 2,
         cores: 2,
         lanes,
-        created_by: String::new(),
-        limits: Limits::default(),
-        timing: Timing {
-            heartbeat_ms: 100,
-            election_ms: 1000,
-        },
-        ttl_min_s: 2,
-        lane: LaneOptions::default(),
-        watch: crate::watch::Settings::default(),
-        page_cache_bytes: 0,
-        batch_delay: std::time::Duration::ZERO,
+        ..options::for_tests()
     };
     let room = DiskCapacity {
         log: bytes,

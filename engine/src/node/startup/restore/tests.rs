@@ -11,8 +11,8 @@ use super::*;
 use crate::env::memory::MemoryDisk;
 use crate::mvcc::checkpoint::{IndexReader, load_manifest};
 use crate::node::markers::RESTORING;
+use crate::node::options;
 use crate::node::route::HASH_NAME;
-use crate::node::startup::tests::options;
 
 const SHARDS: u16 = 3;
 
@@ -157,7 +157,10 @@ fn interrupted_restore_is_rejected() {
                 }
             };
             let began = disk.run(disk.list("")).unwrap().unwrap();
-            match disk.run(startup::read_node(&disk, &options())).unwrap() {
+            match disk
+                .run(startup::read_node(&disk, &options::for_tests()))
+                .unwrap()
+            {
                 Err(error) => {
                     assert!(made.is_none(), "operation {operation}: {error}");
                     assert!(error.to_string().starts_with(RESTORING), "{error}");

@@ -5,7 +5,7 @@ use engine::limits::{DUMPS_MAX, HEAVY_WAITING_MAX};
 use engine::node::connection::ConnectionId;
 use engine::node::core::dump::Dump;
 use engine::node::core::leader::LeaderCall;
-use engine::node::load::LoadMax;
+use engine::node::options::LoadMax;
 use futures::future::{join, join_all};
 
 use super::*;
