@@ -9,7 +9,8 @@
 //! | 1 | `format` |
 //! | 2 | `wal` `mvcc` `lease` `watch` `auth` (these do not import each other) |
 //! | 3 | `group` |
-//! | 4 | `node` |
+//! | 4 | `request` |
+//! | 5 | `node` |
 //!
 //! The server drives the engine: it implements the traits in [`mod@env`] and calls the core handle
 //! in `node`.
@@ -28,5 +29,6 @@ pub mod limits;
 pub mod memory;
 pub mod mvcc;
 pub mod node;
+pub mod request;
 pub mod wal;
 pub mod watch;

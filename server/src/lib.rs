@@ -33,7 +33,7 @@ mod workers;
 pub use snapshot as backup;
 
 /// A core of the engine, by default on this server's runtime.
-pub type Core<E = runtime::NodeEnv> = engine::node::core::Core<E>;
+pub type Core<E = runtime::NodeEnv> = engine::node::frontend::Core<E>;
 
 #[cfg(test)]
 mod testing;

@@ -10,9 +10,10 @@ mod rules;
 #[path = "tidy/scan.rs"]
 mod scan;
 
-use rules::{Finding, check, machine_paths};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+use rules::{Finding, check, machine_paths};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -355,7 +356,7 @@ fn engine_imports_downward_only() {
     }
     for (path, source) in [
         (
-            "engine/src/node/core/mod.rs",
+            "engine/src/node/frontend/mod.rs",
             "use crate::{group::A, wal::B, mvcc::C, ids::D};",
         ),
         (

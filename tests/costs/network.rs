@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use engine::env::{Env, Peers};
-use engine::node::message::{PeerMessage, peer_wire};
+use engine::node::cores::message::{PeerMessage, peer_wire};
 use futures::StreamExt;
 use futures::channel::mpsc;
 use server::peer::connection::Connection;

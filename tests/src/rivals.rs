@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use engine::error::Error;
 use engine::keys::KeyRange;
-use engine::node::request::RangeRequest;
+use engine::request::RangeRequest;
 use futures::future::{try_join, try_join_all};
 use testkit::client::{Client, Status, create, pb, run};
 use testkit::limit::Deadline;

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
-use engine::node::route::shard_of;
+use engine::request::route::shard_of;
 use futures::future::try_join_all;
 use loadgen::client::calls::{self, paths};
 use loadgen::client::{Channel, Status, Stream, frame, within};

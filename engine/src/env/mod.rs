@@ -9,15 +9,16 @@ pub mod raft_runtime;
 pub mod signal;
 #[cfg(any(test, feature = "testing"))]
 pub mod suite;
+pub(crate) mod task;
 
 use std::future::Future;
 use std::time::Duration;
 
-use crate::ids::CoreId;
-
 pub use disk::{Disk, DiskFile, OpenMode, none_if_missing, write_zeros};
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryDisk;
+
+use crate::ids::CoreId;
 
 /// The engine's runtime dependencies, bundled into one type parameter.
 pub trait Env: Copy + 'static {

@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use engine::env::Env;
 use engine::group::types::Members;
-use engine::node::request::ChangeMembers;
+use engine::request::ChangeMembers;
 use proto::etcdserverpb as pb;
 
 use super::{Api, decode};

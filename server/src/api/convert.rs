@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use engine::error::Error;
 use engine::keys::KeyRange;
-use engine::node::request::{
+use engine::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op, Order, PutRequest, RangeRequest,
     SortTarget, TxnRequest,
 };

@@ -1,14 +1,14 @@
 //! Forwards leader-only calls from a follower to the leader and relays the response. The engine
-//! decides when and to whom (`engine/src/node/core/leader.rs`).
+//! decides when and to whom (`engine/src/node/frontend/leader.rs`).
 
 use std::pin::pin;
 
 use bytes::Bytes;
 use engine::env::Env;
 use engine::error::{AuthError, Error};
-use engine::node::core::leader::LeaderCall;
-use engine::node::message::Position;
-use engine::node::shared::alarms::ALARM_NO_SPACE;
+use engine::node::cores::message::Position;
+use engine::node::cores::shared::alarms::ALARM_NO_SPACE;
+use engine::node::frontend::leader::LeaderCall;
 use futures::future::{Either, select};
 use prost::Message;
 use prost::encoding::{decode_key, decode_varint};

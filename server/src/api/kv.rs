@@ -7,8 +7,7 @@ use engine::env::Env;
 use engine::error::Error;
 use engine::format::kv_wire::entry_key;
 use engine::keys::KeyRange;
-use engine::node::check;
-use engine::node::request::{Order, RangeReply, RangeRequest, SortTarget};
+use engine::request::{Order, RangeReply, RangeRequest, SortTarget, check};
 use proto::etcdserverpb as pb;
 
 use super::{Api, convert, cost, decode};

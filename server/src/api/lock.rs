@@ -5,7 +5,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use engine::env::Env;
 use engine::keys::KeyRange;
-use engine::node::request::RangeRequest;
+use engine::request::RangeRequest;
 use proto::v3lockpb as pb;
 
 use super::client::{Client, unknown};

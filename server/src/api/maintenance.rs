@@ -8,7 +8,7 @@ use bytes::Bytes;
 use engine::env::Env;
 use engine::error::Error;
 use engine::group::types::Members;
-use engine::node::request::ChangeMembers;
+use engine::request::ChangeMembers;
 use futures::future::{Either, select};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;

@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use engine::env::Env;
-use engine::node::request::RangeRequest;
-use engine::node::txn::plan::FlatOp;
+use engine::request::RangeRequest;
+use engine::request::txn::plan::FlatOp;
 use proto::etcdserverpb::LeaseTimeToLiveRequest;
 use proto::v3electionpb::LeaderRequest;
 

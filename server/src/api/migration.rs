@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use engine::env::Env;
-use engine::node::request::migration::Piece;
+use engine::request::migration::Piece;
 use proto::stoapb::{StepRequest, StepResponse};
 
 use super::{Api, decode};

@@ -35,7 +35,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::env::Env;
 use engine::error::Error;
-use engine::node::load::Load;
+use engine::node::resources::in_flight::Load;
 use prost::Message;
 use proto::etcdserverpb as pb;
 

@@ -12,7 +12,7 @@ use engine::env::Env;
 use engine::env::signal::Signal;
 use engine::error::Error;
 use engine::event::Event;
-use engine::node::request::RangeRequest;
+use engine::request::RangeRequest;
 use futures::channel::oneshot;
 use futures::future::select;
 

@@ -16,13 +16,12 @@ use engine::env::Env;
 use engine::error::{AuthError, Error};
 use engine::keys::KeyRange;
 use engine::limits::RETRIES_MAX;
-use engine::node::check;
-use engine::node::message::Vouch;
-use engine::node::request::{
+use engine::node::cores::message::Vouch;
+use engine::request::txn::plan::{FlatOp, TxnPlan};
+use engine::request::{
     DeleteReply, DeleteRequest, Lease, PutReply, PutRequest, RangeReply, RangeRequest, RevokeLease,
-    TxnReply,
+    TxnReply, check,
 };
-use engine::node::txn::plan::{FlatOp, TxnPlan};
 use futures::future::select;
 
 use super::Api;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use engine::env::Env;
 use engine::error::Error;
-use engine::node::core::watches::WatchStream;
+use engine::node::frontend::watches::WatchStream;
 use engine::watch::{CreateRequest, Response};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;

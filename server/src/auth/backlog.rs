@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use engine::error::Limit;
-use engine::node::connection::ConnectionId;
+use engine::request::connection::ConnectionId;
 
 /// Maximum number of waiting passwords in floods, and again of all others.
 pub(super) const WAITING_MAX: usize = 16 << 10;

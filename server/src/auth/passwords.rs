@@ -9,8 +9,8 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use engine::error::{Error, Limit};
-use engine::node::connection::ConnectionId;
-use engine::node::wait::Wait;
+use engine::request::connection::ConnectionId;
+use engine::request::wait::Wait;
 use futures::channel::oneshot;
 use sha2::{Digest, Sha256};
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll};
 
 use bytes::Bytes;
-use engine::node::wait::Wait;
+use engine::request::wait::Wait;
 use runtime::seam::Time;
 
 use super::answered::Answered;

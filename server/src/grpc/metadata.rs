@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use engine::node::message::Vouch;
+use engine::node::cores::message::Vouch;
 use http2::Field;
 
 use super::status::{Code, Status};

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use engine::node::wait::Wait;
+use engine::request::wait::Wait;
 
 const NAMES: [(Wait, &str); 9] = [
     (Wait::Client, "client"),

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use engine::event::{Event, KeyValue, Previous};
 use engine::format::kv_wire::{KvFields, varint_len, write_varint};
-use engine::node::request::{DeleteReply, OpReply, PutReply, RangeReply, TxnReply};
+use engine::request::{DeleteReply, OpReply, PutReply, RangeReply, TxnReply};
 use engine::watch::{Kind, Response as WatchResponse};
 
 use super::message::{PREFIX_BYTES, Reply, put_prefix};

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use engine::format::superblock;
 use engine::mvcc::{checkpoint, pages};
-use engine::node::markers::{JOINING, RESTORING};
+use engine::node::cluster::markers::{JOINING, RESTORING};
 use engine::node::options::WAL_DIR;
 
 use crate::fatal::{Exit, lock};

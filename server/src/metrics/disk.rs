@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use engine::node::options::WAL_DIR;
-use engine::node::space::reserve;
+use engine::node::resources::space::reserve;
 use futures::channel::oneshot;
 
 use super::page::Page;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use engine::node::counts::CheckCounts;
+use engine::node::cores::context::counts::CheckCounts;
 
 use super::page::Page;
 use crate::Core;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use engine::node::transfers::Transfers;
+use engine::node::cores::transfers::Transfers;
 
 use super::cell::{Counter, Gauge};
 use super::page::Page;

@@ -1,6 +1,6 @@
 //! Checkpoint transfers, exported under the names that etcd uses for Raft snapshots.
 
-use engine::node::transfers::{Tally, Transfers, bounds_ns};
+use engine::node::cores::transfers::{Tally, Transfers, bounds_ns};
 
 use super::page::Page;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use engine::error::{Class, Error};
 use engine::ids::CoreId;
-use engine::node::message::{Message, NodeEvent};
+use engine::node::cores::message::{Message, NodeEvent};
 use futures::future::select;
 
 use crate::Core;

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use engine::node::shared::Shared;
+use engine::node::cores::shared::Shared;
 use runtime::listen::LocalTime;
 use runtime::watchdog::StallCounts;
 use tuning::Profile;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use engine::error::Error;
 use engine::format::fault::Fault;
 use engine::ids::CoreId;
-use engine::node::message::Message;
+use engine::node::cores::message::Message;
 use engine::node::startup::{self, BootError, NodeOptions, prepare};
 use futures::future::select;
 use runtime::NodeEnv;

@@ -19,7 +19,8 @@ mod volume;
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use common::Common;
@@ -27,8 +28,8 @@ use core_main::Input;
 use endpoints::Endpoints;
 use engine::env::Entropy;
 use engine::ids::CoreId;
-use engine::node::message::Message;
-use engine::node::shared::Shared;
+use engine::node::cores::message::Message;
+use engine::node::cores::shared::Shared;
 use runtime::clock::ThreadEntropy;
 use runtime::executor::{self, Ending, ExecutorConfig, Executors, Runtime, RuntimeError};
 use runtime::mailbox::Mailboxes;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::keys::KeyRange;
-use engine::node::request::RangeRequest;
+use engine::request::RangeRequest;
 use http::{HeaderValue, Method, StatusCode};
 use runtime::NodeEnv;
 use runtime::listen::LocalTime;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use engine::error::Error;
 use engine::memory::Purpose;
-use engine::node::counts::Sample;
+use engine::node::cores::context::counts::Sample;
 use engine::wal::Stage;
 use futures::future::select;
 use runtime::watchdog::StallCounts;

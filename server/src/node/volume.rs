@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use engine::mvcc::{checkpoint, pages};
-use engine::node::markers::{INITIALIZING, RESTORING};
+use engine::node::cluster::markers::{INITIALIZING, RESTORING};
 use engine::node::options::WAL_DIR;
 
 use crate::config::ClusterState;

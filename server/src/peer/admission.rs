@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use engine::error::Error;
 use engine::limits::NODE_REQUEST_BYTES;
-use engine::node::load::{Load, LoadMax, LoadReservation};
+use engine::node::resources::in_flight::{Load, LoadMax, LoadReservation};
 
 use crate::grpc::limits::{NODE_CALLS, NODE_UNREAD_BYTES};
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use engine::node::message::{PeerMessage, peer_wire};
-use engine::node::shared::status::MemberStatus;
+use engine::node::cores::message::{PeerMessage, peer_wire};
+use engine::node::cores::shared::status::MemberStatus;
 
 use super::frame::{self, Kind};
 use super::hello::{Hello, Lane};

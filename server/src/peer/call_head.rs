@@ -2,7 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use engine::ids::ShardId;
-use engine::node::message::Vouch;
+use engine::node::cores::message::Vouch;
 
 use crate::grpc::{Credentials, Method};
 

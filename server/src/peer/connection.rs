@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::error::{Error, check_response_size};
 use engine::memory::{Charge, Ledger, Purpose};
-use engine::node::message::{PeerMessage, Position, peer_wire};
+use engine::node::cores::message::{PeerMessage, Position, peer_wire};
 use futures::channel::oneshot;
 
 use super::call_head::CallHead;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::env::Peers;
 use engine::group::types::Members;
-use engine::node::message::PeerMessage;
+use engine::node::cores::message::PeerMessage;
 use runtime::executor::spawn_scheduled;
 
 use super::backup_heartbeat::{Other, Others};

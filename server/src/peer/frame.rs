@@ -9,7 +9,7 @@
 //!
 //! | kind | payload |
 //! |---|---|
-//! | 1 | an engine message (`engine/src/node/message/peer_wire.rs`) |
+//! | 1 | an engine message (`engine/src/node/cores/message/peer_wire.rs`) |
 //! | 2 | a call: its header (`call_head.rs`), then the gRPC request message |
 //! | 3 | a call's response |
 //! | 4 | a call's error: gRPC code u8, then the message |
@@ -24,7 +24,7 @@ use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use engine::limits::{BATCH_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
-use engine::node::message::Position;
+use engine::node::cores::message::Position;
 use runtime::tcp::READ_BYTES;
 
 pub const HEAD_BYTES: usize = 16;

@@ -7,7 +7,7 @@ use std::io;
 
 use bytes::BytesMut;
 use engine::group::types::Members;
-use engine::node::message::{PeerMessage, peer_wire};
+use engine::node::cores::message::{PeerMessage, peer_wire};
 use runtime::seam::Duplex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

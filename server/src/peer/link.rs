@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use engine::env::signal::{Notify, Signal};
 use engine::group::types::Peer;
-use engine::node::message::{PeerMessage, peer_wire};
+use engine::node::cores::message::{PeerMessage, peer_wire};
 use futures::future::{Either, select};
 use runtime::timer::Sleep;
 

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use engine::error::Error;
 use engine::group::Timing;
 use engine::group::types::Peer;
-use engine::node::markers::{REJOIN_ADVICE, SPLIT_ADVICE};
+use engine::node::cluster::markers::{REJOIN_ADVICE, SPLIT_ADVICE};
 
 use super::callers::{Caller, Callers};
 use super::redial::RETRY;

@@ -12,7 +12,7 @@ use engine::env::Env;
 use engine::error::Error;
 use engine::group::types::Peer;
 use engine::level::LEVEL;
-use engine::node::core::dump::{Dump, NodeSnapshot};
+use engine::node::frontend::dump::{Dump, NodeSnapshot};
 use engine::node::options::About;
 use ring::digest::{Context, SHA256};
 

@@ -1,10 +1,9 @@
 //! Builds a data directory from the records of a snapshot file. Memory use is bounded except for
 //! the index, which a running node also keeps in memory. Used by `restore` and `import`.
 
-use std::fs;
 use std::path::Path;
-use std::thread;
 use std::time::Duration;
+use std::{fs, thread};
 
 use bytes::{Buf, Bytes, BytesMut};
 use engine::auth::Accounts;
@@ -13,9 +12,9 @@ use engine::format::kv_wire::KvFields;
 use engine::format::superblock::Superblock;
 use engine::group::types::Members;
 use engine::ids::Revision;
-use engine::node::route;
 use engine::node::startup::BootError;
 use engine::node::startup::restore::{Restore, RestoreEnd, RestorePut, RestoreRecord};
+use engine::request::route;
 use prost::Message;
 use proto::etcdserverpb::AlarmMember;
 use runtime::background::spawn_error;

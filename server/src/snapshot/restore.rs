@@ -10,7 +10,7 @@ use clap::Args;
 use engine::format::superblock::Superblock;
 use engine::group::types::{Members, Peer};
 use engine::ids::MemberId;
-use engine::node::markers::RESTORING;
+use engine::node::cluster::markers::RESTORING;
 use engine::node::startup::restore::RestoreEnd;
 
 use super::file::SnapshotFile;

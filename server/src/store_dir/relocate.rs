@@ -1,16 +1,15 @@
 //! Moves a store to its final location in the data directory. Restores and imports build it at the
 //! top level and move it once complete; earlier builds left it at the top level.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
+use std::{fs, io};
 
 use engine::format::superblock;
 use engine::mvcc::{checkpoint, pages};
-use engine::node::markers::{INITIALIZING, JOINING, RESTORING};
+use engine::node::cluster::markers::{INITIALIZING, JOINING, RESTORING};
 use engine::node::options::WAL_DIR;
-use engine::node::space::reserve;
+use engine::node::resources::space::reserve;
 
 use crate::fatal::Exit;
 use crate::store_dir;

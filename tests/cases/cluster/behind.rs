@@ -7,7 +7,7 @@ mod full_disk;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use engine::node::route::shard_of;
+use engine::request::route::shard_of;
 use testkit::client::{Client, Receiver, Sender, create, pb, run};
 use testkit::limit::{Deadline, WAIT_TIMEOUT};
 use testkit::page::samples;

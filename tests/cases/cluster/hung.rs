@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::symlink;
 use std::time::{Duration, Instant};
 
-use engine::node::route::shard_of;
+use engine::request::route::shard_of;
 use futures::future::join_all;
 use testkit::client::{Client, Status, run};
 use testkit::limit::WAIT_TIMEOUT;

@@ -2,7 +2,7 @@
 
 use std::os::unix::process::CommandExt;
 
-use engine::node::request::migration::{Action, Step};
+use engine::request::migration::{Action, Step};
 use prost::Message;
 
 use super::*;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use engine::error::Error;
 use engine::keys::KeyRange;
-use engine::node::request::{PutRequest, RangeRequest};
+use engine::request::{PutRequest, RangeRequest};
 use tests::sim::node::Shape;
 use tests::sim::tasks::{self, spawn};
 use tests::sim::world::World;

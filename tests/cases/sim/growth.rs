@@ -8,7 +8,7 @@ use engine::env::MemoryDisk;
 use engine::env::memory::{OpKind, Transfer};
 use engine::keys::KeyRange;
 use engine::limits::{BLOCK_BYTES, HELD_PAGES_BYTES, PAGE_BYTES_MIN};
-use engine::node::request::*;
+use engine::request::*;
 use engine::watch::CreateRequest;
 use tests::sim::node::{Shape, SimCore};
 use tests::sim::tasks::sleep;

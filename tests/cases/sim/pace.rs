@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use engine::error::Error;
 use engine::node::options::LoadMax;
-use engine::node::request::{Op, PutRequest, TxnRequest};
+use engine::request::{Op, PutRequest, TxnRequest};
 use tests::sim::node::{self, Shape};
 use tests::sim::tasks::spawn;
 use tests::sim::world::World;

@@ -4,7 +4,7 @@ use std::pin::pin;
 
 use engine::error::Error;
 use engine::keys::KeyRange;
-use engine::node::request::{RevokeLease, *};
+use engine::request::{RevokeLease, *};
 use futures::future::join;
 use tests::sim::node::SimCore;
 use tests::sim::tasks::{sleep, timeout};

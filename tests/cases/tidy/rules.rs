@@ -10,7 +10,7 @@ pub const COLUMNS_MAX: usize = 100;
 
 /// Engine's modules by rank. A module uses only those of lower rank; those of rank 0 use each
 /// other, too.
-const RANKS: [(&str, u8); 16] = [
+const RANKS: [(&str, u8); 17] = [
     ("limits", 0),
     ("ids", 0),
     ("keys", 0),
@@ -26,7 +26,8 @@ const RANKS: [(&str, u8); 16] = [
     ("lease", 2),
     ("watch", 2),
     ("group", 3),
-    ("node", 4),
+    ("request", 4),
+    ("node", 5),
 ];
 
 /// Modules banned in the engine. `engine/clippy.toml` bans clocks and random hashers, but clippy

@@ -2,7 +2,7 @@
 //! parses.
 
 use bytes::{Bytes, BytesMut};
-use engine::node::message::peer_wire;
+use engine::node::cores::message::peer_wire;
 use http2::{Code, Config, Connection, Fields, Handler, Role};
 use prost::Message;
 use proto::etcdserverpb as pb;

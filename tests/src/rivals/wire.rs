@@ -5,7 +5,7 @@ use engine::error::Error;
 use engine::event::{Event, KeyValue};
 use engine::ids::Revision;
 use engine::keys::KeyRange;
-use engine::node::request::{
+use engine::request::{
     Compare, CompareResult, CompareTarget, DeleteReply, DeleteRequest, Op, OpReply, PutReply,
     PutRequest, RangeReply, RangeRequest, TxnReply, TxnRequest,
 };

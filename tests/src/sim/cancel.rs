@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use engine::error::Error;
 use engine::keys::KeyRange;
-use engine::node::core::dump::Dump;
+use engine::node::frontend::dump::Dump;
 use engine::watch::CreateRequest;
 use futures::future::join_all;
 use testkit::random::Random;

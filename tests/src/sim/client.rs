@@ -8,7 +8,7 @@ use std::time::Duration;
 use engine::error::{Class, Error};
 use engine::event::Event;
 use engine::keys::KeyRange;
-use engine::node::request::{RangeRequest, RevokeLease};
+use engine::request::{RangeRequest, RevokeLease};
 use engine::watch::{CreateRequest, Kind};
 use testkit::random::Random;
 

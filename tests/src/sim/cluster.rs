@@ -15,7 +15,7 @@ use engine::group::types::Members;
 use engine::keys::KeyRange;
 use engine::level;
 use engine::node::options::Checks;
-use engine::node::request::{ChangeMembers, RangeRequest};
+use engine::request::{ChangeMembers, RangeRequest};
 use testkit::random::Random;
 
 use crate::sim::audit;

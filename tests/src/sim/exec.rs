@@ -7,7 +7,7 @@ use bytes::Bytes;
 use engine::event::KeyValue;
 use engine::format::kv_wire::KvFields;
 use engine::keys::KeyRange;
-use engine::node::request::{
+use engine::request::{
     Compare, CompareResult, CompareTarget, DeleteReply, DeleteRequest, Op as TxnOp, OpReply,
     PutReply, PutRequest, RangeReply, RangeRequest, TxnReply, TxnRequest,
 };

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use engine::error::Error;
 use engine::event::{Event, KeyValue};
 use engine::keys::KeyRange;
-use engine::node::request::{
+use engine::request::{
     DeleteReply, OpReply, PutReply, RangeReply, RangeRequest, TxnReply, TxnRequest,
 };
 

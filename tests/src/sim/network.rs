@@ -13,7 +13,7 @@ use engine::env::{MemoryDisk, Peers};
 use engine::error::Error;
 use engine::group::message::LogMessage;
 use engine::ids::{CoreId, ShardId};
-use engine::node::message::{PeerMessage, peer_wire};
+use engine::node::cores::message::{PeerMessage, peer_wire};
 use testkit::random::Random;
 
 use crate::sim::client::Recorder;

@@ -4,10 +4,10 @@
 use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::{Change, DELETE_BYTES, change_bytes};
-use crate::node::context::CoreContext;
+use crate::node::cores::context::CoreContext;
 use crate::node::shard::data::ShardData;
-use crate::node::txn::effort::Stop;
-use crate::node::txn::program::{Planned, ShardPlan};
+use crate::node::shard::effort::Stop;
+use crate::request::txn::program::{Planned, ShardPlan};
 
 /// Fixed quota cost of a put in addition to its key and value, as in etcd.
 const PUT_COST_BYTES: usize = 256;

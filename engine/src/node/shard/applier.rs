@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::format::effects::{BatchReader, Broken, Meta, Record};
 use crate::group::types::LogId;
 use crate::ids::ShardId;
-use crate::node::message::{NodeEvent, PendingMeta, ShardWait};
+use crate::node::cores::message::{NodeEvent, PendingMeta, ShardWait};
 use crate::node::shard::admission::needs_memory;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::head::{Head, Staged};

@@ -10,13 +10,13 @@ use crate::env::Env;
 use crate::env::signal::Notify;
 use crate::error::{Class, Error};
 use crate::mvcc::pages::{PageError, Pages};
-use crate::node::context::full_disk;
-use crate::node::message::NodeEvent;
+use crate::node::cores::context::full_disk;
+use crate::node::cores::message::NodeEvent;
+use crate::node::resources::index_memory::IndexSize;
+use crate::node::resources::space::Sizes;
+use crate::node::resources::space::shortage::SpaceShortage;
+use crate::node::shard::store::Store;
 use crate::node::shard::{CoreContext, Limits, ShardId, ShardLane, ShardShare, StagingLimits};
-use crate::node::shared::index_memory::IndexSize;
-use crate::node::space::Sizes;
-use crate::node::space::shortage::SpaceShortage;
-use crate::node::store::Store;
 
 /// Maximum staged bytes per shard that the disk reserve accounts for.
 const SEALED_SOON_BYTES: u64 = 64 << 20;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::group::Owner;
 use crate::group::message::LogMessage;
 use crate::group::types::LogId;
-use crate::node::message::PeerMessage;
+use crate::node::cores::message::PeerMessage;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::{Applier, Env, Error};
 

@@ -9,8 +9,8 @@ use futures::channel::oneshot;
 use crate::format::effects::{BatchWriter, Change, Meta, Put, change_bytes, put_bytes};
 use crate::ids::Revision;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, VALUE_PIECE_BYTES};
-use crate::node::message::PendingMeta;
-use crate::node::shared::writes::SentPart;
+use crate::node::cores::message::PendingMeta;
+use crate::node::cores::shared::writes::SentPart;
 use crate::watch::Part;
 
 /// Upper bound on the encoding overhead of one piece of a large value, in bytes.

@@ -14,7 +14,7 @@ use crate::mvcc::index::ChangeSearch;
 use crate::mvcc::pages::{Access, Fetch, HeldPages, Reading};
 use crate::mvcc::{Value, Version};
 use crate::node::shard::data::ShardData;
-use crate::node::store::{Store, pair};
+use crate::node::shard::store::{Store, pair};
 
 /// Which past events to read.
 #[derive(Clone, Debug)]

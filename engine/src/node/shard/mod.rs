@@ -12,6 +12,8 @@ pub(crate) mod admission;
 mod applier;
 pub(crate) mod base;
 pub mod data;
+pub(crate) mod effort;
+pub(crate) mod evaluate;
 mod group_owner;
 pub(crate) mod hash;
 pub(crate) mod head;
@@ -23,6 +25,7 @@ mod parked;
 pub(crate) mod proposer;
 pub(crate) mod read;
 mod staging;
+pub(crate) mod store;
 pub(crate) mod upkeep;
 mod writer;
 
@@ -39,13 +42,13 @@ use crate::ids::ShardId;
 use crate::memory::ShardShare;
 use crate::mvcc::PageId;
 use crate::mvcc::pages::Pinned;
-use crate::node::claims::Footprint;
-use crate::node::context::CoreContext;
-use crate::node::message::{NodeEvent, Reply, Responder, ShardRequest};
+use crate::node::cores::context::CoreContext;
+use crate::node::cores::message::{NodeEvent, Reply, Responder, ShardRequest};
 use crate::node::options::Limits;
 use crate::node::shard::applier::Applier;
 use crate::node::shard::base::Base;
 use crate::node::shard::data::ShardData;
+use crate::node::shard::effort::Stop;
 use crate::node::shard::group_owner::GroupOwner;
 use crate::node::shard::head::Head;
 use crate::node::shard::lane::ShardLane;
@@ -61,7 +64,7 @@ use crate::node::shard::upkeep::reclaim::Reclaimer;
 use crate::node::shard::upkeep::repair::Repairer;
 use crate::node::shard::upkeep::{sealing, verify, warm};
 use crate::node::shard::writer::Writer;
-use crate::node::txn::effort::Stop;
+use crate::request::footprint::Footprint;
 
 /// Delay between rounds of admitting parked writes. It lets one round stage its data before the
 /// next checks the staged size.

@@ -12,7 +12,7 @@ use crate::format::effects::BatchWriter;
 use crate::group::GroupError;
 use crate::group::types::{LogId, Members, Payload};
 use crate::ids::Epoch;
-use crate::node::counts;
+use crate::node::cores::context::counts;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::head::{Batch, Head};
 use crate::node::shard::{Env, Error, Group, Lead, ShardId};

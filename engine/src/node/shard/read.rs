@@ -11,11 +11,11 @@ use crate::limits::READ_TURN_KEYS;
 use crate::mvcc::pages::{Access, Pages, Pinned};
 use crate::mvcc::read::{ENTRY_BYTES, Extent, Run, Sort, share};
 use crate::mvcc::{PageId, Value};
-use crate::node::cost::ReadCost;
-use crate::node::message::ShardRun;
-use crate::node::request::RangeRequest;
+use crate::node::cores::message::ShardRun;
 use crate::node::shard::data::ShardData;
-use crate::node::txn::effort::Stop;
+use crate::node::shard::effort::Stop;
+use crate::request::RangeRequest;
+use crate::request::cost::ReadCost;
 
 /// Reads the one key of `request` at revision `at`.
 ///

@@ -14,16 +14,16 @@ use crate::format::effects::{Change, Meta, Put};
 use crate::ids::ShardId;
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::pages::Access;
-use crate::node::counts;
-use crate::node::request::{PutReply, PutRequest};
+use crate::node::cores::context::counts;
+use crate::node::cores::shared::watchers::Interest;
+use crate::node::cores::shared::writes::SentPart;
 use crate::node::shard::data::ShardData;
+use crate::node::shard::effort::Stop;
 use crate::node::shard::head::Head;
+use crate::node::shard::store::{Wanted, pair};
 use crate::node::shard::{admission, head};
-use crate::node::shared::watchers::Interest;
-use crate::node::shared::writes::SentPart;
-use crate::node::store::{Wanted, pair};
-use crate::node::txn::effort::Stop;
-use crate::node::txn::range_reply::PENDING;
+use crate::request::txn::range_reply::PENDING;
+use crate::request::{PutReply, PutRequest};
 use crate::watch::{EventBatch, Part};
 
 pub(crate) struct Writer<E: Env> {

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use crate::env::Disk;
 use crate::format::superblock;
 use crate::mvcc::{checkpoint, pages};
-use crate::node::markers::{INITIALIZING, RESTORING, SPLIT, is_marked};
+use crate::node::cluster::markers::{INITIALIZING, RESTORING, SPLIT, is_marked};
 use crate::node::options::WAL_DIR;
 use crate::node::startup::BootError;
 use crate::wal;

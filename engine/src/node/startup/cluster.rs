@@ -11,7 +11,7 @@ use crate::group::codec;
 use crate::group::recovered::GroupLog;
 use crate::group::types::{Entry, LogId, Members, Membership, Payload, Peer};
 use crate::ids::GroupId;
-use crate::node::markers;
+use crate::node::cluster::markers;
 use crate::node::startup::{BootError, NodeOptions, covered};
 
 #[derive(Clone, Debug)]

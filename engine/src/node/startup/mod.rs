@@ -30,12 +30,13 @@ use crate::group::recovered::GroupLog;
 use crate::group::types::LogId;
 use crate::ids::{CoreId, GroupId, LaneId, ShardId};
 use crate::mvcc::{checkpoint, pages};
-pub use crate::node::context::CoreEnv;
+use crate::node::cluster::{install, markers};
+pub use crate::node::cores::context::CoreEnv;
 pub use crate::node::options::NodeOptions;
 use crate::node::options::WAL_DIR;
-use crate::node::space::capacity::DiskCapacity;
+use crate::node::resources::space::capacity::DiskCapacity;
 use crate::node::startup::cluster::Cluster;
-use crate::node::{install, markers, route};
+use crate::request::route;
 use crate::wal::{self, FrameHead, LaneImage, LaneTail};
 
 /// Why a node did not start.

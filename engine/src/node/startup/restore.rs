@@ -26,13 +26,13 @@ use crate::limits::BLOCK_BYTES;
 use crate::mvcc::checkpoint::{self, IndexWriter};
 use crate::mvcc::pages::{PageOptions, Pages, SealRecord};
 use crate::mvcc::{Index, Key, Saver, Value, Version};
-use crate::node::markers::{self, RESTORING};
+use crate::node::cluster::markers::{self, RESTORING};
+use crate::node::cores::context::state::NodeState;
+use crate::node::cores::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE, ALARM_STANDBY};
 use crate::node::options::WAL_DIR;
-use crate::node::route::shard_of;
-use crate::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE, ALARM_STANDBY};
 use crate::node::startup::cluster::Cluster;
 use crate::node::startup::{self, BootError};
-use crate::node::state::NodeState;
+use crate::request::route::shard_of;
 use crate::wal::{self, Lane, LaneOptions};
 
 /// Maximum bytes of records buffered before sealing, across all shards.

@@ -6,7 +6,7 @@ use crate::env::memory::MemoryDisk;
 use crate::env::{Disk, OpenMode};
 use crate::ids::ShardId;
 use crate::mvcc::pages;
-use crate::node::markers::{self, JOINING};
+use crate::node::cluster::markers::{self, JOINING};
 use crate::node::options;
 
 #[test]

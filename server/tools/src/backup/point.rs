@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{Args, value_parser};
-use engine::node::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
+use engine::node::cores::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
 use server::snapshot::records;
 use server::snapshot::restore::{self, RestoreArgs};
 

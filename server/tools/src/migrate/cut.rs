@@ -5,7 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
-use engine::node::request::migration::Action;
+use engine::request::migration::Action;
 use proto::etcdserverpb::AlarmType::{self, Corrupt, Nospace};
 use proto::etcdserverpb::alarm_request::AlarmAction::{Activate, Deactivate};
 use runtime::timer::within;

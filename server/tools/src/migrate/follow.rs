@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::time::Instant;
 
-use engine::node::request::migration::Action;
+use engine::request::migration::Action;
 use proto::etcdserverpb::AlarmType::Corrupt;
 use runtime::timer::Sleep;
 

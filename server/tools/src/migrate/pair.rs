@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use client::Status;
-use engine::node::request::migration::Action;
+use engine::request::migration::Action;
 use futures::future::try_join_all;
 use proto::stoapb::StepResponse;
 use runtime::timer::{Sleep, within};

@@ -6,9 +6,9 @@ use std::rc::Rc;
 
 use client::{Options, Status};
 use engine::error::Error as StoreError;
-use engine::node::request::migration::{Action, CopiedChange, CopiedRevision, Step};
-use engine::node::shared::alarms::ALARM_STANDBY;
+use engine::node::cores::shared::alarms::ALARM_STANDBY;
 use engine::node::startup::restore::RestoreEnd;
+use engine::request::migration::{Action, CopiedChange, CopiedRevision, Step};
 use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
 use proto::stoapb::{StepRequest, StepResponse};

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 
-use engine::node::request::migration::Action;
+use engine::request::migration::Action;
 use futures::channel::oneshot;
 use indicatif::HumanBytes;
 use runtime::timer::{Sleep, within};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use engine::node::request::PutRequest;
+use engine::request::PutRequest;
 
 use super::Cluster;
 use super::requests::first_in;

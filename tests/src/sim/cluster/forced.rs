@@ -4,7 +4,7 @@
 
 use engine::error::Error;
 use engine::keys::KeyRange;
-use engine::node::request::{PutRequest, RangeRequest};
+use engine::request::{PutRequest, RangeRequest};
 
 use super::{Cluster, load, requests};
 use crate::sim::exec;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use engine::ids::CoreId;
-use engine::node::message::PeerMessage;
+use engine::node::cores::message::PeerMessage;
 
 use super::Cluster;
 use super::settings::SMALL_QUEUE_BYTES;

@@ -7,7 +7,7 @@ use engine::error::Error;
 use engine::format::identity::Identity;
 use engine::group::types::{Peer, majority};
 use engine::ids::ShardId;
-use engine::node::message::PeerMessage;
+use engine::node::cores::message::PeerMessage;
 use engine::node::startup::BootError;
 
 use super::settings::delay_syncs;

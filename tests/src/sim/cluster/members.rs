@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use engine::error::Error;
 use engine::group::types::Members;
-use engine::node::request::ChangeMembers;
+use engine::request::ChangeMembers;
 
 use super::{Cluster, logged_members};
 use crate::sim::network::{Member, OUTSIDE};

@@ -4,7 +4,7 @@
 
 use engine::error::Error;
 use engine::level::FIRST;
-use engine::node::request::ChangeMembers;
+use engine::request::ChangeMembers;
 
 use super::Cluster;
 use crate::sim::tasks::spawn_in;

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use engine::keys::KeyRange;
-use engine::node::request::{PutRequest, RangeRequest};
-use engine::node::route::shard_of;
+use engine::request::route::shard_of;
+use engine::request::{PutRequest, RangeRequest};
 
 use super::{Cluster, through};
 use crate::sim::client;

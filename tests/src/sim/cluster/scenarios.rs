@@ -5,8 +5,8 @@ use engine::env::memory::OpKind;
 use engine::group::Group;
 use engine::group::message::LogMessage;
 use engine::group::types::{Entry, Payload};
-use engine::node::message::{CheckpointFile, PeerMessage};
-use engine::node::request::PutRequest;
+use engine::node::cores::message::{CheckpointFile, PeerMessage};
+use engine::request::PutRequest;
 
 use super::*;
 use crate::sim::client;

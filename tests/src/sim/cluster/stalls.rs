@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use engine::group::message::LogMessage;
-use engine::node::message::PeerMessage;
+use engine::node::cores::message::PeerMessage;
 
 use super::{Cluster, logged_members};
 use crate::sim::tasks::spawn_in;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use engine::error::Error;
 use engine::keys::KeyRange;
-use engine::node::core::leader::LeaderCall;
-use engine::node::message::Position;
-use engine::node::request::RangeRequest;
+use engine::node::cores::message::Position;
+use engine::node::frontend::leader::LeaderCall;
+use engine::request::RangeRequest;
 
 use crate::sim::client::{self, Recorder};
 use crate::sim::invariants::linearizability::not_older;

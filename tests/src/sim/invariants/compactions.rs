@@ -2,7 +2,7 @@
 //! compaction takes a revision that was shown for a future one; `shown` checks that for reads.
 
 use engine::error::Error;
-use engine::node::request::{RangeReply, RangeRequest};
+use engine::request::{RangeReply, RangeRequest};
 
 use crate::sim::model::Model;
 

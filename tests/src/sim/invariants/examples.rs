@@ -2,7 +2,7 @@
 
 use engine::event::{Event, KeyValue};
 use engine::ids::Revision;
-use engine::node::request::{PutReply, PutRequest};
+use engine::request::{PutReply, PutRequest};
 
 use crate::sim::model::{Model, Reply};
 use crate::sim::workload::Request;

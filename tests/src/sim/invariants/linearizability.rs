@@ -213,7 +213,7 @@ impl Model {
 #[cfg(test)]
 mod tests {
     use engine::keys::KeyRange;
-    use engine::node::request::{DeleteRequest, Op, RangeReply, RangeRequest, TxnRequest};
+    use engine::request::{DeleteRequest, Op, RangeReply, RangeRequest, TxnRequest};
 
     use super::*;
     use crate::sim::invariants::examples::{acknowledged, assert_violation, created, put};

@@ -120,9 +120,7 @@ impl Model {
 #[cfg(test)]
 mod tests {
     use engine::keys::KeyRange;
-    use engine::node::request::{
-        Compare, CompareResult, CompareTarget, Op, PutRequest, TxnRequest,
-    };
+    use engine::request::{Compare, CompareResult, CompareTarget, Op, PutRequest, TxnRequest};
 
     use super::*;
     use crate::sim::invariants::examples::{acknowledged, assert_violation, created, put};

@@ -1,7 +1,7 @@
 //! Every node has the same keys and values at a revision: those that the history produces.
 
 use engine::keys::KeyRange;
-use engine::node::request::{RangeReply, RangeRequest};
+use engine::request::{RangeReply, RangeRequest};
 
 use crate::sim::exec;
 use crate::sim::model::Model;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use engine::group::message::{LogMessage, VoteKind};
 use engine::ids::ShardId;
-use engine::node::message::PeerMessage;
+use engine::node::cores::message::PeerMessage;
 
 /// The term and the candidate of the latest vote that each member has sent in each group.
 #[derive(Default)]

@@ -14,8 +14,8 @@ use crate::env::Disk;
 use crate::group::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use crate::group::outgoing::Outgoing;
 use crate::ids::{LaneId, ShardId};
-use crate::node::context::CoreContext;
-use crate::node::message::{Append, Appended, Message};
+use crate::node::cores::context::CoreContext;
+use crate::node::cores::message::{Append, Appended, Message};
 use crate::wal::{Done, FrameHead, Lane, LaneOptions, Room, WalError};
 
 /// When the log cannot allocate another segment, the last 1/N of the current one is reserved for

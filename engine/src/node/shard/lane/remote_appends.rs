@@ -9,8 +9,8 @@ use crate::env::Disk;
 use crate::group::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use crate::group::outgoing::Outgoing;
 use crate::ids::ShardId;
-use crate::node::context::CoreContext;
-use crate::node::message::{Append, Appended, Message};
+use crate::node::cores::context::CoreContext;
+use crate::node::cores::message::{Append, Appended, Message};
 use crate::wal::{Lane, WalError};
 
 /// The other cores' shards that use a lane.

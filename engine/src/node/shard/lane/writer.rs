@@ -11,15 +11,15 @@ use futures::future::select;
 
 use crate::env::Env;
 use crate::format::manifest::LogEnd;
-use crate::node::context::CoreContext;
-use crate::node::context::full_disk::record_space_check;
-use crate::node::context::remote::Remote;
-use crate::node::message::Target;
+use crate::node::cores::context::CoreContext;
+use crate::node::cores::context::full_disk::record_space_check;
+use crate::node::cores::context::remote::Remote;
+use crate::node::cores::message::Target;
 use crate::node::options::Limits;
+use crate::node::resources::space::log::{LogSpace, Stage};
+use crate::node::resources::space::shortage::SpaceShortage;
 use crate::node::shard::lane::LaneId;
 use crate::node::shard::lane::remote_appends::RemoteAppends;
-use crate::node::space::log::{LogSpace, Stage};
-use crate::node::space::shortage::SpaceShortage;
 use crate::wal::{FrameHead, Lane, Lsn, WalError};
 
 /// This many segments never count toward the checkpoint threshold by their size on disk.

@@ -13,7 +13,7 @@ use crate::group::types::{LogId, Members};
 use crate::group::{Group, codec};
 use crate::mvcc::Saver;
 use crate::mvcc::checkpoint::{IndexWriter, suits_delta};
-use crate::node::context::remote::Remote;
+use crate::node::cores::context::remote::Remote;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::lane::writer::{LaneSurvey, LaneWriter};
 use crate::node::shard::sealing::seal_all;

@@ -1,4 +1,4 @@
-//! A shard's part of a dump (`core/dump.rs`).
+//! A shard's part of a dump (`frontend/dump.rs`).
 //!
 //! Shards suspend sweeping while a dump is open, so that compaction cannot remove unread records.
 //! Compactions still commit and take effect; only the removal of versions is deferred. A dump
@@ -16,9 +16,9 @@ use crate::limits::{DUMPS_MAX, STEP_KEYS};
 use crate::mvcc::Key;
 use crate::mvcc::dump::{DUMP_BYTES, DumpBatch, DumpWalk};
 use crate::mvcc::pages::Scan;
-use crate::node::connection::ConnectionId;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::upkeep::reclaim::Reclaimer;
+use crate::request::connection::ConnectionId;
 
 /// Where a dump has come to, and the pages that it has read ahead.
 type Walk = Rc<Mutex<(DumpWalk, Scan)>>;

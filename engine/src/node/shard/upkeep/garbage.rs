@@ -4,15 +4,15 @@
 use bytes::Bytes;
 
 use crate::env::Env;
+use crate::env::task::yield_now;
 use crate::format::fault::Fault;
 use crate::format::page::record_bytes;
 use crate::limits::{PAGE_BYTES, STEP_KEYS, WRITE_BYTES};
 use crate::mvcc::pages::{PageError, Pages, SealRecord};
 use crate::mvcc::{PageSlot, Value};
-use crate::node::pacer::Pacer;
+use crate::node::resources::pacer::Pacer;
+use crate::node::resources::space::check_room_for_pages;
 use crate::node::shard::data::ShardData;
-use crate::node::space::check_room_for_pages;
-use crate::node::task::yield_now;
 
 /// However little is live, all shards together may keep this many page files' worth of garbage, if
 /// the quota allows. Garbage that is left for a while often takes the rest of its file with it.

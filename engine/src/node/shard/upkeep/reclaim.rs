@@ -11,7 +11,7 @@ use crate::env::signal::Notify;
 use crate::error::{Class, Error};
 use crate::limits::STEP_KEYS;
 use crate::mvcc::PageSlot;
-use crate::node::counts::{self, Sample};
+use crate::node::cores::context::counts::{self, Sample};
 use crate::node::shard::data::ShardData;
 
 pub(crate) struct Reclaimer<E: Env> {

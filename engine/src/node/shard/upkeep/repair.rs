@@ -23,7 +23,9 @@ use crate::limits::{REQUEST_BYTES_MAX, STEP_KEYS, WRITE_BYTES};
 use crate::mvcc::by_page::ByPage;
 use crate::mvcc::pages::{Scan, SealRecord};
 use crate::mvcc::{Key, PageId, PageSlot, Version};
-use crate::node::message::{MakeCheckpoint, PeerMessage, RepairMessage, Values, VersionName};
+use crate::node::cores::message::{
+    MakeCheckpoint, PeerMessage, RepairMessage, Values, VersionName,
+};
 use crate::node::shard::data::ShardData;
 use crate::node::shard::verify::scan_value;
 

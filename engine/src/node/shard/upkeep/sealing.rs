@@ -4,17 +4,17 @@
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 
+use crate::env::task::yield_now;
 use crate::env::{Disk, Env};
 use crate::error::Class;
 use crate::format::page::{Record, is_full, record_bytes};
 use crate::limits::STEP_KEYS;
 use crate::mvcc::pages::{PageError, Source};
 use crate::mvcc::{Key, PageSlot, Unsealed, Value, Version};
-use crate::node::counts::Sample;
+use crate::node::cores::context::counts::Sample;
+use crate::node::resources::space::check_room_for_pages;
 use crate::node::shard::data::ShardData;
-use crate::node::space::check_room_for_pages;
-use crate::node::store::Store;
-use crate::node::task::yield_now;
+use crate::node::shard::store::Store;
 
 /// Record bytes sealed per step. Each step ends with an fsync of the page file, which delays log
 /// writes on many disks.

@@ -13,9 +13,9 @@ use crate::mvcc::by_page::ByPage;
 use crate::mvcc::pages::{PageError, Scan};
 use crate::mvcc::version::first_slots;
 use crate::mvcc::{PageId, Value, Version, hash};
-use crate::node::counts;
-use crate::node::message::{Digest, DigestShard};
-use crate::node::pacer::Pacer;
+use crate::node::cores::context::counts;
+use crate::node::cores::message::{Digest, DigestShard};
+use crate::node::resources::pacer::Pacer;
 use crate::node::shard::data::ShardData;
 
 /// Bytes per second of a paced digest.

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use crate::env::Env;
 use crate::mvcc::pages::{Pages, warm};
-use crate::node::context::CoreContext;
+use crate::node::cores::context::CoreContext;
 
 pub(crate) async fn run<E: Env>(context: Rc<CoreContext>, pages: Pages<E::Disk>) {
     // The log and the election need the disk first.

@@ -10,9 +10,9 @@ use futures::future::{Either, select};
 use super::*;
 use crate::env::memory::MemoryDisk;
 use crate::mvcc::checkpoint::{IndexReader, load_manifest};
-use crate::node::markers::RESTORING;
+use crate::node::cluster::markers::RESTORING;
 use crate::node::options;
-use crate::node::route::HASH_NAME;
+use crate::request::route::HASH_NAME;
 
 const SHARDS: u16 = 3;
 

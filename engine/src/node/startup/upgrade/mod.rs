@@ -31,9 +31,9 @@ use crate::ids::{Revision, ShardId};
 use crate::limits::SEAL_BYTES;
 use crate::mvcc::checkpoint;
 use crate::mvcc::pages::PageOptions;
+use crate::node::cores::context::state::NodeState;
 use crate::node::options::WAL_DIR;
-use crate::node::space::check_room_for_upgrade;
-use crate::node::state::NodeState;
+use crate::node::resources::space::check_room_for_upgrade;
 
 /// The payload is the new manifest, still without the end of the log.
 const PENDING: document::Kind = document::Kind {

@@ -1,6 +1,6 @@
 //! A page that cannot be read is damage like a bad checksum, whoever meets it first.
 
-use engine::node::core::dump::Dump;
+use engine::node::frontend::dump::Dump;
 
 use super::damage::has_file;
 use super::*;

@@ -1,6 +1,6 @@
 //! Calls that are given up at each of their awaits in turn.
 
-use engine::node::request::{Op, TxnRequest};
+use engine::request::{Op, TxnRequest};
 
 use super::*;
 use crate::sim::cancel;

@@ -1,6 +1,6 @@
 //! A lease and its keys end together or not at all, whenever the leader fails.
 
-use engine::node::request::RevokeLease;
+use engine::request::RevokeLease;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Linearizable reads on core 1, whose own group confirms the leader.
 
 use engine::keys::KeyRange;
-use engine::node::request::RangeRequest;
+use engine::request::RangeRequest;
 
 use super::*;
 

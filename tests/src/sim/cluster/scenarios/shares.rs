@@ -2,10 +2,10 @@
 
 use engine::error::Limit;
 use engine::limits::{DUMPS_MAX, HEAVY_WAITING_MAX};
-use engine::node::connection::ConnectionId;
-use engine::node::core::dump::Dump;
-use engine::node::core::leader::LeaderCall;
+use engine::node::frontend::dump::Dump;
+use engine::node::frontend::leader::LeaderCall;
 use engine::node::options::LoadMax;
+use engine::request::connection::ConnectionId;
 use futures::future::{join, join_all};
 
 use super::*;

@@ -1,7 +1,7 @@
 //! What a member answers by itself rests on one settled state, and waits for no later one.
 
-use engine::node::core::dump::Dump;
-use engine::node::request::{Op, TxnRequest};
+use engine::node::frontend::dump::Dump;
+use engine::request::{Op, TxnRequest};
 use engine::watch::{CreateRequest, Kind};
 use futures::future::{join, join_all};
 

@@ -1,0 +1,120 @@
+//! Installs a merged checkpoint. Its fetched files, if any, are written next to the current
+//! checkpoint under temporary names. The manifest is written last and is the commit point: if it
+//! exists, the next start renames all the files, resuming if it was interrupted.
+
+use crate::env::{Disk, none_if_missing};
+use crate::error::Class;
+use crate::format::document;
+use crate::format::fault::{Fault, IoContext, join};
+use crate::format::identity::Identity;
+use crate::format::manifest::Manifest;
+use crate::format::superblock::{self, Superblock};
+use crate::mvcc::checkpoint::CheckpointError;
+use crate::mvcc::{checkpoint, pages};
+use crate::node::resources::space::reserve;
+
+/// Suffix of fetched files that are not installed yet.
+pub(crate) const INCOMING: &str = ".incoming";
+
+const MANIFEST: &str = "MANIFEST.incoming";
+const TEMP: &str = "MANIFEST.incoming.new";
+
+/// Directories that hold checkpoint files, relative to the disk root.
+fn dirs(shards: u16) -> impl Iterator<Item = String> {
+    let pages = (0..shards).map(|shard| join(pages::DIR, &shard.to_string()));
+    pages.chain([checkpoint::DIR.to_owned()])
+}
+
+/// Lists the incoming files in `dir`, with the suffix stripped.
+async fn incoming<D: Disk>(disk: &D, dir: &str) -> Result<Vec<String>, Fault> {
+    let names = none_if_missing(disk.list(dir).await).io_context("list", dir)?;
+    let names = names.unwrap_or_default().into_iter();
+    let names = names.filter(|name| name != MANIFEST);
+    let stems = names.filter_map(|name| Some(join(dir, name.strip_suffix(INCOMING)?)));
+    Ok(stems.collect())
+}
+
+/// Removes all fetched files.
+pub(crate) async fn clear<D: Disk>(disk: &D, shards: u16) -> Result<(), Fault> {
+    // Remove the manifest first: its presence implies that the other files exist.
+    document::remove_leftover(disk, checkpoint::DIR, MANIFEST).await?;
+    sync(disk, checkpoint::DIR).await?;
+    remove_parts(disk, shards, |_| false).await
+}
+
+/// Removes the files of an incomplete fetch, except paths for which `stays` is true.
+pub(crate) async fn remove_parts<D: Disk>(
+    disk: &D,
+    shards: u16,
+    stays: impl Fn(&str) -> bool,
+) -> Result<(), Fault> {
+    document::remove_leftover(disk, checkpoint::DIR, TEMP).await?;
+    for dir in dirs(shards) {
+        let paths = incoming(disk, &dir).await?;
+        for path in paths.into_iter().filter(|path| !stays(path)) {
+            let path = path + INCOMING;
+            disk.remove(&path).await.io_context("remove", &path)?;
+        }
+    }
+    Ok(())
+}
+
+/// Commits a fetch: fsyncs the directories, then writes the manifest. All files must already be
+/// durable.
+pub(crate) async fn complete<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(), Fault> {
+    for dir in dirs(manifest.shards.len() as u16) {
+        sync(disk, &dir).await?;
+    }
+    document::replace(disk, checkpoint::DIR, MANIFEST, TEMP, &manifest.encode()).await
+}
+
+/// Installs a completely fetched checkpoint, or removes an incomplete one. Call before reading
+/// anything but the superblock.
+///
+/// # Errors
+/// The disk failed, or the files belong to another member.
+pub(crate) async fn adopt<D: Disk>(
+    disk: &D,
+    superblock: &Superblock,
+) -> Result<(), CheckpointError> {
+    match install(disk, superblock).await {
+        // Otherwise every start would fail here, before it gets to use the reserve.
+        Err(error) if error.class() != Class::Fatal => {
+            reserve::spend(disk).await?;
+            install(disk, superblock).await
+        }
+        installed => installed,
+    }
+}
+
+async fn install<D: Disk>(disk: &D, superblock: &Superblock) -> Result<(), CheckpointError> {
+    let identity = superblock.identity();
+    let path = join(checkpoint::DIR, MANIFEST);
+    let Some(image) = document::read(disk, &path).await? else {
+        return Ok(remove_parts(disk, superblock.shards, |_| false).await?);
+    };
+    let mut manifest = Manifest::decode(&path, &image)?;
+    Identity::new(manifest.cluster, manifest.member).check(&identity, &path)?;
+    superblock::raise(disk).await?;
+    let former = checkpoint::load_manifest(disk, identity).await?;
+    // The local log is kept, so its recorded minimum end positions still apply.
+    manifest.lanes = former.map(|former| former.lanes).unwrap_or_default();
+    for dir in dirs(manifest.shards.len() as u16) {
+        for to in incoming(disk, &dir).await? {
+            let from = to.clone() + INCOMING;
+            disk.rename(&from, &to).await.io_context("rename", &from)?;
+        }
+        sync(disk, &dir).await?;
+    }
+    checkpoint::commit(disk, &manifest).await?;
+    document::remove_leftover(disk, checkpoint::DIR, MANIFEST).await?;
+    sync(disk, checkpoint::DIR).await?;
+    tracing::info!(settled = manifest.settled, "installed checkpoint from peer");
+    Ok(())
+}
+
+async fn sync<D: Disk>(disk: &D, dir: &str) -> Result<(), Fault> {
+    disk.sync_dir(dir)
+        .await
+        .io_context("sync the directory", dir)
+}

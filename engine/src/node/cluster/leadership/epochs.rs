@@ -1,0 +1,144 @@
+//! Epoch transitions, identical on every node (protocol.md, rules 6 and 7). Each shard applies
+//! its log up to the new leader's fence and waits. Once all shards are there, no entry from an
+//! earlier epoch can still commit, so anything unsettled is void, and the shards resume.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::ids::ShardId;
+use crate::node::cluster::leadership::Leadership;
+use crate::node::cluster::local_member::LocalMember;
+use crate::node::cores::context::counts;
+use crate::node::cores::message::ShardWait;
+use crate::node::execution::shards::Shards;
+
+/// What each shard last reported that it waits for.
+struct Waits(Vec<ShardWait>);
+
+impl Waits {
+    /// The epoch to enter, if every shard has reached one after `epoch`.
+    fn next_epoch(&self, epoch: u64) -> Option<u64> {
+        let reached = |wait: &ShardWait| match *wait {
+            ShardWait::Epoch(reached) => reached,
+            ShardWait::Revision { epoch, .. } => epoch,
+        };
+        self.0.iter().map(reached).min().filter(|it| *it > epoch)
+    }
+
+    /// Whether shards wait for a revision of `epoch` that no log has, as after
+    /// `--force-new-cluster`: all the others have left that epoch.
+    fn has_lasting_gap(&self, epoch: u64, settled: i64) -> bool {
+        let is_blocked = |wait: &ShardWait| match *wait {
+            ShardWait::Epoch(reached) => reached > epoch,
+            ShardWait::Revision {
+                epoch: of,
+                revision,
+            } => of == epoch && revision > settled,
+        };
+        self.0.iter().all(is_blocked) && self.next_epoch(epoch).is_none()
+    }
+}
+
+pub(crate) struct Epochs<E: Env> {
+    local: Rc<LocalMember<E>>,
+    leadership: Rc<Leadership<E>>,
+    waits: RefCell<Waits>,
+    is_entering: Cell<bool>,
+}
+
+impl<E: Env> Epochs<E> {
+    pub fn new(local: &Rc<LocalMember<E>>, leadership: &Rc<Leadership<E>>) -> Self {
+        let begun = ShardWait::Epoch(local.context.order.epoch());
+        Self {
+            local: local.clone(),
+            leadership: leadership.clone(),
+            waits: RefCell::new(Waits(vec![begun; usize::from(local.context.shards)])),
+            is_entering: Cell::new(false),
+        }
+    }
+
+    pub fn on_wait(self: &Rc<Self>, shard: ShardId, wait: ShardWait) {
+        self.waits.borrow_mut().0[usize::from(shard.0)] = wait;
+        if !self.is_entering.replace(true) {
+            E::spawn(self.clone().advance());
+        }
+    }
+
+    async fn advance(self: Rc<Self>) {
+        let (context, order) = (&self.local.context, &self.local.context.order);
+        while let Some(next) = { self.waits.borrow().next_epoch(order.epoch()) } {
+            if let Err(error) = self.enter(next).await {
+                // Fatal: this node could never enter a later epoch.
+                return context.stop(&error);
+            }
+        }
+        self.is_entering.set(false);
+        let (epoch, settled) = (order.epoch(), order.settled());
+        if self.waits.borrow().has_lasting_gap(epoch, settled) {
+            let cores = self.local.shards.cores();
+            cores.notify(move |core| core.owned().for_each(|it| it.applier.skip_void(epoch)));
+        }
+    }
+
+    async fn enter(&self, epoch: u64) -> Result<(), Error> {
+        // If the epoch is another leader's, this node has to stop assigning revisions first.
+        self.leadership.observe();
+        let (context, shards) = (&self.local.context, &self.local.shards);
+        let (order, settled) = (&context.order, context.order.settled());
+        assert!(!order.is_open(), "no revision is assigned between epochs");
+        // A core that saw the order open may still be in the turn in which it takes a revision.
+        shards.barrier().await?;
+        counts::add(&context.counts.voided, order.last().abs_diff(settled));
+        order.restart(settled);
+        // Every shard must drop its void changes before any shard resumes.
+        shards
+            .cores()
+            .with(move |core| drop_void(core, settled))
+            .await?;
+        assert_eq!(order.last(), settled, "nothing commits between epochs");
+        order.set_epoch(epoch);
+
+        shards
+            .cores()
+            .with(move |core| core.owned().for_each(|it| it.applier.enter(epoch, settled)))
+            .await
+            .map(drop)
+    }
+}
+
+/// Drops one core's void changes, which are those above `settled`. Nothing commits meanwhile.
+fn drop_void<E: Env>(shards: &Shards<E>, settled: i64) {
+    let context = &shards.context;
+    context.writes.parts.take(context.core, |_, _| true);
+    shards.owned().for_each(|it| it.applier.drop_void(settled));
+    context.settler.drop_void();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ShardWait::Epoch;
+    use super::*;
+
+    const FAR: ShardWait = ShardWait::Revision {
+        epoch: 1,
+        revision: 50,
+    };
+
+    #[test]
+    fn the_earliest_epoch_that_all_shards_have_reached_is_next() {
+        assert_eq!(Waits(vec![Epoch(3), Epoch(1)]).next_epoch(1), None);
+        assert_eq!(Waits(vec![Epoch(3), FAR]).next_epoch(1), None);
+        assert_eq!(Waits(vec![Epoch(3), Epoch(2)]).next_epoch(1), Some(2));
+    }
+
+    #[test]
+    fn a_gap_lasts_only_if_no_shard_can_fill_it() {
+        assert!(Waits(vec![Epoch(2), FAR]).has_lasting_gap(1, 49));
+        assert!(!Waits(vec![Epoch(2), FAR]).has_lasting_gap(1, 50));
+        assert!(!Waits(vec![Epoch(1), FAR]).has_lasting_gap(1, 49));
+        assert!(!Waits(vec![Epoch(3), FAR]).has_lasting_gap(2, 49));
+        assert!(!Waits(vec![Epoch(2), Epoch(2)]).has_lasting_gap(1, 49));
+    }
+}

@@ -1,0 +1,174 @@
+//! Joining with a new data directory (protocol.md, rule 12). The member may have lost entries
+//! and votes that the cluster relies on, so it queries its peers first:
+//!
+//! - If the cluster has not started, it participates immediately.
+//! - Otherwise it stays silent until the others have committed a new entry in every log without
+//!   it. It then follows, and votes once it has those entries.
+//! - If it is known to have served before, it is rejected unless `--initial-cluster-state existing`
+//!   confirms that the data loss is intended.
+//!
+//! With that flag it waits until a peer reports that the cluster has started: all reachable peers
+//! may be empty too while the one with the data is down. A restored member does not wait, since
+//! every member with its cluster id started from the same data.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+
+use crate::env::Env;
+use crate::env::raft_runtime::{Instant, within};
+use crate::env::signal::Signal;
+use crate::error::Error;
+use crate::format::fault::Fault;
+use crate::group::types::LogId;
+use crate::node::cluster::local_member::LocalMember;
+use crate::node::cluster::markers;
+use crate::node::cluster::membership::Roster;
+use crate::node::cores::message::{JoinReply, PeerMessage};
+
+/// Interval between queries to the peers.
+const ASK_EVERY: Duration = Duration::from_millis(50);
+
+pub(crate) struct Joining<E: Env> {
+    local: Rc<LocalMember<E>>,
+    roster: Rc<Roster<E>>,
+    /// The peers' replies to this member's query.
+    replies: RefCell<BTreeMap<u64, JoinReply>>,
+    /// The entries that this member needs before it votes, once the leader has named them.
+    barriers: RefCell<Option<Vec<LogId>>>,
+    admitted: Signal,
+}
+
+impl<E: Env> Joining<E> {
+    pub fn new(local: &Rc<LocalMember<E>>, roster: &Rc<Roster<E>>) -> Self {
+        Self {
+            local: local.clone(),
+            roster: roster.clone(),
+            replies: RefCell::default(),
+            barriers: RefCell::default(),
+            admitted: Signal::default(),
+        }
+    }
+
+    /// Task that makes a member with a new data directory a full one.
+    pub async fn run(self: Rc<Self>) {
+        if !self.local.context.status.is_recovered()
+            && let Err(error) = self.join().await
+        {
+            // Nothing retries the join. If the node is already stopping, the original error is
+            // kept.
+            self.local.context.stop(&error);
+        }
+    }
+
+    async fn join(&self) -> Result<(), Error> {
+        let told = self.ask_whether_begun().await?;
+        if told.values().any(|told| told.has_begun) {
+            if told.values().any(|told| told.has_served) && !self.local.about.joins_existing {
+                return Err(Error::Identity(format!(
+                    "the data directory is empty, but member {:x} has served in cluster \
+                     {:x} before; put its data back, or start it with \
+                     --initial-cluster-state existing to copy the data from its peers",
+                    self.local.about.member, self.local.about.cluster
+                )));
+            }
+            tracing::info!("joining existing cluster; not voting until caught up");
+            let barriers = self.ask_for_admission().await?;
+            let logs = self.local.shards.all().zip(barriers);
+            let rejoin = |(id, at)| {
+                self.local.shards.at(id).call(move |shard| async move {
+                    shard.group.inbound.rejoin(at).await;
+                    Ok(())
+                })
+            };
+            try_join_all(logs.map(rejoin)).await?;
+        }
+        // Remove the marker before voting: from then on the cluster relies on this member's data.
+        let unmarked = markers::unmark(&self.local.disk, markers::JOINING).await;
+        unmarked.map_err(Fault::into_fatal)?;
+        self.roster.set_recovered();
+        Ok(())
+    }
+
+    async fn ask_whether_begun(&self) -> Result<BTreeMap<u64, JoinReply>, Error> {
+        let waits = self.local.joins_empty() && !self.local.context.is_alone();
+        let (began, mut is_warned) = (Instant::current(), false);
+        loop {
+            self.local.context.check_running()?;
+            let others = self.local.send_to_others(&PeerMessage::AskBegun);
+            E::sleep(ASK_EVERY).await;
+            let mut told = self.replies.borrow().clone();
+            told.retain(|member, told| told.has_begun || others.contains(member));
+            let quorum = others.len().div_ceil(2);
+            let is_late = began.elapsed() > self.local.context.timing.election();
+            let is_known = told.values().any(|told| told.has_begun);
+            let is_enough = match waits {
+                // The peers may be empty too, and together they would bootstrap the cluster again.
+                true => is_known,
+                false => {
+                    told.len() >= others.len() || (told.len() >= quorum && (is_late || is_known))
+                }
+            };
+            if is_enough {
+                return Ok(told);
+            }
+            if waits && is_late && !std::mem::replace(&mut is_warned, true) {
+                tracing::warn!(
+                    cause = "--initial-cluster-state is existing, and no reachable peer has data",
+                    remedy = "after a cluster ID mismatch, delete this member's empty data \
+                              directory and start it again; otherwise start a member that has \
+                              data, or restore from a snapshot",
+                    "waiting for a member of the existing cluster"
+                );
+            }
+        }
+    }
+
+    /// Returns the barriers that the leader has committed for this process.
+    async fn ask_for_admission(&self) -> Result<Vec<LogId>, Error> {
+        loop {
+            self.local.context.check_running()?;
+            self.local.send_to_others(&PeerMessage::AskAdmission {
+                run: self.local.run,
+            });
+            let barriers = || self.barriers.borrow().clone();
+            let admitted = self.admitted.until(barriers);
+            if let Some(barriers) = within(self.local.context.timing.heartbeat(), admitted).await {
+                return Ok(barriers);
+            }
+        }
+    }
+
+    pub fn on_admission(&self, run: u64, barriers: Vec<LogId>) {
+        if run == self.local.run && barriers.len() == usize::from(self.local.context.shards) {
+            self.barriers.borrow_mut().get_or_insert(barriers);
+            self.admitted.notify();
+        }
+    }
+
+    /// Whether this member has its data, or has been admitted to get it.
+    pub fn may_follow(&self) -> bool {
+        self.local.context.status.is_recovered() || self.barriers.borrow().is_some()
+    }
+
+    /// Replies to a joining member with whether the cluster has started.
+    pub fn reply_to_query(&self, member: u64) {
+        let members = self.local.membership().logged;
+        let reply = JoinReply {
+            has_begun: self.local.group.has_had_leader(),
+            has_served: members.peers.get(&member).is_some_and(|it| it.has_served()),
+        };
+        self.local
+            .context
+            .peers
+            .send(member, PeerMessage::Begun(reply));
+    }
+
+    /// Records a peer's reply to `AskBegun`.
+    pub fn on_reply(&self, member: u64, reply: JoinReply) {
+        self.replies.borrow_mut().insert(member, reply);
+    }
+}

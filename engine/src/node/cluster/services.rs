@@ -1,0 +1,266 @@
+//! The node-wide services, which only core 0 runs. This starts them and passes each event and peer
+//! message to the one that it is for.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::rc::Rc;
+
+use futures::future::{select, try_join_all};
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::group::types::Peer;
+use crate::ids::CoreId;
+use crate::limits::UNKNOWN_LEASE_TTL_S;
+use crate::node::cluster::auto_compaction;
+use crate::node::cluster::checkpoints::fetch::Fetcher;
+use crate::node::cluster::checkpoints::send::Sender;
+use crate::node::cluster::checkpoints::{CheckpointState, Checkpoints};
+use crate::node::cluster::compaction::Compactions;
+use crate::node::cluster::full_members::{FullMembers, REMEDY};
+use crate::node::cluster::hash_checks::HashChecks;
+use crate::node::cluster::leadership::Leadership;
+use crate::node::cluster::leadership::epochs::Epochs;
+use crate::node::cluster::local_member::LocalMember;
+use crate::node::cluster::membership::Roster;
+use crate::node::cluster::membership::joining::Joining;
+use crate::node::cores::context::CoreContext;
+use crate::node::cores::context::remote::Remote;
+use crate::node::cores::message::peer_requests::PeerRequests;
+use crate::node::cores::message::{NodeEvent, PeerMessage, Target};
+use crate::node::resources::heavy_permits::Permits;
+use crate::request::Alarms;
+
+pub(crate) struct Services<E: Env> {
+    pub local: Rc<LocalMember<E>>,
+    pub roster: Rc<Roster<E>>,
+    pub permits: Permits,
+    pub sender: Rc<Sender<E>>,
+    requests: Rc<PeerRequests>,
+    joining: Rc<Joining<E>>,
+    pub leadership: Rc<Leadership<E>>,
+    epochs: Rc<Epochs<E>>,
+    pub compactions: Rc<Compactions<E>>,
+    pub checkpoints: Rc<Checkpoints<E>>,
+    fetcher: Rc<Fetcher<E>>,
+    hash_checks: Rc<HashChecks<E>>,
+    full_members: FullMembers<E>,
+}
+
+impl<E: Env> Services<E> {
+    /// `contacts` are the members at the time this one joined, if it has not caught up since.
+    pub fn new(
+        local: LocalMember<E>,
+        checkpoints: CheckpointState,
+        contacts: BTreeMap<u64, Peer>,
+    ) -> Self {
+        let local = Rc::new(local);
+        let requests = Rc::new(PeerRequests::new(local.context.peers.clone(), local.run));
+        let roster = Rc::new(Roster::new(&local, contacts));
+        let compactions = Rc::new(Compactions::new(&local));
+        let leadership = Rc::new(Leadership::new(&local, &roster, &compactions));
+        let checkpoints = Rc::new(Checkpoints::new(&local, checkpoints));
+        Self {
+            permits: Permits::new(local.context.cores, local.context.memory.clone()),
+            full_members: FullMembers::new(&local, &leadership),
+            sender: Rc::new(Sender::new(&local, &checkpoints)),
+            joining: Rc::new(Joining::new(&local, &roster)),
+            epochs: Rc::new(Epochs::new(&local, &leadership)),
+            fetcher: Rc::new(Fetcher::new(&local, &checkpoints, &requests)),
+            hash_checks: Rc::new(HashChecks::new(&local, &requests)),
+            local,
+            roster,
+            requests,
+            leadership,
+            compactions,
+            checkpoints,
+        }
+    }
+
+    /// The services, from any core.
+    pub fn remote(context: &CoreContext) -> Remote<'_, Self> {
+        Remote::new(&context.mailbox, CoreId(0), Target::Services)
+    }
+
+    /// Spawns the node-wide tasks, which run until the node stops.
+    pub fn run(&self) {
+        E::spawn(self.leadership.clone().run());
+        E::spawn(self.joining.clone().run());
+        let leadership = self.leadership.clone();
+        self.roster.run(async move |change| {
+            leadership
+                .serving_reign()?
+                .reconfiguration
+                .change(change)
+                .await
+        });
+        E::spawn(auto_compaction::run(self.local.clone()));
+        E::spawn(self.checkpoints.clone().run());
+        self.hash_checks.run(&self.checkpoints);
+    }
+
+    /// To be called periodically.
+    pub fn poll_memory(&self) {
+        let (context, leader) = (&self.local.context, self.local.context.status.leader());
+        context.memory.measure();
+        self.full_members.poll();
+        // The log will not get this member past its largest size, but a checkpoint may.
+        if context.index_memory.is_exhausted() && ![0, context.member].contains(&leader) {
+            self.fetcher.start(leader);
+        }
+    }
+
+    /// Fails the requests that wait for the leader, once the node has stopped.
+    pub fn stop(&self) {
+        self.leadership.reign().inspect(|reign| reign.term.end());
+    }
+
+    /// Waits until this node has caught up with the cluster and can serve clients.
+    pub async fn catch_up(&self) -> Result<(), Error> {
+        let (local, context) = (&self.local, &self.local.context);
+        self.wait_for_leader().await?;
+        self.roster.wait_published().await?;
+        self.regrant_lost_leases().await?;
+        // Another compaction may commit meanwhile. After `set_ready`, each is passed on as it does.
+        let mut propagated = 0;
+        while let compacted = { local.state.borrow().compacted }
+            && compacted > propagated
+        {
+            self.compactions.propagate(compacted).await?;
+            propagated = compacted;
+        }
+        self.roster.log_membership();
+        context.alarms.publish(&local.state.borrow().alarms);
+        context.status.set_ready();
+        context.metas.iter().for_each(|it| it.log_active_alarms());
+        self.checkpoints.prepare_for_clients().await;
+        self.hash_checks.check_before_serving().await
+    }
+
+    async fn wait_for_leader(&self) -> Result<(), Error> {
+        let context = &self.local.context;
+        while let Err(error) = self.local.shards.confirmation.revision().await {
+            context.check_running()?;
+            if context.is_alone() {
+                let is_open = || context.order.is_open().then_some(());
+                let open = pin!(context.leader_changed.until(is_open));
+                // The single-member configuration may be stale after a restart, with another member
+                // now leading.
+                let others = pin!(context.member_view.wait_for_others());
+                select(select(open, others), pin!(context.wait_stopped())).await;
+            } else if context.index_memory.is_full() && context.status.leader() != 0 {
+                tracing::warn!(remedy = REMEDY, "waiting for the memory to catch up");
+            } else {
+                tracing::warn!(
+                    %error,
+                    peer_urls = ?self.local.about.peer.peer_urls,
+                    remedy = "start a majority of the voters and check that they reach \
+                              each other's peer URLs; members that lost their data \
+                              cannot vote, so if a majority did, use \
+                              --force-new-cluster or restore from a snapshot",
+                    "waiting for a quorum"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// A forced member may have a put, but not the grant of its lease, which is in another log. The
+    /// key would never expire.
+    async fn regrant_lost_leases(&self) -> Result<(), Error> {
+        let (local, context) = (&self.local, &self.local.context);
+        if !context.is_alone() || !context.members().was_forced() {
+            return Ok(());
+        }
+        let attached = local.shards.attached_leases().await?;
+        let mut lost = BTreeSet::from_iter(attached.into_iter().flatten());
+        lost.retain(|id| !local.has_lease(*id));
+        let reign = self.leadership.open_reign()?;
+        let ttl_s = UNKNOWN_LEASE_TTL_S;
+        let grant = |id: i64| {
+            tracing::warn!(
+                lease = format!("{id:x}"),
+                ttl_s,
+                "granting a lost lease again"
+            );
+            reign.leases.commit_grant(id, ttl_s)
+        };
+        if let Err(error) = try_join_all(lost.into_iter().map(grant)).await {
+            tracing::warn!(%error, "failed to grant the lost leases; the next start tries again");
+        }
+        context.check_running()
+    }
+
+    pub fn on_event(&self, event: NodeEvent) {
+        match event {
+            NodeEvent::Waits { shard, wait } => self.epochs.on_wait(shard, wait),
+            NodeEvent::Stalled {
+                shard,
+                reign,
+                stall,
+            } => {
+                let current = self.leadership.reign();
+                if let Some(reign) = current.filter(|it| it.term.number == reign) {
+                    reign.on_stall(shard, stall);
+                }
+            }
+            NodeEvent::Compacted(revision) => self.compactions.on_commit(revision),
+            NodeEvent::NoSpace => {
+                if let Ok(reign) = self.leadership.serving_reign() {
+                    E::spawn(async move { drop(reign.alarms.raise_own_no_space().await) });
+                }
+            }
+            NodeEvent::MemoryFull => self.full_members.report(),
+            NodeEvent::Abdicate => {
+                self.leadership.reign().inspect(|it| it.transfer.abdicate());
+            }
+        }
+    }
+
+    /// Handles a message from another member that is not for a group.
+    pub fn receive(&self, from: u64, message: PeerMessage) {
+        let reign = || self.leadership.open_reign().into_iter();
+        match message {
+            PeerMessage::AskBegun => self.joining.reply_to_query(from),
+            PeerMessage::Begun(reply) => self.joining.on_reply(from, reply),
+            PeerMessage::AskAdmission { run } => {
+                reign().for_each(|reign| reign.admissions.admit(from, run));
+            }
+            PeerMessage::Admission { run, barriers } => self.joining.on_admission(run, barriers),
+            PeerMessage::LacksMemory => self.full_members.on_report(from),
+            PeerMessage::AskMembers => self.roster.send_members(from),
+            PeerMessage::Member(peer) => {
+                reign().for_each(|reign| reign.reconfiguration.on_published(from, &peer));
+            }
+            PeerMessage::Members(members) => self.roster.on_members_received(*members),
+            PeerMessage::ReadRevision { .. } | PeerMessage::Revision { .. } => {
+                self.local.shards.confirmation.receive(from, message);
+            }
+            PeerMessage::CheckpointPart { token, .. } | PeerMessage::CheckpointSent { token } => {
+                self.fetcher.note_reply();
+                self.requests.answer(token, message);
+            }
+            PeerMessage::CheckpointBusy => self.fetcher.note_reply(),
+            // A member with a new data directory must pass the join check before it copies data.
+            PeerMessage::NeedsCheckpoint if self.joining.may_follow() => self.fetcher.start(from),
+            PeerMessage::ReadCheckpoint {
+                token,
+                generation,
+                file,
+                offset,
+            } => self.sender.send(from, token, generation, file, offset),
+            PeerMessage::CheckpointEnded { token, outcome } => {
+                self.sender.end(from, token, outcome);
+            }
+            PeerMessage::Digest(token, message) => self.hash_checks.receive(from, token, message),
+            PeerMessage::NeedsCheckpoint | PeerMessage::Log(..) | PeerMessage::Repair(..) => {}
+        }
+    }
+
+    /// The active alarms, with those of full members.
+    pub fn alarms(&self) -> Alarms {
+        let mut alarms = BTreeSet::from_iter(self.local.state.borrow().visible_alarms());
+        alarms.extend(self.full_members.alarms());
+        Alarms::from_iter(alarms)
+    }
+}

@@ -1,0 +1,265 @@
+//! What every part of one core has at hand: its identity, its environment, and the owners of its
+//! state. Not generic over the environment.
+
+pub(crate) mod claims;
+pub mod counts;
+pub(crate) mod full_disk;
+pub(crate) mod mailbox;
+mod member_view;
+pub(crate) mod metas;
+pub(crate) mod remote;
+mod settler;
+pub(crate) mod state;
+pub(crate) mod watching;
+
+use std::ops::Deref;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::member_view::MemberView;
+use self::settler::Settler;
+use crate::auth::Guard;
+use crate::env::signal::Signal;
+use crate::env::{Clock, Entropy, Env, Mail, Peers};
+use crate::error::{AuthError, Error};
+use crate::format::superblock::Superblock;
+use crate::group::Timing;
+use crate::group::types::Members;
+use crate::ids::CoreId;
+use crate::node::cores::context::claims::Claims;
+use crate::node::cores::context::counts::Counts;
+use crate::node::cores::context::mailbox::Mailbox;
+use crate::node::cores::context::metas::Metas;
+use crate::node::cores::context::remote::Remotes;
+use crate::node::cores::context::state::NodeState;
+use crate::node::cores::context::watching::Watching;
+use crate::node::cores::message::{MakeCheckpoint, Message, NodeEvent, PeerMessage, Target};
+use crate::node::cores::shared::Shared;
+use crate::node::options::LoadMax;
+use crate::node::options::layout::Layout;
+use crate::node::resources::background_budget::Budget;
+use crate::node::resources::heavy_steps::Steps;
+use crate::node::resources::in_flight::Load;
+use crate::node::resources::memory_pressure::{Cores, Pressure};
+use crate::node::resources::pacer::Background;
+use crate::node::startup::NodeOptions;
+
+/// A member counts as unhealthy once its log has waited for this many election timeouts.
+const HUNG_DISK_TIMEOUTS: u32 = 3;
+
+/// A core's injected dependencies: disk, clock, randomness, and transports to other cores and
+/// members.
+pub struct CoreEnv<E: Env> {
+    pub disk: E::Disk,
+    pub shared: Shared,
+    /// Cross-core mailboxes.
+    pub mail: Rc<dyn Mail<Message>>,
+    /// Transport to the other members.
+    pub peers: Rc<dyn Peers<PeerMessage>>,
+    pub clock: Rc<dyn Clock>,
+    pub entropy: Rc<dyn Entropy>,
+}
+
+/// Dereferences to what all cores share, as in `context.order`.
+pub struct CoreContext {
+    pub core: CoreId,
+    /// Number of cores on this node.
+    pub cores: u16,
+    /// Number of shards on all cores.
+    pub shards: u16,
+    pub layout: Layout,
+    pub(crate) member: u64,
+    /// Heartbeat interval and election timeout.
+    pub timing: Timing,
+    /// The level of this release ([`crate::level`]).
+    pub level: u16,
+    /// How long a batch waits for more operations before it is proposed.
+    pub batch_delay: Duration,
+
+    pub clock: Rc<dyn Clock>,
+    pub entropy: Rc<dyn Entropy>,
+    /// Transport to the other members.
+    pub peers: Rc<dyn Peers<PeerMessage>>,
+    shared: Shared,
+
+    pub(crate) mailbox: Rc<Mailbox>,
+    pub settler: Settler,
+    /// On core 0 only.
+    pub(crate) metas: Option<Rc<Metas>>,
+    /// Watchers of this core's connections.
+    pub watching: Rc<Watching>,
+    /// This core's lock table.
+    pub(crate) claims: Claims,
+    /// Authentication and permission checks.
+    pub guard: Guard,
+    pub member_view: Rc<MemberView>,
+    /// Signaled when the leader changes, or begins to assign revisions.
+    pub leader_changed: Signal,
+    /// This core's metrics counters.
+    pub counts: Rc<Counts>,
+    pub(crate) steps: Rc<Steps>,
+    pub(crate) background: Background,
+    pub(crate) pressure: Rc<Pressure>,
+}
+
+impl Deref for CoreContext {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
+}
+
+impl CoreContext {
+    /// `members` lacks this member if it was removed. Only core 0 has a `state`.
+    pub(crate) fn new<E: Env>(
+        core: CoreId,
+        env: &CoreEnv<E>,
+        options: &NodeOptions,
+        superblock: &Superblock,
+        members: Members,
+        state: Option<NodeState>,
+    ) -> Self {
+        let (shared, clock, cores) = (&env.shared, &env.clock, options.cores);
+        let (counts, steps) = (Rc::new(Counts::default()), Rc::new(Steps::default()));
+        let load_max = options.limits.load_max.unwrap_or(LoadMax::of_core(cores));
+        let load = Load::within(load_max, shared.memory.clone());
+        let mailbox = Mailbox::new(core, cores, env.mail.clone(), load, counts.clone());
+        let mailbox = Rc::new(mailbox);
+        let member_view = Rc::new(MemberView::new(superblock.member, members));
+        let watching = Rc::new(Watching::new(options.watch, core, shared));
+        let metas = state.map(|it| Rc::new(Metas::new(it, shared, clock, &mailbox, &member_view)));
+        let pressure = Pressure::new(&shared.memory, &shared.index_memory, clock, mailbox.clone());
+        let pressure = Rc::new(pressure);
+        let (counted, order) = (counts.clone(), shared.order.clone());
+        let background = Background {
+            budget: Budget::new(shared.timetable.clone(), clock.clone()),
+            reads: Box::new(move || counted.ranges.get() + counted.txns.get()),
+            writes: Box::new(move || order.settled() as u64),
+            clock: clock.clone(),
+            steps: steps.clone(),
+            pressure: pressure.clone(),
+        };
+        Self {
+            core,
+            cores,
+            shards: superblock.shards,
+            layout: options.layout(superblock.shards),
+            member: superblock.member,
+            timing: options.timing,
+            level: options.level(),
+            batch_delay: options.batch_delay,
+            clock: clock.clone(),
+            entropy: env.entropy.clone(),
+            peers: env.peers.clone(),
+            shared: shared.clone(),
+            settler: Settler::new(shared, &mailbox, &counts, &watching, metas.clone()),
+            mailbox,
+            metas,
+            watching,
+            claims: Claims::default(),
+            guard: Guard::new(shared.auth.clone()),
+            member_view,
+            leader_changed: Signal::default(),
+            counts,
+            steps,
+            background,
+            pressure,
+        }
+    }
+
+    /// Whether this node is the only member.
+    pub fn is_alone(&self) -> bool {
+        self.member_view.is_alone()
+    }
+
+    /// The committed membership, and the addresses of any member that a quorum may soon need.
+    pub fn members(&self) -> Arc<Members> {
+        self.member_view.get()
+    }
+
+    /// Replaces this core's view of the membership.
+    pub(crate) fn set_members(&self, members: Arc<Members>) {
+        self.data_level.raise(members.level());
+        self.member_view.set(members);
+    }
+
+    /// The context of each core, this one included.
+    pub(crate) fn on_all_cores(mailbox: &Mailbox) -> Remotes<'_, Self> {
+        Remotes::on_all_cores(mailbox, Target::Context)
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn held_for_calls(&self) -> Vec<(&'static str, usize)> {
+        let mut held = vec![
+            ("waiters for a revision", self.settler.waiting()),
+            ("claims", self.claims.count()),
+        ];
+        held.extend(self.mailbox.held_for_calls());
+        held.extend(self.watching.held_for_calls());
+        held
+    }
+
+    /// Requests a checkpoint so that log segments can be released.
+    pub fn ask_checkpoint(&self) {
+        drop(self.mailbox.ask_core(CoreId(0), MakeCheckpoint));
+    }
+
+    /// Has core 0 raise the NOSPACE alarm for this member, without waiting for that.
+    pub fn raise_no_space(&self) {
+        self.mailbox.report(NodeEvent::NoSpace);
+    }
+
+    /// # Errors
+    /// Users or roles have changed since the request was authorized at `stamp`.
+    pub(crate) fn check_stamp(&self, stamp: u64) -> Result<(), Error> {
+        match stamp == 0 || stamp == self.auth.version() {
+            true => Ok(()),
+            false => Err(AuthError::StalePermit.into()),
+        }
+    }
+
+    /// A core that has long done nothing, or one thing only.
+    pub fn hung_core(&self) -> Option<CoreId> {
+        self.vitals
+            .silent_core(self.timing.hung(), self.clock.now_ns())
+    }
+
+    /// Why this member cannot store writes, if a core or the disk hangs.
+    pub fn hang(&self) -> Option<String> {
+        let limit = HUNG_DISK_TIMEOUTS * self.timing.election();
+        let log = self.vitals.waiting_log(limit, self.clock.now_ns());
+        match (self.hung_core(), log) {
+            (Some(core), _) => Some(format!("core {core} does not respond")),
+            (None, log) => log.map(|_| "the disk does not complete writes to the log".to_owned()),
+        }
+    }
+
+    /// Stops permanently, failing all pending requests with `error`.
+    pub fn stop(&self, error: &Error) {
+        self.mailbox.stop(error);
+        self.order.end();
+        self.claims.refuse_waiting();
+        self.settler.stop(error);
+    }
+
+    /// The stop reason, or `None` while the node is running.
+    pub fn stopped(&self) -> Option<Error> {
+        self.mailbox.stopped()
+    }
+
+    /// Waits until the node stops and returns the reason.
+    pub async fn wait_stopped(&self) -> Error {
+        self.mailbox.wait_stopped().await
+    }
+
+    /// # Errors
+    /// The node is stopping.
+    pub fn check_running(&self) -> Result<(), Error> {
+        self.mailbox.check_running()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,25 @@
+//! Shard requests other than puts, and their replies.
+
+use crate::mvcc::read::Run;
+use crate::request::RangeRequest;
+
+/// Waits in line with the puts that backpressure holds back, for a write of this many bytes.
+#[derive(Clone, Debug)]
+pub struct WaitForRoom(pub usize);
+
+/// A read of one key at a settled revision.
+#[derive(Clone, Debug)]
+pub struct GetInShard {
+    pub request: RangeRequest,
+    /// The revision to read at.
+    pub at: i64,
+}
+
+/// The result of a [`GetInShard`].
+#[derive(Debug)]
+pub struct ShardRun {
+    /// The key-value pairs.
+    pub run: Run,
+    /// Number of keys in the range, regardless of the limit.
+    pub count: i64,
+}

@@ -1,0 +1,76 @@
+//! What all cores of a node read without sending a message. Each part has one subject and lies on
+//! cache lines of its own; only `watchers`, `auth`, `deadlines` and `writes` take locks.
+
+pub mod alarms;
+pub mod data_level;
+mod multicast;
+pub mod order;
+pub(crate) mod rounds;
+pub mod status;
+pub mod vitals;
+pub mod watchers;
+pub mod writes;
+
+use std::sync::Arc;
+
+use self::alarms::ActiveAlarms;
+use self::data_level::DataLevel;
+use self::status::MemberStatus;
+use self::vitals::Vitals;
+use self::watchers::Watchers;
+use crate::auth::SharedAuth;
+use crate::lease::Deadlines;
+use crate::limits::UNSETTLED_MAX;
+use crate::memory::Ledger;
+use crate::mvcc::directories::Directories;
+use crate::node::cores::shared::order::Order;
+use crate::node::cores::shared::writes::SharedWrites;
+use crate::node::resources::background_budget::Timetable;
+use crate::node::resources::index_memory::IndexMemory;
+use crate::node::resources::space::DiskSpace;
+
+/// Handles to the node-wide state. Create one per node and clone it for each core.
+#[derive(Clone, Debug)]
+pub struct Shared {
+    pub order: Arc<Order>,
+    pub status: Arc<MemberStatus>,
+    pub space: Arc<DiskSpace>,
+    pub memory: Arc<Ledger>,
+    pub index_memory: Arc<IndexMemory>,
+    pub timetable: Arc<Timetable>,
+    pub alarms: Arc<ActiveAlarms>,
+    pub data_level: Arc<DataLevel>,
+    pub watchers: Arc<Watchers>,
+    pub vitals: Arc<Vitals>,
+    pub auth: Arc<SharedAuth>,
+    pub deadlines: Arc<Deadlines>,
+    pub writes: Arc<SharedWrites>,
+    pub directories: Arc<Directories>,
+}
+
+impl Shared {
+    /// The state of a node with `cores` cores. `quota_bytes` is 0 for no quota.
+    pub fn new(cores: u16, quota_bytes: u64, memory: Arc<Ledger>) -> Self {
+        Self::with_window(cores, quota_bytes, memory, UNSETTLED_MAX)
+    }
+
+    /// As [`Shared::new`], with `window` as in [`Order::with_window`].
+    pub fn with_window(cores: u16, quota_bytes: u64, memory: Arc<Ledger>, window: u64) -> Self {
+        Self {
+            order: Arc::new(Order::with_window(cores, window)),
+            status: Arc::default(),
+            space: Arc::new(DiskSpace::new(cores, quota_bytes)),
+            index_memory: Arc::new(IndexMemory::new(memory.clone())),
+            memory,
+            timetable: Arc::default(),
+            alarms: Arc::default(),
+            data_level: Arc::default(),
+            watchers: Arc::new(Watchers::new(cores)),
+            vitals: Arc::new(Vitals::new(cores)),
+            auth: Arc::default(),
+            deadlines: Arc::default(),
+            writes: Arc::new(SharedWrites::new(cores)),
+            directories: Arc::default(),
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! When the shards of a busy leader propose their batches (protocol.md, rule 2). A batch costs as
+//! much as three puts, and a put waits for all earlier revisions anyway. So the shards propose
+//! together, in rounds. Between far members the rounds overlap.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use crate::group::distance::{Distance, FAR, hold_max};
+
+/// With fewer unsettled revisions, nothing is held.
+const BUSY_REVISIONS: i64 = 8;
+
+/// Batches of this many revisions gain little by growing.
+const AMPLE_REVISIONS: i64 = 16;
+
+/// The clients of a round write again once it has settled. The next one waits for them, for 1/N of
+/// the time that it took.
+const LINGER_PARTS: u64 = 4;
+
+/// One per node, shared by all cores.
+#[derive(Debug, Default)]
+pub struct Rounds {
+    round: Mutex<Round>,
+    has_far_member: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct Round {
+    /// Its last revision.
+    last: i64,
+    began_ns: u64,
+    /// When the next one begins at the latest.
+    due_ns: u64,
+    /// To the nearest quorum.
+    round_trip: Duration,
+}
+
+/// Ask again after `time`, or once the revision `until` is settled.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Hold {
+    pub time: Duration,
+    pub until: Option<i64>,
+}
+
+impl Rounds {
+    pub(crate) fn set_distance(&self, distance: Distance) {
+        self.has_far_member.store(distance.farthest >= FAR, Relaxed);
+        let mut round = self.round.lock().unwrap_or_else(PoisonError::into_inner);
+        round.round_trip = distance.quorum;
+    }
+
+    pub(crate) fn has_far_member(&self) -> bool {
+        self.has_far_member.load(Relaxed)
+    }
+
+    /// `None` if a batch that begins with revision `first` is to be proposed now.
+    pub(crate) fn hold(
+        &self,
+        first: i64,
+        (settled, last): (i64, i64),
+        shards: u16,
+        now_ns: u64,
+    ) -> Option<Hold> {
+        let mut round = self.round.lock().unwrap_or_else(PoisonError::into_inner);
+        if first <= round.last || shards == 1 {
+            return None;
+        }
+        let until = Some(round.last).filter(|last| *last > settled);
+        if until.is_none() {
+            let is_ample = last - settled >= AMPLE_REVISIONS * i64::from(shards);
+            let linger_ns = now_ns.saturating_sub(round.began_ns) / LINGER_PARTS;
+            round.due_ns = round
+                .due_ns
+                .min(now_ns + if is_ample { 0 } else { linger_ns });
+        }
+        if now_ns < round.due_ns && last - settled >= BUSY_REVISIONS {
+            let time = Duration::from_nanos(round.due_ns - now_ns);
+            return Some(Hold { time, until });
+        }
+        *round = Round {
+            last,
+            began_ns: now_ns,
+            due_ns: now_ns + hold_max(round.round_trip).as_nanos() as u64,
+            ..*round
+        };
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ROUND_NS_MAX: u64 = 5_000_000;
+
+    fn held(ns: u64, until: Option<i64>) -> Option<Hold> {
+        let time = Duration::from_nanos(ns);
+        Some(Hold { time, until })
+    }
+
+    #[test]
+    fn far_members_hold_a_write_for_a_fifth_of_their_round_trip() {
+        let (rounds, quorum) = (Rounds::default(), Duration::from_millis(5));
+        let farthest = 4 * quorum;
+        rounds.set_distance(Distance { quorum, farthest });
+        assert_eq!(rounds.hold(2, (1, 20), 16, 0), None);
+        assert_eq!(rounds.hold(21, (1, 30), 16, 0), held(1_000_000, Some(20)));
+    }
+
+    #[test]
+    fn few_clients_are_never_held() {
+        let rounds = Rounds::default();
+        for last in 10..20 {
+            assert_eq!(rounds.hold(last, (last - 7, last), 16, 0), None);
+        }
+    }
+
+    #[test]
+    fn busy_shards_go_together_soon_after_the_last_round_has_settled() {
+        let rounds = Rounds::default();
+        assert_eq!(rounds.hold(2, (1, 20), 16, 0), None);
+        assert_eq!(rounds.hold(20, (1, 30), 16, 0), None);
+        assert_eq!(
+            rounds.hold(21, (1, 30), 16, 0),
+            held(ROUND_NS_MAX, Some(20))
+        );
+        assert_eq!(rounds.hold(21, (20, 30), 16, 400), held(100, None));
+        assert_eq!(rounds.hold(31, (20, 40), 16, 480), held(20, None));
+        assert_eq!(rounds.hold(21, (20, 50), 16, 500), None);
+        assert_eq!(rounds.hold(31, (20, 51), 16, 501), None);
+    }
+
+    #[test]
+    fn round_that_does_not_settle_holds_the_next_only_briefly() {
+        let rounds = Rounds::default();
+        assert_eq!(rounds.hold(2, (1, 20), 16, 0), None);
+        assert_eq!(rounds.hold(21, (1, 30), 16, ROUND_NS_MAX), None);
+    }
+}

@@ -1,0 +1,90 @@
+//! Signs of life of each core and of the log that it writes. A core that hangs cannot report that,
+//! so the others look at when it last reported anything.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use crate::ids::CoreId;
+
+/// How often a core reports.
+pub(crate) const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Stands for no time at all.
+const NEVER: u64 = u64::MAX;
+
+#[derive(Debug)]
+#[repr(align(128))]
+struct CoreVitals {
+    reported_ns: AtomicU64,
+    /// Since when its log has had a write outstanding, and has completed none.
+    log_waits_since_ns: AtomicU64,
+}
+
+#[derive(Debug)]
+pub struct Vitals(Box<[CoreVitals]>);
+
+impl Vitals {
+    pub(crate) fn new(cores: u16) -> Self {
+        let core = |_| CoreVitals {
+            reported_ns: AtomicU64::new(NEVER),
+            log_waits_since_ns: AtomicU64::new(NEVER),
+        };
+        Self((0..cores).map(core).collect())
+    }
+
+    /// `is_log_waiting` if the log has completed no write since the last report, but has one to do.
+    pub(crate) fn report(&self, core: CoreId, is_log_waiting: bool, now_ns: u64) {
+        let vitals = &self.0[usize::from(core.0)];
+        vitals.reported_ns.store(now_ns, SeqCst);
+        let since = &vitals.log_waits_since_ns;
+        let earliest = since.load(SeqCst).min(now_ns);
+        since.store(if is_log_waiting { earliest } else { NEVER }, SeqCst);
+    }
+
+    /// A core whose report is overdue by more than `limit`.
+    pub(crate) fn silent_core(&self, limit: Duration, now_ns: u64) -> Option<CoreId> {
+        self.find(|core| &core.reported_ns, limit + REPORT_INTERVAL, now_ns)
+    }
+
+    /// A core whose log has waited for the disk for more than `limit`.
+    pub(crate) fn waiting_log(&self, limit: Duration, now_ns: u64) -> Option<CoreId> {
+        self.find(|core| &core.log_waits_since_ns, limit, now_ns)
+    }
+
+    fn find(
+        &self,
+        since: impl Fn(&CoreVitals) -> &AtomicU64,
+        limit: Duration,
+        now_ns: u64,
+    ) -> Option<CoreId> {
+        let elapsed = |core| Duration::from_nanos(now_ns.saturating_sub(since(core).load(SeqCst)));
+        let at = self.0.iter().position(|core| elapsed(core) > limit)?;
+        Some(CoreId(at as u16))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000_000;
+    const LIMIT: Duration = Duration::from_secs(2);
+
+    #[test]
+    fn a_core_is_silent_only_once_it_has_run() {
+        let vitals = Vitals::new(3);
+        vitals.report(CoreId(2), false, SECOND);
+        assert_eq!(vitals.silent_core(LIMIT, 3 * SECOND), None);
+        assert_eq!(vitals.silent_core(LIMIT, 4 * SECOND), Some(CoreId(2)));
+    }
+
+    #[test]
+    fn a_log_waits_from_its_first_report_until_a_write_completes() {
+        let vitals = Vitals::new(1);
+        (1..=4).for_each(|at| vitals.report(CoreId(0), true, at * SECOND));
+        assert_eq!(vitals.waiting_log(LIMIT, 4 * SECOND), Some(CoreId(0)));
+        vitals.report(CoreId(0), false, 5 * SECOND);
+        assert_eq!(vitals.waiting_log(LIMIT, 9 * SECOND), None);
+    }
+}

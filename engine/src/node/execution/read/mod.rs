@@ -1,0 +1,375 @@
+//! Reads a range at a settled revision, at the cost of what it returns. The cores that may have its
+//! keys pick candidates from their indexes. The asking core finds the cut among those, and only the
+//! pairs before it are loaded and encoded.
+//!
+//! With a limit, each shard offers its likely share, doubled while that proves too few. A few small
+//! pairs come back with the candidates. Only a sort by value reads all values.
+
+pub(crate) mod batch;
+pub(crate) mod own;
+pub(crate) mod shares;
+mod sort;
+pub(crate) mod txn;
+
+use std::iter::Peekable;
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+
+use crate::env::Env;
+use crate::error::{Error, check_response_size};
+use crate::ids::{CoreId, ShardId};
+use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
+use crate::memory::Charge;
+use crate::mvcc::pages::{Access, HeldPages};
+use crate::mvcc::read::{Picks, Place, Run, Search, Sort, share};
+use crate::node::cores::message::{EncodePairs, PickPairs, Picked, Turn, size};
+use crate::node::execution::shards::Shards;
+use crate::request::cost::ReadCost;
+use crate::request::route::ShardList;
+use crate::request::{RangeReply, RangeRequest, ReadStrategy, SortTarget};
+
+/// Without a limit, a core that has no more pairs than this sends them along with its picks.
+const FEW_PAIRS: usize = 64;
+
+/// For the cache, a range of up to this many pairs counts as a get.
+const GET_PAIRS_MAX: usize = 8;
+
+/// What a pair takes beside its key and value while it is loaded and encoded.
+const PAIR_BYTES: u64 = 100;
+
+/// A read's result, or `Err` with its cost if it needs a permit, or a larger one.
+pub(crate) type Found<T> = Result<T, ReadCost>;
+
+/// What a range returns.
+pub(crate) struct Pairs {
+    /// In the order of the response.
+    pub runs: Vec<Run>,
+    pub more: bool,
+    pub count: i64,
+}
+
+/// The order in which a range picks how many pairs, and how it sorts those afterwards.
+struct Selection {
+    order: Sort,
+    len: usize,
+    resort: Option<Sort>,
+}
+
+impl Selection {
+    fn of(request: &RangeRequest) -> Self {
+        let limit = request.pairs_max();
+        let (order, len, resort) = match request.way() {
+            _ if request.count_only => (Sort::BY_KEY, 0, None),
+            ReadStrategy::ByKey => (Sort::BY_KEY, limit, None),
+            ReadStrategy::Cut(sort) => (Sort::BY_KEY, limit.saturating_add(1), Some(sort)),
+            ReadStrategy::Sorted(sort) if sort.target == SortTarget::Value => {
+                (sort, usize::MAX, Some(sort))
+            }
+            ReadStrategy::Sorted(sort) => (sort, limit, None),
+        };
+        Self { order, len, resort }
+    }
+
+    /// It looks for one more pair, which tells whether the limit has cut any off.
+    fn wanted(&self) -> usize {
+        self.len.saturating_add(usize::from(self.len > 0))
+    }
+
+    fn search(&self, request: &RangeRequest, at: i64, shards: impl FnOnce() -> usize) -> Search {
+        let quota = match self.wanted() {
+            wanted if wanted < usize::MAX && self.order == Sort::BY_KEY => share(wanted, shards()),
+            wanted => wanted,
+        };
+        request.search(at, self.order, quota)
+    }
+}
+
+/// Pairs that cores have encoded, each core's by turn and in the order of the response.
+type Encoded = Vec<(CoreId, Vec<Run>)>;
+
+/// One attempt at a range.
+pub(crate) struct RangeRead<'a, E: Env> {
+    pub shards: &'a Shards<E>,
+    pub request: &'a RangeRequest,
+    pub at: i64,
+    /// Whether the caller holds a permit for heavy work.
+    pub is_heavy: bool,
+    /// For a response that has other ranges too.
+    pub held: Option<&'a HeldPages>,
+}
+
+impl<E: Env> RangeRead<'_, E> {
+    /// # Errors
+    /// The revision is compacted, a page is damaged, or the response is too large.
+    pub async fn run(&self) -> Result<Found<Pairs>, Error> {
+        let (request, context) = (self.request, &self.shards.context);
+        let _held = context.mailbox.hold(size::alone(&request.range))?;
+        let limit = request.pairs_max();
+        let Selection { order, len, resort } = Selection::of(request);
+        let Some((picks, mut encoded)) = self.pick().await? else {
+            return self.cost().await.map(Err);
+        };
+        if request.limit() == 0 {
+            check_response_size(picks.bytes)?;
+        }
+        let (count, more) = (picks.count as i64, picks.candidates() > limit);
+        let (mut places, is_by_page) = (
+            picks.in_order().take(len).peekable(),
+            order.target == SortTarget::Value,
+        );
+        let mut sorter = resort.map(|sort| sort::Sorter::new(sort, request.limit()));
+        let (mut runs, mut turns, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut reserved = None;
+        while places.peek().is_some() {
+            let turn = next_turn(&mut places, is_by_page);
+            bytes += turn.iter().map(|place| u64::from(place.bytes)).sum::<u64>();
+            turns.push(turn);
+            if self.is_heavy {
+                context.steps.next::<E>().await;
+            } else if places.peek().is_some() || !context.memory.fits(2 * bytes) {
+                return self.cost().await.map(Err);
+            }
+            // Turns that may share pages are loaded together.
+            if is_by_page || places.peek().is_none() {
+                let sorted = sorter.as_ref().map(sort::Sorter::bytes);
+                reserved.take();
+                reserved = self
+                    .reserve(&turns, std::mem::take(&mut bytes), sorted)
+                    .await?;
+                runs = self
+                    .encode(
+                        std::mem::take(&mut turns),
+                        std::mem::take(&mut encoded),
+                        &reserved,
+                    )
+                    .await?;
+            }
+            if let Some(sorter) = &mut sorter {
+                sorter
+                    .add::<E>(&context.steps, std::mem::take(&mut runs))
+                    .await;
+            }
+        }
+        if let Some(sorter) = sorter {
+            let run = sorter
+                .sorted::<E>(&context.steps, request.drops_values())
+                .await;
+            runs.push(run);
+        }
+        check_response_size(runs.iter().map(|run| run.bytes.len() as u64).sum())?;
+        Ok(Ok(Pairs { runs, more, count }))
+    }
+
+    /// Reserves the memory for `turns`, whose keys and values have `bytes`, and for sorting them
+    /// with the bytes that are `sorted` so far.
+    async fn reserve(
+        &self,
+        turns: &[Vec<Place>],
+        bytes: u64,
+        sorted: Option<u64>,
+    ) -> Result<Option<Arc<Charge>>, Error> {
+        check_response_size(bytes)?;
+        if !self.is_heavy {
+            return Ok(None);
+        }
+        let encoded = bytes + PAIR_BYTES * turns.iter().map(Vec::len).sum::<usize>() as u64;
+        let all = encoded + sorted.map_or(0, |sorted| 2 * (sorted + encoded));
+        let reserved = self
+            .shards
+            .context
+            .pressure
+            .reserve::<E>(all, Error::NoMemoryToRead);
+        Ok(Some(Box::pin(reserved).await?.into()))
+    }
+
+    async fn cost(&self) -> Result<ReadCost, Error> {
+        Box::pin(self.shards.weigh(vec![self.request.clone()])).await
+    }
+
+    /// Finds the candidates. `None` if that is heavy.
+    async fn pick(&self) -> Result<Option<(Picks, Encoded)>, Error> {
+        let request = self.request;
+        let holders = self.shards.holders_since(&request.range, self.at)?;
+        let selection = Selection::of(request);
+        let wanted = selection.wanted();
+        let mut search = selection.search(request, self.at, || holders.len());
+        let mut is_eager = !self.is_heavy;
+        loop {
+            match self
+                .search(&holders, &search, std::mem::take(&mut is_eager))
+                .await?
+            {
+                Some((picks, _)) if !picks.has_first(wanted) => {
+                    search.quota = wanted.min(2 * search.quota)
+                }
+                found => return Ok(found),
+            }
+        }
+    }
+
+    /// With `is_eager`, other cores encode a few pairs unasked, which saves a round trip.
+    async fn search(
+        &self,
+        holders: &[ShardId],
+        search: &Search,
+        is_eager: bool,
+    ) -> Result<Option<(Picks, Encoded)>, Error> {
+        let context = &self.shards.context;
+        let ask = async |(core, shards): (CoreId, ShardList)| {
+            let pick = PickPairs {
+                encodes_max: match self.request.limit() {
+                    _ if !is_eager || core == context.core => 0,
+                    0 => FEW_PAIRS,
+                    _ => shards.len(),
+                },
+                shards,
+                search: search.clone(),
+                is_heavy: self.is_heavy,
+            };
+            let picked = match core == context.core {
+                true => own::pick(self.shards, &pick).await,
+                false => context.mailbox.ask_core(core, Box::new(pick)).await,
+            };
+            picked.map(|picked| (core, picked))
+        };
+        let (mut all, mut encoded) = (Picks::default(), Vec::new());
+        for (core, picked) in
+            try_join_all(self.shards.by_core(holders).into_iter().map(ask)).await?
+        {
+            let Some(picked) = picked else {
+                return Ok(None);
+            };
+            let Picked { picks, run } = *picked;
+            all.absorb(picks);
+            encoded.extend(run.map(|run| (core, vec![run])));
+        }
+        Ok(Some((all, encoded)))
+    }
+
+    /// Has each core encode its part of `turns`, unless it has done so. Returns a run for each
+    /// turn.
+    async fn encode(
+        &self,
+        turns: Vec<Vec<Place>>,
+        mut encoded: Encoded,
+        reserved: &Option<Arc<Charge>>,
+    ) -> Result<Vec<Run>, Error> {
+        let context = &self.shards.context;
+        let is_get = !self.is_heavy && turns[0].len() <= GET_PAIRS_MAX;
+        let ask = async |(core, turns): (CoreId, Vec<Vec<Place>>)| {
+            let turn = |places| Turn {
+                places,
+                rev: self.at,
+                keys_only: self.request.is_keys_only(),
+            };
+            let encode = EncodePairs {
+                turns: turns.into_iter().map(turn).collect(),
+                access: if is_get { Access::Get } else { Access::List },
+                is_heavy: self.is_heavy,
+                held: self.held.cloned(),
+                reserved: reserved.clone(),
+            };
+            let runs = match core == context.core {
+                true => own::encode(self.shards, &encode).await,
+                false => context.mailbox.ask_core(core, encode).await,
+            };
+            runs.map(|runs| (core, runs))
+        };
+        let owner = |place: &Place| self.shards.owner(place.shard);
+        let first = owner(&turns[0][0]);
+        if encoded.is_empty() && turns.iter().flatten().all(|place| owner(place) == first) {
+            return Ok(ask((first, turns)).await?.1);
+        }
+        let mut parts = vec![Vec::<Vec<Place>>::new(); usize::from(context.cores)];
+        for (turn, places) in turns.iter().enumerate() {
+            for place in places {
+                let part = &mut parts[usize::from(owner(place).0)];
+                part.resize_with(turns.len(), Vec::new);
+                part[turn].push(*place);
+            }
+        }
+        for (core, _) in &encoded {
+            parts[usize::from(core.0)].clear();
+        }
+        let parts: Vec<_> = context
+            .mailbox
+            .all_cores()
+            .zip(parts)
+            .filter(|(_, part)| !part.is_empty())
+            .collect();
+        encoded.extend(try_join_all(parts.into_iter().map(ask)).await?);
+        let mut runs = Vec::with_capacity(turns.len());
+        for (turn, places) in turns.iter().enumerate() {
+            if turn > 0 {
+                context.steps.next::<E>().await;
+            }
+            let parts = encoded
+                .iter_mut()
+                .map(|(core, runs)| (*core, std::mem::take(&mut runs[turn])));
+            runs.push(self.interleave(places, &Vec::from_iter(parts)));
+        }
+        Ok(runs)
+    }
+
+    fn interleave(&self, places: &[Place], parts: &[(CoreId, Run)]) -> Run {
+        let mut entries: Vec<_> = self
+            .shards
+            .context
+            .mailbox
+            .all_cores()
+            .map(|_| None)
+            .collect();
+        for (core, run) in parts {
+            entries[usize::from(core.0)] = Some(run.entries());
+        }
+        let mut run = Run::with_room_for(places);
+        for place in places {
+            let entries = entries[usize::from(self.shards.owner(place.shard).0)].as_mut();
+            run.push_entry(
+                entries
+                    .and_then(Iterator::next)
+                    .expect("each place is encoded"),
+            );
+        }
+        run
+    }
+}
+
+pub(crate) fn reply(
+    revision: i64,
+    runs: impl IntoIterator<Item = Run>,
+    more: bool,
+    count: i64,
+) -> RangeReply {
+    let mut len = 0;
+    let runs = runs.into_iter().filter(|run| !run.is_empty());
+    let kvs = runs
+        .inspect(|run| len += run.len())
+        .map(|run| run.bytes.into())
+        .collect();
+    RangeReply {
+        revision,
+        kvs,
+        len,
+        more,
+        count,
+    }
+}
+
+/// Takes as many pairs as one turn may encode, and at least one. If they are numbered by page, the
+/// turn ends with a page.
+fn next_turn(
+    places: &mut Peekable<impl Iterator<Item = (i64, Place)>>,
+    is_by_page: bool,
+) -> Vec<Place> {
+    let (mut turn, mut bytes, mut page) = (Vec::new(), 0, None);
+    while let has_room = (turn.len() < READ_TURN_KEYS && bytes < READ_TURN_BYTES)
+        && let Some((number, place)) = places.next_if(|it| has_room || page == Some(it.0))
+    {
+        bytes += place.bytes as usize;
+        page = is_by_page.then_some(number);
+        turn.push(place);
+    }
+    turn
+}

@@ -1,0 +1,230 @@
+//! Runs one step of a write on some of this core's shards, and loads the pages that it lacks.
+
+use std::collections::BTreeMap;
+
+use futures::future::try_join_all;
+use smallvec::SmallVec;
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::ids::{ShardId, ShardMask};
+use crate::keys::KeyRange;
+use crate::limits::CHANGE_PREVIOUS_BYTES;
+use crate::memory::Charge;
+use crate::mvcc::PageId;
+use crate::node::cores::context::counts;
+use crate::node::cores::shared::watchers::Interest;
+use crate::node::execution::shards::Shards;
+use crate::node::shard::Shard;
+use crate::node::shard::admission::admit_plan;
+use crate::node::shard::effort::{Attempts, Stop};
+use crate::node::shard::evaluate::{Evaluation, HEAD};
+use crate::node::shard::read::load;
+use crate::request::txn::job::{Evaluated, Halt, Job, Verdict, Work};
+use crate::request::txn::program::{FlatOp, ShardPlan};
+
+/// What a key takes, beside two copies of itself, while a range of them is deleted.
+const DELETE_BYTES: u64 = 400;
+
+pub(super) struct Evaluator<'a, E: Env> {
+    shards: &'a Shards<E>,
+    ids: &'a [ShardId],
+    /// Whether the keys that the write may put are in the directories already.
+    is_listed: bool,
+    /// Of the shards that have lacked pages.
+    attempts: BTreeMap<ShardId, Attempts>,
+    missing: Vec<(ShardId, Vec<PageId>)>,
+}
+
+impl<'a, E: Env> Evaluator<'a, E> {
+    pub fn new(shards: &'a Shards<E>, ids: &'a [ShardId], is_listed: bool) -> Self {
+        Self {
+            shards,
+            ids,
+            is_listed,
+            attempts: BTreeMap::new(),
+            missing: Vec::new(),
+        }
+    }
+
+    /// After [`Halt::Missing`], call [`Evaluator::load`] and try again.
+    pub fn run(&mut self, job: &Job) -> Result<Vec<Evaluated>, Halt> {
+        let (mut all, mut heavy) = (Vec::with_capacity(self.ids.len()), None);
+        let holders = Holders::of(self.shards, &job.work, self.is_listed);
+        for id in self.ids {
+            let mut fresh = Attempts::default();
+            let attempts = self.attempts.get_mut(id).unwrap_or(&mut fresh);
+            match evaluate(self.shards.own(*id), job, &holders, attempts) {
+                Ok(evaluated) => all.push(evaluated),
+                Err(Stop::Missing(pages)) => {
+                    self.attempts.entry(*id).or_insert(fresh);
+                    self.missing.push((*id, pages));
+                }
+                Err(Stop::Heavy(cost)) => heavy = Some(cost + heavy.unwrap_or_default()),
+                Err(Stop::Behind) => return Err(Halt::Behind(*id)),
+                Err(Stop::Refused(_, error)) => return Err(error.into()),
+            }
+        }
+        match heavy {
+            Some(cost) => Err(Halt::Heavy(cost)),
+            None if self.missing.is_empty() => Ok(all),
+            None => Err(Halt::Missing),
+        }
+    }
+
+    pub async fn load(&mut self) -> Result<(), Error> {
+        let missing = std::mem::take(&mut self.missing);
+        let _reserved = self.reserve(&missing).await?;
+        let loads = missing
+            .iter()
+            .map(|(id, pages)| load(self.shards.own(*id).pages(), pages));
+        let loaded = try_join_all(loads).await;
+        let loaded = loaded.inspect_err(|error| tracing::error!(%error, "failed to read page"))?;
+        for ((id, _), pinned) in missing.iter().zip(loaded) {
+            self.attempts.entry(*id).or_default().hold(pinned);
+        }
+        Ok(())
+    }
+
+    /// Waits for the memory of pages. One needs none, so that a key can always be deleted.
+    async fn reserve(&self, missing: &[(ShardId, Vec<PageId>)]) -> Result<Option<Charge>, Error> {
+        if matches!(missing, [(_, pages)] if pages.len() == 1) {
+            return Ok(None);
+        }
+        let bytes = |(id, pages): &(ShardId, Vec<PageId>)| {
+            self.shards.own(*id).store.borrow().pages.bytes_of(pages)
+        };
+        let (context, bytes) = (&self.shards.context, missing.iter().map(bytes).sum());
+        let reserved = context
+            .pressure
+            .reserve::<E>(bytes, Error::NoMemoryForValues);
+        Box::pin(reserved).await.map(Some)
+    }
+}
+
+/// The shards that may have keys in each span of a transaction, by the number of its compare or
+/// operation. For this core's shards, that holds until the turn ends.
+#[derive(Default)]
+struct Holders {
+    compares: SmallVec<[ShardMask; 4]>,
+    ops: SmallVec<[ShardMask; 4]>,
+}
+
+impl Holders {
+    fn of<E: Env>(shards: &Shards<E>, work: &Work, is_listed: bool) -> Self {
+        let txn = match work {
+            Work::Plan { txn, .. } if txn.span_count > 0 => txn,
+            _ => return Self::default(),
+        };
+        let of_span = |range: &KeyRange| match range {
+            KeyRange::One(_) => ShardMask::ALL,
+            _ => shards.mask(range),
+        };
+        // An operation also sees the keys that earlier ones put.
+        let mut put = ShardMask::default();
+        let of_op = |(op, owner): (&FlatOp, &Option<ShardId>)| {
+            if let (FlatOp::Put(_), Some(shard)) = (op, owner)
+                && !is_listed
+            {
+                put.0 |= ShardMask::of(*shard).0;
+            }
+            op.range()
+                .map(of_span)
+                .into_iter()
+                .chain([put])
+                .collect::<ShardMask>()
+        };
+        Self {
+            compares: txn.compares.iter().map(|it| of_span(&it.range)).collect(),
+            ops: txn.ops.iter().zip(&txn.op_owners).map(of_op).collect(),
+        }
+    }
+}
+
+fn evaluate<E: Env>(
+    shard: &Shard<E>,
+    job: &Job,
+    holders: &Holders,
+    attempts: &mut Attempts,
+) -> Result<Evaluated, Stop> {
+    let (context, store, limits) = (&shard.context, shard.store.borrow(), job.limits);
+    let is_wanted = context.watchers.interest_of_any() == Interest::Previous;
+    let previous = (is_wanted && !context.memory.is_scarce())
+        .then(|| CHANGE_PREVIOUS_BYTES.min(shard.memory.queue_bytes() as usize / 4));
+    let evaluation = || Evaluation::new(&store, shard.id, previous, limits.shard_budget);
+    let concerns = |owners: &[Option<ShardId>], masks: &[ShardMask], at: usize| match owners[at] {
+        Some(owner) => owner == shard.id,
+        None => masks[at].has(shard.id),
+    };
+    let verdicts = match &job.work {
+        Work::Plan { txn, is_guess, .. } if *is_guess && !txn.compares.is_empty() => {
+            let is_own = |at| concerns(&txn.compare_owners, &holders.compares, at);
+            evaluation().compare(&txn.compares, is_own, attempts)?
+        }
+        _ => Vec::new(),
+    };
+    if verdicts.contains(&Verdict::Fails) {
+        return Ok(Evaluated {
+            verdicts,
+            plan: None,
+        });
+    }
+    let plan = match &job.work {
+        Work::Plan { txn, .. } => {
+            let (owners, masks) = (&txn.op_owners[..], &holders.ops[..]);
+            let own: SmallVec<[_; 8]> = job
+                .work
+                .ops()
+                .filter(|op| concerns(owners, masks, op.0))
+                .collect();
+            let evaluation = evaluation().deferring_values(limits.defers_values);
+            admit_deletes(shard, &own, limits.reserved)
+                .and_then(|()| evaluation.plan(own.iter().copied()))
+        }
+        Work::Values(pairs) => evaluation().values(pairs),
+        Work::Revoke(lease) => evaluation().plan_revoke(*lease),
+        Work::RevokeMany(lease) => Ok(ShardPlan {
+            shard: shard.id,
+            revoked: store.index.attached_ids(*lease),
+            ..ShardPlan::default()
+        }),
+    };
+    let plan = match plan.and_then(|plan| admit_plan(shard, plan, limits.yields)) {
+        Ok(plan) => {
+            counts::add(&context.counts.values_read, plan.values_read());
+            Some(Ok(plan))
+        }
+        Err(Stop::Refused(op, error)) => Some(Err((op, error))),
+        Err(stop) if verdicts.is_empty() => return Err(stop),
+        Err(_) => None,
+    };
+    Ok(Evaluated { verdicts, plan })
+}
+
+/// Stops large deletes before they are planned, unless their memory is `reserved`.
+fn admit_deletes<E: Env>(
+    shard: &Shard<E>,
+    ops: &[(usize, &FlatOp)],
+    reserved: u64,
+) -> Result<(), Stop> {
+    let (context, index, mut keys) = (&shard.context, &shard.store.borrow().index, 0);
+    let admit = |keys: u64| {
+        // The other shards have about as many.
+        let all = keys.saturating_sub(1) * u64::from(context.shards);
+        let bytes = all * (DELETE_BYTES + 2 * index.mean_key_bytes());
+        let fits = bytes <= reserved + reserved / 8 || context.memory.fits(4 * bytes);
+        fits.then_some(()).ok_or(Error::NoMemoryToDelete { bytes })
+    };
+    for (number, op) in ops {
+        let FlatOp::Delete(delete) = op else { continue };
+        let live = index.stats().live_keys;
+        if admit(live).is_ok() {
+            break;
+        }
+        if !matches!(delete.range, KeyRange::One(_)) {
+            keys = live.min(keys + index.count(&delete.range, HEAD));
+        }
+        admit(keys).map_err(|error| Stop::Refused(*number, error))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,68 @@
+//! A write whose shards are all on this core. It is evaluated and staged without yielding, so it
+//! holds nobody up: if it lacks a page, it loads that and begins again.
+
+use std::rc::Rc;
+
+use futures::FutureExt;
+
+use crate::env::Env;
+use crate::env::task::start;
+use crate::node::cores::message::{Responder, RunTxn};
+use crate::node::execution::shards::Shards;
+use crate::node::execution::write::commit::{Preconditions, stage_sent};
+use crate::node::execution::write::evaluate::Evaluator;
+use crate::node::execution::write::steps::{Committed, Prepared, conclude, respond};
+use crate::request::txn::job::Halt;
+
+/// After so many loads a write keeps a claim, so that others cannot outdate its pages forever.
+const UNCLAIMED_LOADS_MAX: usize = 16;
+
+pub(crate) fn serve<E: Env>(shards: Rc<Shards<E>>, txn: RunTxn, responder: Responder) {
+    start::<E>(async move {
+        let ended = run(&shards, &txn).await;
+        respond(&shards, responder, ended);
+    });
+}
+
+async fn run<E: Env>(shards: &Shards<E>, txn: &RunTxn) -> Result<Committed, Halt> {
+    let context = &shards.context;
+    let mut evaluator = Evaluator::new(shards, &txn.shards, false);
+    let (mut claim, mut loads) = (None, 0);
+    loop {
+        let preconditions = Preconditions::begin(context, txn.stamp)?;
+        if loads < UNCLAIMED_LOADS_MAX {
+            claim = context.claims.claim_if_taken(|| txn.plan.footprint());
+        } else if claim.is_none() {
+            claim = Some(context.claims.claim(txn.plan.footprint()));
+        }
+        if let Some(claim) = &claim {
+            claim.granted().await?;
+        }
+        match attempt(shards, txn, &mut evaluator, preconditions) {
+            Err(Halt::Missing) => loads += 1,
+            ended => return ended,
+        }
+        drop(claim.take_if(|_| loads <= UNCLAIMED_LOADS_MAX));
+        evaluator.load().await?;
+    }
+}
+
+fn attempt<E: Env>(
+    shards: &Shards<E>,
+    txn: &RunTxn,
+    evaluator: &mut Evaluator<'_, E>,
+    preconditions: Preconditions,
+) -> Result<Committed, Halt> {
+    let prepared = Prepared::new(&shards.context, txn, async |job| evaluator.run(job));
+    let prepared = prepared.now_or_never().expect("no step waits");
+    let created: Vec<_> = prepared.iter().flat_map(Prepared::created).collect();
+    for (shard, key) in &created {
+        shards.own(*shard).store.borrow_mut().index.list(key);
+    }
+    let committed = conclude(&shards.context, txn, preconditions, prepared);
+    stage_sent(shards);
+    for (shard, key) in &created {
+        shards.own(*shard).store.borrow_mut().index.unlist(key);
+    }
+    committed
+}

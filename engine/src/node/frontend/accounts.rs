@@ -1,0 +1,42 @@
+//! Clients' logins, and their changes of users and roles. The leader decides both.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::auth::Change;
+use crate::node::cluster::reign::Reign;
+use crate::node::execution::shards::Shards;
+use crate::node::frontend::{Env, Error};
+
+pub struct AccountRequests<E: Env> {
+    shards: Rc<Shards<E>>,
+}
+
+impl<E: Env> AccountRequests<E> {
+    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
+        let shards = shards.clone();
+        Self { shards }
+    }
+
+    /// Changes users or roles. `user` is the caller, if it has credentials.
+    ///
+    /// # Errors
+    /// This node is not the leader, the caller lacks the root role, or the change is invalid.
+    pub async fn change(&self, change: Change, user: Option<Arc<str>>) -> Result<(), Error> {
+        Reign::<E>::remote(&self.shards.context)
+            .limited(0)
+            .call(async move |reign| reign.accounts.change(change, user).await)
+            .await
+    }
+
+    /// Logs in a user whose password has matched `hash`, and returns the token.
+    ///
+    /// # Errors
+    /// This node is not the leader, or the password has changed meanwhile.
+    pub async fn log_in(&self, user: String, hash: Vec<u8>) -> Result<String, Error> {
+        Reign::<E>::remote(&self.shards.context)
+            .limited(0)
+            .call(async move |reign| reign.accounts.log_in(user, hash).await)
+            .await
+    }
+}

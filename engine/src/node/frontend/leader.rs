@@ -1,0 +1,194 @@
+//! Gets a call to the leader, from whichever member took it. A call that may have executed is never
+//! retried: if the connection or the leadership is lost before the response, the outcome is
+//! unknown.
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures::future::{Either, select, try_join};
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::node::cluster::reign::Reign;
+use crate::node::cores::context::CoreContext;
+use crate::node::cores::message::{Position, Vouch};
+use crate::node::execution::confirmation::Confirmation;
+use crate::node::execution::shards::Shards;
+use crate::request::connection::ConnectionId;
+use crate::request::wait::Wait;
+
+/// A call that was sent to a lost leader waits this long for another, as in etcd.
+const LEADER_MAX: Duration = Duration::from_secs(5);
+
+/// The retry interval while no leader is reachable doubles between these. A leadership transfer
+/// takes a few milliseconds.
+const LOOK_AGAIN_MIN: Duration = Duration::from_millis(1);
+const LOOK_AGAIN_MAX: Duration = Duration::from_millis(20);
+
+/// A call that only the leader can run. One that fails with [`Error::NoLeader`] has done nothing.
+pub trait LeaderCall {
+    type Reply;
+    type Failure: From<Error> + PartialEq;
+
+    /// The memory that it holds while it waits.
+    fn bytes(&self) -> usize {
+        0
+    }
+
+    /// Runs the call on this node.
+    fn run_here(&self) -> impl Future<Output = Result<Self::Reply, Self::Failure>>;
+
+    /// Sends the call to `leader`. `None` if it was not sent.
+    fn send(&self, leader: u64)
+    -> impl Future<Output = Option<Result<Self::Reply, Self::Failure>>>;
+
+    /// Waits until this node's reads reflect a call that another has run.
+    fn wait_visible(&self, reply: &Self::Reply) -> impl Future<Output = ()>;
+
+    /// The failure of a call that reached no leader in time.
+    fn timed_out(&self) -> Self::Failure;
+}
+
+/// The cluster's leader as a core sees it. That may be this node.
+pub struct Leader<E: Env> {
+    context: Rc<CoreContext>,
+    confirmation: Rc<Confirmation<E>>,
+}
+
+impl<E: Env> Leader<E> {
+    pub(super) fn new(shards: &Shards<E>) -> Self {
+        Self {
+            context: shards.context.clone(),
+            confirmation: shards.confirmation.clone(),
+        }
+    }
+
+    /// Waits until every change acknowledged by any member before the call is visible on this node,
+    /// including changes without a revision.
+    ///
+    /// # Errors
+    /// There is no leader, or it did not respond.
+    pub async fn catch_up(&self) -> Result<(), Error> {
+        self.confirmation.revision().await.map(drop)
+    }
+
+    /// Runs a call on this node. An error that `rests_on_state` is an answer like any other: it is
+    /// returned once that state is settled and this node is confirmed as its leader.
+    ///
+    /// # Errors
+    /// The call failed, or this node lost leadership and the next leader may decide differently.
+    pub async fn decide<T, F: From<Error>, C: Future<Output = Result<T, F>>>(
+        &self,
+        call: impl FnOnce() -> C,
+        rests_on_state: impl FnOnce(&F) -> bool,
+    ) -> Result<T, F> {
+        let (epoch, was_open) = (self.context.order.epoch(), self.context.order.is_open());
+        let refusal = match call().await {
+            Ok(answer) => return Ok(answer),
+            Err(refusal) => refusal,
+        };
+        if rests_on_state(&refusal) {
+            // A new leader enters its epoch before its cores know the leases.
+            was_open.then_some(()).ok_or(Error::NoLeader)?;
+            Box::pin(self.confirm_refusal(epoch)).await?;
+        }
+        Err(refusal)
+    }
+
+    async fn confirm_refusal(&self, epoch: u64) -> Result<(), Error> {
+        // Core 0 names the revision. It ends a lease for puts just before its revoke takes one.
+        let proposed = Reign::<E>::remote(&self.context)
+            .limited(0)
+            .call(async |reign| reign.term.wait_for_proposals().await);
+        let (last, _) = try_join(proposed, self.confirmation.revision()).await?;
+        self.confirmation.wait_settled_in(epoch, last).await
+    }
+
+    /// This member's word that it follows `leader`, for a call that it is about to forward.
+    pub async fn vouch(&self, leader: u64) -> Option<Vouch> {
+        self.confirmation.vouch(leader).await
+    }
+
+    /// What a member has to reach to see the calls that this node has run as the leader.
+    pub fn position(&self) -> Position {
+        self.confirmation.position()
+    }
+
+    /// Waits until this node has applied the leader's writes up to `position`. As in etcd, a member
+    /// responds to a write only once its own reads reflect it.
+    pub async fn wait_write_visible(&self, position: Position) {
+        let _waiting = Wait::CatchUp.begin();
+        // The response is valid either way.
+        let _ = self.confirmation.reach(position).await;
+    }
+
+    /// Runs `call` on the leader, waiting for one if necessary.
+    ///
+    /// # Errors
+    /// The call failed, no leader took it in time, or its leader was lost.
+    pub async fn run<C: LeaderCall>(&self, call: C) -> Result<C::Reply, C::Failure> {
+        let (order, status) = (&self.context.order, &self.context.status);
+        let mut late = pin!(E::sleep(self.context.timing.request()));
+        let mut interval = LOOK_AGAIN_MIN;
+        let is_unled = |failure: &C::Failure| *failure == Error::NoLeader.into();
+        loop {
+            if order.is_open() {
+                match call.run_here().await {
+                    Err(failure) if is_unled(&failure) => {}
+                    answered => return answered,
+                }
+            }
+            let leader = status.leader();
+            // The leader cannot tell this member's clients apart, so their shares apply here.
+            let _slot = match ConnectionId::current() {
+                Some(_) => self.context.mailbox.hold(call.bytes())?,
+                None => None,
+            };
+            if leader != 0 && leader != self.context.member {
+                let _waiting = Wait::Leader.begin();
+                match select(pin!(call.send(leader)), pin!(self.given_up(leader))).await {
+                    // The target is no longer, or not yet, the leader.
+                    Either::Left((Some(Err(failure)), _)) if is_unled(&failure) => {}
+                    Either::Left((Some(answer), _)) => {
+                        if let Ok(reply) = &answer {
+                            // A member that lags far behind responds anyway at the deadline.
+                            select(pin!(call.wait_visible(reply)), late.as_mut()).await;
+                        }
+                        return answer;
+                    }
+                    Either::Left((None, _)) => {}
+                    Either::Right((error, _)) => return Err(error.into()),
+                }
+            }
+            let _waiting = Wait::Election.begin();
+            let again = pin!(E::sleep(interval));
+            interval = LOOK_AGAIN_MAX.min(2 * interval);
+            if let Either::Right(_) = select(again, late.as_mut()).await {
+                return Err(call.timed_out());
+            }
+        }
+    }
+
+    /// Resolves once no response from `leader` can be expected: an election timeout after another
+    /// member became leader, or after `LEADER_MAX` without a leader. The grace period covers
+    /// leadership transfer, where the old leader responds first, but on a different connection than
+    /// the one that announces its successor. Watching the connection is not enough, because a hung
+    /// process keeps it open.
+    async fn given_up(&self, leader: u64) -> Error {
+        let (status, changed) = (&self.context.status, &self.context.leader_changed);
+        loop {
+            let is_another = || (status.leader() != leader).then_some(());
+            changed.until(is_another).await;
+            let found = pin!(changed.until(|| Some(status.leader()).filter(|now| *now != 0)));
+            match select(found, pin!(E::sleep(LEADER_MAX))).await {
+                Either::Left((now, _)) if now == leader => {}
+                Either::Left(_) => {
+                    E::sleep(self.context.timing.election()).await;
+                    return Error::LeaderChanged;
+                }
+                Either::Right(_) => return Error::Timeout,
+            }
+        }
+    }
+}

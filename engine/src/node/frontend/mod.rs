@@ -1,0 +1,388 @@
+//! One core of the node. It owns some shards and dispatches the messages that reach it. Each kind
+//! of client request has a type of its own here. The server holds one `Core` on each executor.
+
+pub mod accounts;
+pub mod cluster;
+pub mod dump;
+
+mod heavy;
+pub mod leader;
+pub mod leases;
+
+pub mod maintenance;
+mod quota;
+pub mod reads;
+pub mod watches;
+pub mod writes;
+
+use std::any::Any;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use self::accounts::AccountRequests;
+use self::cluster::Cluster;
+use self::leader::Leader;
+use self::leases::Leases;
+use self::maintenance::Maintenance;
+use self::reads::Reads;
+use self::watches::Watches;
+use self::writes::Writes;
+use crate::env::Env;
+use crate::error::Error;
+use crate::group::DeliveryWatch;
+use crate::ids::ShardId;
+use crate::node::cluster::services::Services;
+use crate::node::cores::context::CoreContext;
+use crate::node::cores::context::remote::Remotes;
+use crate::node::cores::message::{
+    Ask, Call, CoreRequest, Message, PeerMessage, ReleaseClaim, Reply, Responder, Target,
+};
+use crate::node::cores::shared::vitals::REPORT_INTERVAL;
+use crate::node::execution::read::{own, shares};
+use crate::node::execution::shards::Shards;
+use crate::node::execution::write::here;
+use crate::node::execution::write::participant::Participant;
+use crate::node::options::{About, Limits};
+use crate::node::shard::Shard;
+use crate::node::shard::lane::writer::LaneWriter;
+use crate::wal::Lane;
+use crate::watch::Hub;
+
+pub(crate) struct CoreParts<E: Env> {
+    pub limits: Limits,
+    pub about: About,
+    pub shards: Rc<Shards<E>>,
+    pub participant: Rc<Participant<E>>,
+    pub lane: Option<Lane<E::Disk>>,
+    pub disk: E::Disk,
+    pub services: Option<Services<E>>,
+}
+
+/// Handle to one core, and the entry point for its clients' requests.
+pub struct Core<E: Env> {
+    pub reads: Rc<Reads<E>>,
+    pub writes: Writes<E>,
+    pub leases: Leases<E>,
+    pub watches: Rc<Watches<E>>,
+    pub maintenance: Maintenance<E>,
+    pub accounts: AccountRequests<E>,
+    pub cluster: Cluster<E>,
+    pub leader: Leader<E>,
+    context: Rc<CoreContext>,
+    about: About,
+    shards: Rc<Shards<E>>,
+    /// `None` if the core writes no lane.
+    log: Option<Rc<LaneWriter<E>>>,
+    /// On core 0 only.
+    services: Option<Rc<Services<E>>>,
+    participant: Rc<Participant<E>>,
+    report: RefCell<Option<Rc<dyn Fn()>>>,
+}
+
+impl<E: Env> Core<E> {
+    pub(crate) fn new(parts: CoreParts<E>) -> Self {
+        let (shards, limits, disk) = (parts.shards, parts.limits, parts.disk);
+        let (context, services) = (shards.context.clone(), parts.services.map(Rc::new));
+        let reads = Rc::new(Reads::new(&shards));
+        let log = |lane| LaneWriter::new(&context, lane, disk.clone(), &limits);
+        Self {
+            writes: Writes::new(&parts.participant, reads.clone(), limits.txn_ops_max),
+            reads,
+            leases: Leases::new(&shards),
+            watches: Rc::new(Watches::new(&shards)),
+            maintenance: Maintenance::new(&shards),
+            log: parts.lane.map(log).map(Rc::new),
+            cluster: Cluster::new(context.clone(), disk, services.clone()),
+            leader: Leader::new(&shards),
+            accounts: AccountRequests::new(&shards),
+            context,
+            about: parts.about,
+            shards,
+            services,
+            participant: parts.participant,
+            report: RefCell::default(),
+        }
+    }
+
+    /// Spawns this core's tasks, which run until the node stops. Call only once all cores are
+    /// prepared, or their writes could use the space that another lane needs to open.
+    pub fn run(self: &Rc<Self>) {
+        self.log.iter().for_each(|log| log.run());
+        self.owned().for_each(Shard::spawn_tasks);
+        E::spawn(self.watches.clone().catch_up());
+        E::spawn(self.watches.clone().notify_progress());
+        E::spawn(self.clone().poll());
+        E::spawn(self.clone().run_ticks());
+        self.services.iter().for_each(|it| it.run());
+    }
+
+    /// Stops this core: fails all pending, queued and parked requests, and closes the log.
+    pub async fn stop(&self) {
+        self.context.stop(&Error::Stopped);
+        self.services.iter().for_each(|it| it.stop());
+        self.owned().for_each(|shard| shard.stop());
+        if let Some(log) = &self.log {
+            log.close().await;
+        }
+    }
+
+    /// This node's identity.
+    pub fn about(&self) -> &About {
+        &self.about
+    }
+
+    /// The current and peak number of heavy requests on the node. Zero except on core 0.
+    pub fn heavy_requests(&self) -> (usize, usize) {
+        let services = self.services.as_ref();
+        services.map_or((0, 0), |it| it.permits.running())
+    }
+
+    /// Counts, by name, what this core holds for calls. All are zero once no call is open.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn held_for_calls(&self) -> Vec<(&'static str, usize)> {
+        let mut held = self.context.held_for_calls();
+        held.push(("permits", self.heavy_requests().0));
+        held.extend(self.owned().flat_map(|shard| shard.held_for_calls()));
+        held
+    }
+
+    /// Resolves after `duration`.
+    pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + use<E> {
+        E::sleep(duration)
+    }
+
+    /// Spawns a task on this core that outlives a canceled caller. Use it for work that needs
+    /// cleanup on cancellation.
+    pub fn spawn(&self, task: impl Future<Output = ()> + 'static) {
+        E::spawn(task);
+    }
+
+    /// The shards this core owns.
+    pub fn owned(&self) -> impl Iterator<Item = &Rc<Shard<E>>> {
+        self.shards.owned()
+    }
+
+    /// The lane that this core writes, if any. For metrics.
+    pub fn lane(&self) -> Option<&Lane<E::Disk>> {
+        self.log.as_ref().map(|log| &log.lane)
+    }
+
+    /// State shared by this core and its shards.
+    pub fn context(&self) -> &Rc<CoreContext> {
+        &self.context
+    }
+
+    /// The settled revision.
+    pub fn revision(&self) -> i64 {
+        self.context.order.settled()
+    }
+
+    /// Registers the callback that publishes this core's metrics on request.
+    pub fn on_report(&self, report: Rc<dyn Fn()>) {
+        *self.report.borrow_mut() = Some(report);
+    }
+
+    /// Makes every core publish its current metrics.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn report_all(&self) -> Result<(), Error> {
+        let cores = Remotes::<Self>::on_all_cores(&self.context.mailbox, Target::Core);
+        let reported = cores.limited(0).with(|core| {
+            let report = core.report.borrow().clone();
+            report.inspect(|report| report());
+        });
+        reported.await.map(drop)
+    }
+
+    /// Handles a message from any core, including this one.
+    pub fn receive(self: &Rc<Self>, message: Message) {
+        match message {
+            Message::Ask { from, token, ask } => {
+                self.answer(ask, Responder::Remote { core: from, token });
+            }
+            Message::Notify(ask) => self.answer(ask, Responder::Nobody),
+            Message::FreeMemory => self.free_memory(),
+            Message::Answer { token, answer } => self.context.mailbox.answered(token, answer),
+            Message::Append(append) => {
+                if let Some(log) = &self.log {
+                    log.remote_appends.append(append);
+                }
+            }
+            Message::Appended(answer) => {
+                let shard = self.shards.get(answer.shard);
+                if let Some(lane) = shard.and_then(|shard| shard.lane.remote.as_ref()) {
+                    lane.receive(answer);
+                }
+            }
+            Message::Settled => self.context.settler.settle(),
+            Message::Peer { from, message } => self.receive_peer(from, message),
+            Message::Node(event) => {
+                if let Some(services) = &self.services {
+                    services.on_event(event);
+                }
+            }
+        }
+    }
+
+    /// Task that reports this core's vitals, and retries the work that ran out of disk space.
+    async fn poll(self: Rc<Self>) {
+        let (context, mut is_log_waiting) = (&self.context, false);
+        let mut was_left_behind = false;
+        loop {
+            (context.vitals).report(context.core, is_log_waiting, context.clock.now_ns());
+            E::sleep(REPORT_INTERVAL).await;
+            if context.stopped().is_some() {
+                return;
+            }
+            is_log_waiting = self.log.as_ref().is_some_and(|log| log.poll());
+            self.owned().for_each(|shard| shard.retry_upkeep());
+            self.services.iter().for_each(|it| it.poll_memory());
+            self.free_memory();
+            if was_left_behind != context.index_memory.is_left_behind() {
+                was_left_behind = !was_left_behind;
+                context.leader_changed.notify();
+            }
+            // Raise the alarm again if it was disarmed too early.
+            if context.space.is_full() && !context.alarms.no_space() {
+                context.raise_no_space();
+            }
+        }
+    }
+
+    /// Fits this core's caches and buffers to the ledger.
+    fn free_memory(&self) {
+        let (context, is_scarce) = (&self.context, self.context.memory.is_scarce());
+        context.pressure.note_freed();
+        self.owned().for_each(|shard| shard.free_memory());
+        if is_scarce {
+            context.watching.with(Hub::forget_recent);
+            context.memory.release();
+        }
+    }
+
+    /// Has caches give way if memory is scarce. Call it where memory grows outside the engine.
+    pub fn relieve_memory(&self) {
+        self.context.pressure.relieve();
+    }
+
+    /// Task that has this core's groups repeat what may have been lost, and notice stalls.
+    async fn run_ticks(self: Rc<Self>) {
+        let (context, deliveries) = (&self.context, DeliveryWatch::default());
+        while context.stopped().is_none() {
+            context.member_view.wait_for_others().await;
+            E::sleep(context.timing.heartbeat()).await;
+            let groups = self.owned().map(|shard| &shard.group);
+            let stall = deliveries.tick(
+                context.timing,
+                groups.map(|group| group.followers().delivery()),
+            );
+            self.owned().for_each(|shard| shard.tick(stall));
+        }
+    }
+
+    /// Handles a peer message, forwarding it to the responsible core if necessary.
+    pub fn receive_peer(self: &Rc<Self>, from: u64, message: PeerMessage) {
+        let id = message.shard();
+        if id.0 >= self.context.shards {
+            return;
+        }
+        let Some(shard) = self.shards.get(id) else {
+            let owner = self.shards.owner(id);
+            return self
+                .context
+                .mailbox
+                .send(owner, Message::Peer { from, message });
+        };
+        match (message, &self.services) {
+            (PeerMessage::Log(_, message), _) => shard.group.inbound.receive(from, message),
+            (PeerMessage::Repair(_, token, it), _) => shard.repairer.receive(from, token, it),
+            (message, Some(services)) if id == ShardId(0) => services.receive(from, message),
+            (message, _) => self.shards.confirmation.receive(from, message),
+        }
+    }
+
+    fn answer(self: &Rc<Self>, ask: Ask, responder: Responder) {
+        let mailbox = &self.context.mailbox;
+        match ask {
+            Ask::Shard(shard, request) => self.shards.own(shard).submit(request, responder),
+            Ask::Core(request) => self.serve(request, responder),
+            Ask::Call(target, call) => match (self.find(target), call) {
+                (Ok(it), Call::AtOnce(run)) => mailbox.respond(responder, Ok(run(it).erase())),
+                (Ok(it), Call::InTask(run)) => mailbox.respond_later::<E, _>(responder, run(it)),
+                (Err(error), _) => mailbox.respond(responder, Err(error)),
+            },
+        }
+    }
+
+    /// The argument for a closure from another core.
+    fn find(self: &Rc<Self>, target: Target) -> Result<Rc<dyn Any>, Error> {
+        Ok(match target {
+            Target::Core => self.clone(),
+            Target::Context => self.context.clone(),
+            Target::Shards => self.shards.clone(),
+            Target::Shard(shard) => self.shards.own(shard).clone(),
+            Target::LaneWriter => self.log.clone().expect("the layout gives this core a lane"),
+            Target::Services => self.services().clone(),
+            Target::Reign => self.services().leadership.serving_reign()?,
+        })
+    }
+
+    /// The services, for a request that came to core 0.
+    fn services(&self) -> &Rc<Services<E>> {
+        // The caller may have seen a revision that another core has only just settled.
+        self.context.settler.take_metas();
+        self.services.as_ref().expect("this is core 0")
+    }
+
+    fn serve(self: &Rc<Self>, request: CoreRequest, responder: Responder) {
+        let mailbox = &self.context.mailbox;
+        match request {
+            CoreRequest::Pick(ask) => {
+                let it = self.shards.clone();
+                let work = async move { own::pick(&it, &ask).await };
+                mailbox.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::Encode(ask) => {
+                let it = self.shards.clone();
+                let work = async move { own::encode(&it, &ask).await };
+                mailbox.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::Batch(ask) => {
+                let it = self.shards.clone();
+                let work = async move { shares::read(&it, &ask).await };
+                mailbox.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::Txn(txn) => here::serve(self.shards.clone(), txn, responder),
+            CoreRequest::Step(ask) => {
+                let it = self.participant.clone();
+                let work = async move { Ok(it.evaluate(&ask).await) };
+                mailbox.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::Release(ReleaseClaim(write)) => {
+                self.participant.release(write);
+                mailbox.respond(responder, Ok(().erase()));
+            }
+            CoreRequest::ConfirmLeader(ask) => {
+                let it = self.shards.confirmation.clone();
+                let work = async move { it.confirm_relayed(ask.0).await };
+                mailbox.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::VouchFor(ask) => {
+                let it = self.shards.confirmation.clone();
+                let work = async move { Ok(it.vouch(ask.0).await) };
+                mailbox.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::ReachPosition(ask) => {
+                let it = self.shards.confirmation.clone();
+                let work = async move { it.in_time(it.reach(ask.0)).await };
+                mailbox.respond_soon::<E, _>(responder, work);
+            }
+            CoreRequest::Checkpoint(_) => {
+                let it = self.services().checkpoints.clone();
+                mailbox.respond_later::<E, _>(responder, async move { it.make().await });
+            }
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Linearizable and serializable reads over all shards at one settled revision
+//! (protocol.md, rule 5).
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::ids::{ShardId, ShardMask};
+use crate::keys::KeyRange;
+use crate::limits::{HELD_PAGES_BYTES, READ_TURN_KEYS, RETRIES_MAX};
+use crate::mvcc::pages::HeldPages;
+use crate::mvcc::read::Extent;
+use crate::node::cores::context::{CoreContext, counts};
+use crate::node::cores::message::{GetInShard, size};
+use crate::node::execution::read::txn::TxnRead;
+use crate::node::execution::read::{Found, RangeRead, reply};
+use crate::node::execution::shards::Shards;
+use crate::node::frontend::heavy::with_permit;
+use crate::node::shard::read;
+use crate::node::shard::read::MeasureReads;
+use crate::request::cost::ReadCost;
+use crate::request::route::{ShardList, shard_of};
+use crate::request::txn::plan::TxnPlan;
+use crate::request::{RangeReply, RangeRequest, ReadStrategy, TxnReply, check};
+
+/// Runs the ranges and read-only transactions of a core's clients.
+pub struct Reads<E: Env> {
+    context: Rc<CoreContext>,
+    shards: Rc<Shards<E>>,
+}
+
+impl<E: Env> Reads<E> {
+    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
+        Self {
+            context: shards.context.clone(),
+            shards: shards.clone(),
+        }
+    }
+
+    /// Reads keys.
+    ///
+    /// # Errors
+    /// The same as etcd; see [`Error`].
+    pub async fn range(self: &Rc<Self>, request: &RangeRequest) -> Result<RangeReply, Error> {
+        check::range(request)?;
+        counts::add(&self.context.counts.ranges, 1);
+        if let (KeyRange::One(key), ReadStrategy::ByKey) = (&request.range, request.way()) {
+            match self.get(shard_of(key, self.context.shards), request).await {
+                // It waits as a large read does.
+                Err(Error::NoMemoryToRead) => {}
+                found => return found,
+            }
+        }
+        // Boxed, so that the future of a call that only reads a key stays small.
+        Box::pin(self.list(request.clone())).await
+    }
+
+    async fn list(self: &Rc<Self>, request: RangeRequest) -> Result<RangeReply, Error> {
+        let (is_serializable, bytes) = (request.serializable, size::alone(&request.range));
+        let read = async move |reads: &Self, current: i64, permit: Option<ReadCost>| {
+            let read = RangeRead {
+                shards: &reads.shards,
+                request: &request,
+                at: reads.read_revision(&request, current)?,
+                is_heavy: permit.is_some(),
+                held: None,
+            };
+            Ok(read
+                .run()
+                .await?
+                .map(|it| reply(current, it.runs, it.more, it.count)))
+        };
+        self.permitted(is_serializable, bytes, read).await
+    }
+
+    /// Runs a read-only transaction, with all compares and reads at one settled revision.
+    pub(super) async fn read_txn(self: &Rc<Self>, plan: Arc<TxnPlan>) -> Result<TxnReply, Error> {
+        let (is_serializable, bytes) = (!plan.is_linearizable, plan.bytes);
+        let (held, widened) = (HeldPages::new(HELD_PAGES_BYTES), Cell::new(None));
+        let read = async move |reads: &Self, current: i64, permit: Option<ReadCost>| {
+            if widened.replace(permit) != permit {
+                held.widen(permit.unwrap_or_default().bytes());
+            }
+            let read = TxnRead {
+                shards: &reads.shards,
+                plan: &plan,
+                current,
+                permit,
+                held: &held,
+            };
+            read.run().await
+        };
+        self.permitted(is_serializable, bytes, read).await
+    }
+
+    /// Estimates the bytes that `reads` would return now. Reads no values, and does not confirm
+    /// the leader.
+    pub async fn measure(&self, reads: Vec<RangeRequest>) -> usize {
+        if reads.len() > READ_TURN_KEYS {
+            return usize::MAX;
+        }
+        let with_holders = |read: RangeRequest| {
+            let holders = self.shards.mask(&read.range);
+            (read, holders)
+        };
+        let reads: Arc<[_]> = reads.into_iter().map(with_holders).collect();
+        let holders: ShardMask = reads.iter().map(|it| it.1).collect();
+        let holders: ShardList = holders.among(self.context.shards).collect();
+        let ask = MeasureReads {
+            shards: holders.len(),
+            reads: reads.clone(),
+            current: self.context.order.settled(),
+        };
+        let holders = self.shards.each(holders).limited(0);
+        let Ok(shards) = holders.with(move |shard| read::measure(shard, &ask)).await else {
+            return usize::MAX;
+        };
+        let bytes = reads.iter().enumerate().map(|(at, (read, _))| {
+            let parts = shards.iter().map(|extents| extents[at]);
+            Extent::joined_bytes(parts, read.limit())
+        });
+        bytes.fold(0, usize::saturating_add)
+    }
+
+    /// Reads one key from any core's shard, and allocates nothing but the reply.
+    async fn get(&self, shard: ShardId, request: &RangeRequest) -> Result<RangeReply, Error> {
+        for _ in 0..=RETRIES_MAX {
+            self.context.check_running()?;
+            let current = self.newest(request.serializable).await?;
+            let at = self.read_revision(request, current)?;
+            let found = match self
+                .shards
+                .get(shard)
+                .map(|own| read::get(own, request, at))
+            {
+                Some(Ok(found)) => Ok(found),
+                _ => {
+                    let request = request.clone();
+                    self.shards.ask(shard, GetInShard { request, at }).await
+                }
+            };
+            match found {
+                Err(Error::Compacted) if request.revision <= 0 => {}
+                found => return found.map(|it| reply(current, [it.run], false, it.count)),
+            }
+        }
+        Err(Error::Timeout)
+    }
+
+    /// Runs `read`, which is given the current revision and its permit. It runs again if it turns
+    /// out to be heavy, or a compaction passes that revision. The leader is confirmed only once, so
+    /// no permit is held while a quorum is awaited. `bytes` is the memory that the request holds.
+    async fn permitted<R: 'static>(
+        self: &Rc<Self>,
+        is_serializable: bool,
+        bytes: usize,
+        read: impl AsyncFn(&Self, i64, Option<ReadCost>) -> Result<Found<R>, Error> + 'static,
+    ) -> Result<R, Error> {
+        let (mut current, order) = (self.newest(is_serializable).await?, &self.context.order);
+        let (read, mut permit) = (Rc::new(read), None);
+        for _ in 0..=RETRIES_MAX {
+            let found;
+            (current, found) = match permit {
+                None => (current, read(self, current, None).await),
+                Some(cost) => {
+                    let (this, read) = (self.clone(), read.clone());
+                    let work = async move || {
+                        let current = this.context.order.settled();
+                        Ok((current, read(&this, current, permit).await))
+                    };
+                    with_permit::<E, _>(&self.context, cost, bytes, work).await?
+                }
+            };
+            match found {
+                Ok(Ok(reply)) => return Ok(reply),
+                Ok(Err(cost)) => permit = Some(cost).max(permit.map(ReadCost::doubled)),
+                Err(Error::Compacted) if current < order.oldest_readable() => {
+                    current = order.settled()
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Err(Error::Timeout)
+    }
+
+    fn read_revision(&self, request: &RangeRequest, current: i64) -> Result<i64, Error> {
+        if request.revision > current {
+            return Err(Error::FutureRevision);
+        }
+        let at = request.revision_or(current);
+        if at < self.context.order.oldest_readable() && request.revision > 0 {
+            return Err(Error::Compacted);
+        }
+        Ok(at)
+    }
+
+    /// The revision for a read of the latest state.
+    async fn newest(&self, is_serializable: bool) -> Result<i64, Error> {
+        // A sole member needs no leadership confirmation.
+        match is_serializable || self.context.is_alone() && self.context.order.is_open() {
+            true => Ok(self.context.order.settled()),
+            false => self.shards.confirmation.revision().await,
+        }
+    }
+}

@@ -1,0 +1,258 @@
+//! Client writes. Validates each request, estimates its cost, and runs it on the shards that
+//! may have its keys. An attempt that halts has changed nothing, and is repeated: with a permit
+//! like a large read (see `heavy`), when a shard has room, or on all shards.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::env::Env;
+use crate::error::Error;
+use crate::keys::KeyRange;
+use crate::limits::WRITE_ATTEMPTS_MAX;
+use crate::memory::Charge;
+use crate::node::cores::context::{CoreContext, counts};
+use crate::node::cores::message::{Reply, RunTxn, WaitForRoom, Written, size};
+use crate::node::execution::shards::Shards;
+use crate::node::execution::write::participant::Participant;
+use crate::node::execution::write::{across, here};
+use crate::node::frontend::heavy::with_permit;
+use crate::node::frontend::quota;
+use crate::node::frontend::reads::Reads;
+use crate::request::cost::{ReadCost, may_be_large};
+use crate::request::route::{ShardList, shard_of};
+use crate::request::txn::job::{Halt, WriteLimits};
+use crate::request::txn::plan::{FlatOp, Invalid, TxnPlan};
+use crate::request::wait::Wait;
+use crate::request::{
+    DeleteReply, DeleteRequest, OpReply, PutReply, PutRequest, RangeRequest, TxnReply, TxnRequest,
+    check,
+};
+
+/// Runs the puts, deletes and transactions of a core's clients.
+pub struct Writes<E: Env> {
+    context: Rc<CoreContext>,
+    shards: Rc<Shards<E>>,
+    participant: Rc<Participant<E>>,
+    reads: Rc<Reads<E>>,
+    txn_ops_max: usize,
+}
+
+impl<E: Env> Writes<E> {
+    pub(super) fn new(
+        participant: &Rc<Participant<E>>,
+        reads: Rc<Reads<E>>,
+        txn_ops_max: usize,
+    ) -> Self {
+        let shards = &participant.shards;
+        Self {
+            participant: participant.clone(),
+            context: shards.context.clone(),
+            shards: shards.clone(),
+            reads,
+            txn_ops_max,
+        }
+    }
+
+    /// This node's `--max-txn-ops`.
+    pub fn txn_ops_max(&self) -> usize {
+        self.txn_ops_max
+    }
+
+    /// Checks and plans a transaction, with the limit of the member that took the request.
+    ///
+    /// # Errors
+    /// The same as etcd, with the same precedence.
+    pub fn plan(&self, request: TxnRequest, ops_max: usize) -> Result<TxnPlan, Invalid> {
+        TxnPlan::new(request, ops_max, self.context.shards)
+    }
+
+    /// The error for an invalid transaction. As in etcd, that of the quota comes first.
+    pub async fn refuse(&self, txn: Invalid) -> Error {
+        counts::add(&self.context.counts.txns, 1);
+        let within_quota = quota::check(&self.shards, txn.quota_bytes).await;
+        within_quota.err().unwrap_or(txn.error)
+    }
+
+    /// Runs the checks of a put that do not involve a shard.
+    ///
+    /// # Errors
+    /// See [`Writes::put`].
+    pub async fn check_put(&self, request: &PutRequest) -> Result<(), Error> {
+        quota::check(&self.shards, check::put_cost(request)).await?;
+        check::put(request)?;
+        self.context.alarms.check_writable()
+    }
+
+    /// Sets a key.
+    ///
+    /// # Errors
+    /// The same as etcd; see [`Error`].
+    pub async fn put(&self, request: &PutRequest) -> Result<PutReply, Error> {
+        self.check_put(request).await?;
+        let shard = shard_of(&request.key, self.context.shards);
+        let _waiting = Wait::Commit.begin();
+        self.shards.ask(shard, request.clone()).await
+    }
+
+    /// Deletes keys.
+    ///
+    /// # Errors
+    /// The same as etcd; see [`Error`].
+    pub async fn delete(&self, request: DeleteRequest) -> Result<DeleteReply, Error> {
+        check::delete(&request)?;
+        self.context.alarms.check_writable()?;
+        let (bytes, stamp) = (size::alone(&request.range), request.stamp);
+        let yields = matches!(request.range, KeyRange::One(_)) || self.context.shards == 1;
+        let plan = TxnPlan {
+            bytes,
+            ..TxnPlan::of_ops([FlatOp::Delete(request)], self.context.shards)
+        };
+        match self
+            .change(&Arc::new(plan), stamp, yields)
+            .await?
+            .responses
+            .pop()
+        {
+            Some(OpReply::Delete(reply)) => Ok(reply),
+            other => Err(Error::Internal(format!("a delete ended in {other:?}"))),
+        }
+    }
+
+    /// Plans and runs a transaction, with this member's limit.
+    #[cfg(any(test, feature = "testing"))]
+    pub async fn txn(&self, request: TxnRequest) -> Result<TxnReply, Error> {
+        match self.plan(request, self.txn_ops_max) {
+            Ok(plan) => self.run(&Arc::new(plan), 0).await,
+            Err(invalid) => Err(self.refuse(invalid).await),
+        }
+    }
+
+    /// Runs a transaction. If it may write, `stamp` is checked as that of a [`PutRequest`].
+    ///
+    /// # Errors
+    /// The same as etcd; see [`Error`].
+    pub async fn run(&self, plan: &Arc<TxnPlan>, stamp: u64) -> Result<TxnReply, Error> {
+        counts::add(&self.context.counts.txns, 1);
+        if !plan.may_write {
+            return Box::pin(self.reads.read_txn(plan.clone())).await;
+        }
+        quota::check(&self.shards, plan.quota_bytes).await?;
+        self.context.alarms.check_writable()?;
+        // As in etcd, reject even if the branch that would run has no put.
+        if plan.quota_bytes > 0 && self.context.alarms.no_space() {
+            return Err(Error::NoSpace);
+        }
+        self.change(plan, stamp, true).await
+    }
+
+    /// Estimates the cost of the reads within a write.
+    async fn cost_of(&self, plan: &TxnPlan) -> Result<ReadCost, Error> {
+        let cost = self.shards.weigh(large_reads(plan).collect()).await?;
+        cost.check_estimated_response()?;
+        Ok(cost)
+    }
+
+    /// `yields` is as in [`WriteLimits`].
+    async fn change(
+        &self,
+        plan: &Arc<TxnPlan>,
+        stamp: u64,
+        yields: bool,
+    ) -> Result<TxnReply, Error> {
+        let (mut cost, mut was_stale, bytes) = (ReadCost::default(), false, plan.bytes);
+        // An estimate takes a visit to each shard. So a write first tries without one, and its
+        // shards divide the budget.
+        let mut lacks_estimate = plan.span_count > 0 && large_reads(plan).next().is_some();
+        let (mut estimate, mut reserved) = (ReadCost::default(), None);
+        for _ in 0..WRITE_ATTEMPTS_MAX {
+            let shards: ShardList = match was_stale {
+                true => self.shards.all().collect(),
+                false => self.shards.of_txn(plan),
+            };
+            let budget = cost.max(ReadCost::TURN);
+            let limits = WriteLimits {
+                budget,
+                shard_budget: budget.divided(if lacks_estimate { shards.len() } else { 1 }),
+                reserved: reserved.as_ref().map_or(0, Charge::bytes),
+                yields,
+                defers_values: shards.len() > 1,
+            };
+            let txn = RunTxn {
+                plan: plan.clone(),
+                stamp,
+                shards,
+                limits,
+            };
+            let written = if cost.needs_permit() {
+                let own = self.participant.clone();
+                let work = async move || attempt_large(&own, txn, estimate).await;
+                Box::pin(with_permit::<E, _>(&self.context, cost, bytes, work)).await?
+            } else {
+                let _waiting = Wait::Commit.begin();
+                attempt(&self.participant, txn).await?
+            };
+            match written {
+                Ok(reply) => return Ok(*reply),
+                Err(Halt::Heavy(least)) if lacks_estimate => {
+                    estimate = Box::pin(self.cost_of(plan)).await?;
+                    cost = least.max(estimate);
+                    lacks_estimate = false;
+                }
+                // Evaluation stopped early, so `least` is only a lower bound.
+                Err(Halt::Heavy(least)) => cost = least.max(limits.budget).doubled(),
+                Err(Halt::Behind(shard)) => {
+                    let _waiting = Wait::Commit.begin();
+                    self.shards.ask(shard, WaitForRoom(bytes)).await?;
+                }
+                Err(Halt::StaleShardSet) => {
+                    assert!(!was_stale, "nothing escapes a write on all shards");
+                    was_stale = true;
+                }
+                Err(Halt::Failed(refusal @ Error::NoMemoryToDelete { bytes })) => {
+                    reserved.take();
+                    let room = self.context.pressure.reserve::<E>(bytes, refusal);
+                    reserved = Some(Box::pin(room).await?);
+                }
+                Err(Halt::Failed(error)) => return Err(error),
+                Err(Halt::Missing) => unreachable!("a core loads its own pages"),
+            }
+        }
+        Err(Error::TooManyRequests)
+    }
+}
+
+fn large_reads(plan: &TxnPlan) -> impl Iterator<Item = RangeRequest> {
+    let reads = plan.ops.iter().filter_map(FlatOp::read);
+    reads.filter(may_be_large)
+}
+
+async fn attempt_large<E: Env>(
+    own: &Participant<E>,
+    txn: RunTxn,
+    estimate: ReadCost,
+) -> Result<Written, Error> {
+    let context = &own.shards.context;
+    context
+        .pressure
+        .wait_for_room::<E>(estimate.bytes(), Error::NoMemoryForValues)
+        .await?;
+    attempt(own, txn).await
+}
+
+async fn attempt<E: Env>(own: &Participant<E>, txn: RunTxn) -> Result<Written, Error> {
+    let (shards, context) = (&own.shards, &own.shards.context);
+    let core = txn
+        .shards
+        .first()
+        .map_or(context.core, |it| shards.owner(*it));
+    let is_on_one_core = txn.shards.iter().all(|it| shards.owner(*it) == core);
+    if is_on_one_core && core != context.core {
+        return context.mailbox.ask_core(core, txn).await;
+    }
+    let (responder, written) = context.mailbox.local(Some(txn.plan.bytes))?;
+    match is_on_one_core {
+        true => here::serve(shards.clone(), txn, responder),
+        false => Box::pin(across::serve(own, &txn, responder)).await,
+    }
+    Written::restore(written.await?)
+}

@@ -1,0 +1,100 @@
+//! What a core does when the [ledger](crate::memory) is short: it has all cores give back what they
+//! can, lets large work wait, and then refuses that.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::env::{Clock, Env};
+use crate::error::Error;
+use crate::memory::{Charge, Ledger, Purpose};
+use crate::node::resources::index_memory::IndexMemory;
+
+/// The cores are asked for memory no more often.
+const INTERVAL: Duration = Duration::from_millis(25);
+
+/// Work is refused after so many intervals. By then, clients that stall have lost their responses.
+const INTERVALS_MAX: usize = 200;
+
+/// The node's cores, as far as a wait for memory concerns them.
+pub(crate) trait Cores {
+    /// Has each core give back what it holds beyond its share.
+    fn free_memory(&self);
+    /// Fails once the node is stopping.
+    fn check_running(&self) -> Result<(), Error>;
+}
+
+/// One per core.
+pub(crate) struct Pressure {
+    memory: Arc<Ledger>,
+    index_memory: Arc<IndexMemory>,
+    clock: Rc<dyn Clock>,
+    cores: Rc<dyn Cores>,
+    /// When the cores were last asked to give back memory.
+    freed_at_ns: Cell<u64>,
+}
+
+impl Pressure {
+    pub fn new(
+        memory: &Arc<Ledger>,
+        index_memory: &Arc<IndexMemory>,
+        clock: &Rc<dyn Clock>,
+        cores: Rc<dyn Cores>,
+    ) -> Self {
+        Self {
+            memory: memory.clone(),
+            index_memory: index_memory.clone(),
+            clock: clock.clone(),
+            cores,
+            freed_at_ns: Cell::new(0),
+        }
+    }
+
+    /// Records that this core gives back memory now, whoever has asked it to.
+    pub fn note_freed(&self) {
+        self.freed_at_ns.set(self.clock.now_ns());
+    }
+
+    /// Call it wherever memory grows.
+    pub fn relieve(&self) {
+        self.memory.measure_if_stale(|| self.clock.now_ns());
+        if self.memory.is_scarce() {
+            let now_ns = self.clock.now_ns();
+            if now_ns >= self.freed_at_ns.get() + INTERVAL.as_nanos() as u64 {
+                self.freed_at_ns.set(now_ns);
+                self.cores.free_memory();
+            }
+        }
+    }
+
+    /// Reserves `bytes`, and waits for them unless they can never fit.
+    ///
+    /// # Errors
+    /// `refusal`, or the node is stopping.
+    pub async fn reserve<E: Env>(&self, bytes: u64, refusal: Error) -> Result<Charge, Error> {
+        let (memory, mut wanted) = (&self.memory, None);
+        for _ in 0..INTERVALS_MAX {
+            memory.measure_if_stale(|| self.clock.now_ns());
+            if let Some(reserved) = memory.try_reserve(bytes) {
+                return Ok(reserved);
+            }
+            if bytes.saturating_add(self.index_memory.bytes()) > memory.usable() {
+                break;
+            }
+            wanted.get_or_insert_with(|| memory.charge(Purpose::Wanted, bytes));
+            self.relieve();
+            E::sleep(INTERVAL).await;
+            self.cores.check_running()?;
+        }
+        Err(memory.refuse(refusal))
+    }
+
+    /// The same for bytes that the caller allocates at once, or under a permit.
+    pub async fn wait_for_room<E: Env>(&self, bytes: u64, refusal: Error) -> Result<(), Error> {
+        match self.memory.fits(bytes) {
+            true => Ok(()),
+            false => Box::pin(self.reserve::<E>(bytes, refusal)).await.map(drop),
+        }
+    }
+}
