@@ -5,7 +5,9 @@
 mod atomic {
     pub use shuttle::sync::atomic::*;
 }
-#[path = "../src/node/order/revisions.rs"]
+#[path = "../src/memory/padded.rs"]
+mod memory;
+#[path = "../src/node/cores/shared/order/revisions.rs"]
 #[allow(dead_code)]
 mod revisions;
 

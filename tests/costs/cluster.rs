@@ -11,6 +11,7 @@ use engine::env::memory::OpKind;
 use engine::env::{Env, MemoryDisk};
 use engine::format::identity::Identity;
 use engine::group::types::Peer;
+use engine::ids::MemberId;
 use engine::limits;
 use engine::node::startup::NodeOptions;
 use runtime::seam::Time;
@@ -140,6 +141,8 @@ impl Cluster {
             .context()
             .status
             .leader()
+            .unwrap()
+            .0
     }
 
     pub fn follower(&self) -> u64 {
@@ -234,7 +237,7 @@ fn options(id: u64, caches_pages: bool) -> NodeOptions {
     };
     let mut options = node::options(&SHAPE);
     let others = FOUNDERS.into_iter().filter(|other| *other != id);
-    options.others = others.map(|other| (other, peer(other))).collect();
+    options.others = others.map(|other| (MemberId(other), peer(other))).collect();
     options.identity = Identity::new(7, id);
     options.peer = Peer {
         level: options.peer.level,
@@ -243,7 +246,7 @@ fn options(id: u64, caches_pages: bool) -> NodeOptions {
     options.joins_existing = !FOUNDERS.contains(&id);
     options
         .learners
-        .extend(options.joins_existing.then_some(id));
+        .extend(options.joins_existing.then_some(MemberId(id)));
     options.limits.batch_bytes_max = SHAPE.segment_bytes as usize / 2;
     options.page_cache_bytes *= u64::from(caches_pages);
     options.watch = engine::watch::Settings::default();

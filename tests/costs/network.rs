@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use engine::env::{Env, Peers};
+use engine::ids::MemberId;
 use engine::node::cores::message::{PeerMessage, peer_wire};
 use futures::StreamExt;
 use futures::channel::mpsc;
@@ -31,16 +32,16 @@ pub fn now() -> Duration {
 
 /// One core's connections, by member and urgency.
 #[derive(Default)]
-pub struct Links(RefCell<BTreeMap<(u64, bool), Rc<Connection>>>);
+pub struct Links(RefCell<BTreeMap<(MemberId, bool), Rc<Connection>>>);
 
 impl Paths for Links {
-    fn path(&self, member: u64, is_urgent: bool) -> Option<Rc<Connection>> {
+    fn path(&self, member: MemberId, is_urgent: bool) -> Option<Rc<Connection>> {
         self.0.borrow().get(&(member, is_urgent)).cloned()
     }
 }
 
 impl Peers<PeerMessage> for Links {
-    fn send(&self, member: u64, message: PeerMessage) {
+    fn send(&self, member: MemberId, message: PeerMessage) {
         if let Some(path) = self.path(member, message.is_urgent()) {
             path.send_message(message);
         }
@@ -69,7 +70,7 @@ impl Network {
         }
     }
 
-    fn serve(&self, end: &End, peer: u64, is_urgent: bool, pipe: DuplexStream) {
+    fn serve(&self, end: &End, peer: MemberId, is_urgent: bool, pipe: DuplexStream) {
         let (core, member) = (end.core.clone(), end.core.about().member);
         let connection = Connection::new(&hello::to(&core, peer, 0), 0, true, Arc::default());
         let mut links = end.links.0.borrow_mut();
@@ -82,11 +83,11 @@ impl Network {
             messages.set(messages.get() + 1);
             sent.unbounded_send((now() + one_way, frame)).unwrap();
         };
-        drop(spawn_in(member, async move {
+        drop(spawn_in(member.0, async move {
             let error = outbox::run(Box::new(pipe), BytesMut::new(), &outbox, delay).await;
             panic!("a peer connection ended: {error}");
         }));
-        drop(spawn_in(member, async move {
+        drop(spawn_in(member.0, async move {
             while let Some((due, frame)) = on_the_way.next().await {
                 sleep(due.saturating_sub(now())).await;
                 match frame.kind {

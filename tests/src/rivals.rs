@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use engine::error::Error;
+use engine::ids::MemberId;
 use engine::keys::KeyRange;
 use engine::request::RangeRequest;
 use futures::future::{try_join, try_join_all};
@@ -191,7 +192,7 @@ impl<'a> Rivals<'a> {
             range.revision = model.revision_to_read(range.revision);
             let number = model.begin(&Request::Range(range.clone()));
             // A member that was killed may be behind what it had shown, so none is named.
-            (number, model.shown_before(0, range.serializable))
+            (number, model.shown_before(MemberId(0), range.serializable))
         });
         let answer = wire::outcome(client.range(&wire::range(&range)).await)?;
         let answer = answer.map(wire::range_reply);

@@ -18,7 +18,7 @@ pub use disk::{Disk, DiskFile, OpenMode, none_if_missing, write_zeros};
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryDisk;
 
-use crate::ids::CoreId;
+use crate::ids::{CoreId, MemberId};
 
 /// The engine's runtime dependencies, bundled into one type parameter.
 pub trait Env: Copy + 'static {
@@ -62,15 +62,15 @@ pub trait Mail<M>: 'static {
 /// the receiver inline.
 pub trait Peers<M>: 'static {
     /// Sends `message` to a member.
-    fn send(&self, member: u64, message: M);
+    fn send(&self, member: MemberId, message: M);
 
     /// Whether there is a large backlog of messages to the member.
-    fn is_congested(&self, _member: u64) -> bool {
+    fn is_congested(&self, _member: MemberId) -> bool {
         false
     }
 
     /// How long the member has been continuously connected; zero if it is disconnected.
-    fn connected_for(&self, _member: u64) -> Duration {
+    fn connected_for(&self, _member: MemberId) -> Duration {
         Duration::MAX
     }
 }
@@ -80,5 +80,5 @@ pub trait Peers<M>: 'static {
 pub struct NoPeers;
 
 impl<M> Peers<M> for NoPeers {
-    fn send(&self, _: u64, _: M) {}
+    fn send(&self, _: MemberId, _: M) {}
 }

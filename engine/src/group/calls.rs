@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use super::message::LogMessage;
+use crate::ids::MemberId;
 
 /// A group's open requests, by token.
 pub(super) struct Calls {
@@ -25,7 +26,7 @@ struct Mailbox {
 
 pub(super) enum Event {
     /// A member's answer.
-    Answer(u64, LogMessage),
+    Answer(MemberId, LogMessage),
     Tick,
 }
 
@@ -52,7 +53,7 @@ impl Calls {
         Call { calls, token }
     }
 
-    pub fn deliver(&self, token: u64, from: u64, answer: LogMessage) {
+    pub fn deliver(&self, token: u64, from: MemberId, answer: LogMessage) {
         if let Some(mailbox) = self.open.borrow_mut().get_mut(&token) {
             mailbox.push(Event::Answer(from, answer));
         }
@@ -99,7 +100,7 @@ impl Call {
     pub async fn repeat<T>(
         self,
         send: impl Fn(u64),
-        mut accept: impl FnMut(u64, LogMessage) -> Option<T>,
+        mut accept: impl FnMut(MemberId, LogMessage) -> Option<T>,
     ) -> T {
         send(self.token);
         loop {

@@ -20,12 +20,13 @@ use super::network::{Network, failure};
 use super::pipeline::Pipeline;
 use super::raft::{Ballot, Types};
 use crate::env::raft_runtime::{Instant, within};
+use crate::ids::MemberId;
 
 /// openraft's connection to one member.
 #[derive(Clone)]
 pub(super) struct Client {
     network: Rc<Network>,
-    to: u64,
+    to: MemberId,
     is_for_heartbeats: bool,
 }
 
@@ -34,7 +35,7 @@ pub(super) struct Clients(pub Rc<Network>);
 impl RaftNetworkFactory<Types> for Clients {
     type Network = Client;
 
-    async fn new_client(&mut self, to: u64, (): &()) -> Client {
+    async fn new_client(&mut self, to: MemberId, (): &()) -> Client {
         Client {
             network: self.0.clone(),
             to,
@@ -42,7 +43,7 @@ impl RaftNetworkFactory<Types> for Clients {
         }
     }
 
-    async fn new_heartbeat_client(&mut self, to: u64, node: &()) -> Client {
+    async fn new_heartbeat_client(&mut self, to: MemberId, node: &()) -> Client {
         Client {
             is_for_heartbeats: true,
             ..self.new_client(to, node).await

@@ -22,7 +22,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::format::manifest::LogPosition;
 use crate::group::types::{Entry, LogId, Members, Payload, Peer, Vote};
-use crate::ids::GroupId;
+use crate::ids::{GroupId, MemberId};
 use crate::wal::FrameHead;
 
 /// An entry with a batch.
@@ -100,7 +100,7 @@ pub fn read_entry(head: &FrameHead, payload: Bytes) -> Option<Entry> {
 /// Encodes a vote as a frame header and payload.
 pub fn vote_frame(group: GroupId, vote: Vote) -> (FrameHead, [u8; VOTE_BYTES]) {
     let mut payload = [0; VOTE_BYTES];
-    payload[..8].copy_from_slice(&vote.member.to_le_bytes());
+    payload[..8].copy_from_slice(&vote.member.0.to_le_bytes());
     let head = FrameHead {
         group,
         kind: VOTE,
@@ -115,7 +115,7 @@ pub fn read_vote(head: &FrameHead, payload: &[u8]) -> Option<(Vote, bool)> {
     let (member, won) = payload.split_first_chunk::<8>()?;
     let vote = Vote {
         term: head.term,
-        member: u64::from_le_bytes(*member),
+        member: MemberId(u64::from_le_bytes(*member)),
     };
     match won {
         [won @ (0 | 1)] => Some((vote, *won == 1)),
@@ -143,7 +143,7 @@ pub fn put_members(members: &Members) -> Bytes {
     }
     out.put_u32_le(members.peers.len() as u32);
     for (id, peer) in &members.peers {
-        out.put_u64_le(*id);
+        out.put_u64_le(id.0);
         put_text(&mut out, &peer.name);
         for urls in [&peer.peer_urls, &peer.client_urls] {
             out.put_u32_le(urls.len() as u32);
@@ -181,7 +181,7 @@ pub fn read_members(mut from: Bytes) -> Option<Members> {
             client_urls,
             level: 0,
         };
-        members.peers.insert(id, peer);
+        members.peers.insert(MemberId(id), peer);
     }
     if from.has_remaining() {
         members.version = from.try_get_u64_le().ok()?;
@@ -221,14 +221,16 @@ pub fn read_checkpointed(group: GroupId, image: &[u8]) -> Option<Members> {
     read_members(Bytes::copy_from_slice(image.strip_prefix(mark)?))
 }
 
-fn put_ids(out: &mut BytesMut, ids: &BTreeSet<u64>) {
+fn put_ids(out: &mut BytesMut, ids: &BTreeSet<MemberId>) {
     out.put_u32_le(ids.len() as u32);
-    ids.iter().for_each(|id| out.put_u64_le(*id));
+    ids.iter().for_each(|id| out.put_u64_le(id.0));
 }
 
-fn take_ids(from: &mut Bytes) -> Option<BTreeSet<u64>> {
+fn take_ids(from: &mut Bytes) -> Option<BTreeSet<MemberId>> {
     let count = from.try_get_u32_le().ok()?;
-    (0..count).map(|_| from.try_get_u64_le().ok()).collect()
+    (0..count)
+        .map(|_| from.try_get_u64_le().ok().map(MemberId))
+        .collect()
 }
 
 fn put_text(out: &mut BytesMut, text: &str) {

@@ -12,6 +12,7 @@ use super::raft::Ballot;
 use super::replica::Replica;
 use super::types::LogId;
 use crate::group::ApplyLoop;
+use crate::ids::MemberId;
 
 /// Entries by which a leader's state machine may lag. A lone member has no ticks.
 const HELD_MAX: u64 = 64;
@@ -57,7 +58,7 @@ impl Commits {
     }
 
     /// Takes the commit in a message from `leader`. Returns `false` if openraft has to.
-    pub(super) fn take_commit(&self, leader: u64, head: Head) -> bool {
+    pub(super) fn take_commit(&self, leader: MemberId, head: Head) -> bool {
         self.replica.ballot() == Ballot::new_committed(head.term, leader)
             && (head.committed).is_some_and(|it| it.term == head.term && self.commit_early(it))
     }

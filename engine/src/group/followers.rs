@@ -11,6 +11,7 @@ use super::distance::Distance;
 use super::replica::Replica;
 use super::types::LogId;
 use crate::env::raft_runtime::Instant;
+use crate::ids::MemberId;
 
 pub struct Followers<'a> {
     pub(super) replica: &'a Replica,
@@ -25,7 +26,7 @@ impl Followers<'_> {
     }
 
     /// The members that have all their data and have answered a heartbeat sent at `since` or later.
-    pub fn answered_since(&self, since: Instant) -> BTreeSet<u64> {
+    pub fn answered_since(&self, since: Instant) -> BTreeSet<MemberId> {
         let answered = self.replica.network.answered.borrow();
         let recent = answered.iter().filter(|(_, sent_at)| **sent_at >= since);
         recent.map(|(member, _)| *member).collect()
@@ -36,7 +37,7 @@ impl Followers<'_> {
         let (replica, measured) = (&self.replica, self.replica.network.round_trips.borrow());
         let answering = self.answered_since(since).into_iter();
         let others = answering.filter_map(|id| Some((id, measured.get(&id)?.get()?)));
-        let all: BTreeMap<u64, Duration> =
+        let all: BTreeMap<MemberId, Duration> =
             others.chain([(replica.member, Duration::ZERO)]).collect();
         let members = self.replica.membership()?.logged;
         let has_quorum = |most: &&Duration| {
@@ -49,7 +50,7 @@ impl Followers<'_> {
     }
 
     /// The last entry that each other member has acknowledged. Empty unless this node leads.
-    pub(super) fn matched(&self) -> BTreeMap<u64, Option<LogId>> {
+    pub(super) fn matched(&self) -> BTreeMap<MemberId, Option<LogId>> {
         let metrics = self.replica.raft().data_metrics();
         let (metrics, withheld) = (
             metrics.borrow_watched(),
@@ -66,7 +67,7 @@ impl Followers<'_> {
 
     /// On a leader, the number of entries that each member has. Otherwise only the number that
     /// this one has applied.
-    pub fn progress(&self) -> BTreeMap<u64, u64> {
+    pub fn progress(&self) -> BTreeMap<MemberId, u64> {
         let own = match self.replica.led_term() {
             Some(_) => LogId::len(self.replica.log.last()),
             None => self.replica.log.applied_len(),
@@ -78,9 +79,9 @@ impl Followers<'_> {
 
     /// Each other member's lag in entries, omitting members that have not responded in this term.
     /// Empty unless this node leads.
-    pub fn lacking(&self) -> Vec<(u64, u64)> {
+    pub fn lacking(&self) -> Vec<(MemberId, u64)> {
         let len = LogId::len(self.replica.log.last());
-        let lag = |(member, last): (u64, Option<LogId>)| {
+        let lag = |(member, last): (MemberId, Option<LogId>)| {
             Some((member, len.saturating_sub(last?.index + 1)))
         };
         self.matched().into_iter().filter_map(lag).collect()

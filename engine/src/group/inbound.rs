@@ -17,6 +17,7 @@ use super::types::{Entry, LogId};
 use crate::env::raft_runtime::{Instant, spawn, spawn_boxed};
 use crate::error::Error;
 use crate::group::{Commits, Takeover};
+use crate::ids::MemberId;
 
 /// openraft keeps its answers to heartbeats until the first entries from their leader are durable.
 /// While the disk stands still, it gets this many.
@@ -43,7 +44,7 @@ pub struct Inbound {
     /// Counts the heartbeats that openraft has seen while the disk has stood still.
     unflushed: Standstill,
     /// The leader that has just asked this node to take over.
-    asked_by: Cell<Option<u64>>,
+    asked_by: Cell<Option<MemberId>>,
 }
 
 impl Inbound {
@@ -74,7 +75,7 @@ impl Inbound {
     }
 
     /// The leader that asked this node to take over, unless one has been heard from since.
-    pub fn asked_by(&self) -> Option<u64> {
+    pub fn asked_by(&self) -> Option<MemberId> {
         self.asked_by.get()
     }
 
@@ -113,7 +114,7 @@ impl Inbound {
     }
 
     /// Handles a message from this group's replica on member `from`.
-    pub fn receive(self: &Rc<Self>, from: u64, message: LogMessage) {
+    pub fn receive(self: &Rc<Self>, from: MemberId, message: LogMessage) {
         if let Some(token) = message.answers() {
             return self.replica.network.calls.deliver(token, from, message);
         }
@@ -160,7 +161,7 @@ impl Inbound {
     }
 
     /// Whether to process a leader's message. If so, records that the leader is alive.
-    fn may_follow(&self, from: u64, head: Head) -> bool {
+    fn may_follow(&self, from: MemberId, head: Head) -> bool {
         let replica = &self.replica;
         let is_admitted = self.admitted_from.get().is_some_and(|it| head.term >= it);
         if !is_admitted && !replica.owner.is_whole() {
@@ -188,7 +189,7 @@ impl Inbound {
         true
     }
 
-    fn on_commit(&self, from: u64, head: Head) {
+    fn on_commit(&self, from: MemberId, head: Head) {
         if !self.commits.take_commit(from, head) {
             self.pass_on(from, head);
         }
@@ -196,7 +197,7 @@ impl Inbound {
 
     fn on_append(
         self: &Rc<Self>,
-        from: u64,
+        from: MemberId,
         (token, number): (u64, u64),
         mut head: Head,
         entries: Vec<Entry>,
@@ -240,7 +241,7 @@ impl Inbound {
 
     /// Answers without openraft, which may wait for the disk. All that a heartbeat asks is whether
     /// the vote still stands, and the log store learns of a new vote before any candidate does.
-    fn on_heartbeat(self: &Rc<Self>, from: u64, token: u64, head: Head) {
+    fn on_heartbeat(self: &Rc<Self>, from: MemberId, token: u64, head: Head) {
         let replica = &self.replica;
         let (term, is_whole) = (head.term, replica.owner.is_whole());
         let answer = move |outcome| LogMessage::Heard {
@@ -280,14 +281,14 @@ impl Inbound {
     }
 
     /// Gives openraft a request without entries, and ignores its answer.
-    fn pass_on(&self, from: u64, head: Head) {
+    fn pass_on(&self, from: MemberId, head: Head) {
         let request = request(from, head, Vec::new());
         self.replica.raft().append_entries(request).now_or_never();
     }
 
     fn append(
         self: &Rc<Self>,
-        from: u64,
+        from: MemberId,
         head: Head,
         entries: Vec<Entry>,
         answer: impl FnOnce(Outcome) -> LogMessage + 'static,
@@ -316,7 +317,7 @@ impl Inbound {
 
     fn on_vote_request(
         self: &Rc<Self>,
-        from: u64,
+        from: MemberId,
         token: u64,
         kind: VoteKind,
         vote: Ballot,
@@ -357,7 +358,7 @@ impl Inbound {
         });
     }
 
-    fn on_take_over(&self, from: u64, term: u64, last: Option<LogId>) {
+    fn on_take_over(&self, from: MemberId, term: u64, last: Option<LogId>) {
         let (raft, leader) = (self.replica.raft(), Ballot::new_committed(term, from));
         if self.replica.ballot() != leader {
             return;
@@ -370,7 +371,11 @@ impl Inbound {
     }
 
     /// Runs a call to openraft and sends the answer to `from`. Drops it if too many are waiting.
-    fn serve(self: &Rc<Self>, from: u64, call: impl Future<Output = Option<LogMessage>> + 'static) {
+    fn serve(
+        self: &Rc<Self>,
+        from: MemberId,
+        call: impl Future<Output = Option<LogMessage>> + 'static,
+    ) {
         let pending = &self.pending;
         if pending.get() >= REQUESTS_MAX {
             return;
@@ -392,7 +397,7 @@ impl Inbound {
 
     /// The groups above 0 have no regular heartbeats. A follower asks for one after its start, and
     /// when it may have missed the news of a commit.
-    pub(super) fn ask_heartbeat_if_behind(&self, leader: Option<u64>) {
+    pub(super) fn ask_heartbeat_if_behind(&self, leader: Option<MemberId>) {
         let replica = &self.replica;
         let is_behind = self.heard_at().is_none_or(|at| {
             replica.committed_len() < LogId::len(replica.log.last())
@@ -404,7 +409,7 @@ impl Inbound {
     }
 }
 
-fn request(leader: u64, head: Head, entries: Vec<Entry>) -> AppendEntriesRequest<Types> {
+fn request(leader: MemberId, head: Head, entries: Vec<Entry>) -> AppendEntriesRequest<Types> {
     AppendEntriesRequest {
         vote: Ballot::new_committed(head.term, leader),
         prev_log_id: head.after.map(Into::into),

@@ -19,6 +19,7 @@ use super::recovered::GroupLog;
 use super::types::{Entry, LogId, Members, Payload, Vote};
 use crate::env::raft_runtime::Instant;
 use crate::env::signal::Signal;
+use crate::group::raft::NOBODY;
 use crate::ids::GroupId;
 use crate::wal::{Done, FrameHead, FrameReader, Lsn, WalError};
 
@@ -67,7 +68,10 @@ impl LogStore {
         // A copied checkpoint may be from a later term than the vote.
         let term = found.term();
         let vote = found.vote.filter(|vote| vote.term == term);
-        let vote = vote.or((term > 0).then_some(Vote { term, member: 0 }));
+        let vote = vote.or((term > 0).then_some(Vote {
+            term,
+            member: NOBODY,
+        }));
         let unlogged = found.purged.filter(|at| Some(*at) > found.purge_logged);
         let has_moved = found.lanes.iter().any(|id| *id != lane.id());
         let needs_reset = found.needs_reset;
@@ -276,7 +280,7 @@ impl LogStore {
     /// which a restart learns the term.
     pub(super) fn enter_term(&self, term: u64) {
         if self.ballot().map_or(0, |ballot| ballot.leader_id.term) < term {
-            self.0.vote.borrow_mut().ballot = Some(Ballot::new(term, 0));
+            self.0.vote.borrow_mut().ballot = Some(Ballot::new(term, NOBODY));
         }
     }
 

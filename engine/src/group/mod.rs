@@ -71,7 +71,7 @@ use self::takeover::Takeover;
 use self::types::{Entry, LogId, Members};
 use crate::env::raft_runtime::Instant;
 use crate::env::{Env, raft_runtime};
-use crate::ids::GroupId;
+use crate::ids::{GroupId, MemberId};
 use crate::wal::FrameReader;
 
 /// The error of a group operation.
@@ -81,7 +81,7 @@ pub enum GroupError {
     NotLeading(GroupId),
     /// This member needs entries from the other one, and they have not come in time.
     #[error("group {0}: this member lacks entries that member {1:x} has")]
-    Behind(GroupId, u64),
+    Behind(GroupId, MemberId),
     /// openraft refused the stored log.
     #[error("group {0}: {1}")]
     Open(GroupId, String),
@@ -109,7 +109,7 @@ impl Deref for Group {
 pub struct Start {
     pub id: GroupId,
     /// This node's member id.
-    pub member: u64,
+    pub member: MemberId,
     pub timing: Timing,
     pub lane: Rc<dyn LaneAccess>,
     pub reader: FrameReader,
@@ -232,7 +232,7 @@ impl Group {
 
     /// Repeats what may have been lost. Must be called every heartbeat interval, with the leader of
     /// group 0 if that is another member.
-    pub fn tick(&self, leader: Option<u64>) {
+    pub fn tick(&self, leader: Option<MemberId>) {
         self.network.calls.tick();
         match self.id.0 {
             // Heartbeats bring its followers' openraft up to date.

@@ -15,6 +15,7 @@ use super::owner::Owner;
 use super::raft::Types;
 use super::types::LogId;
 use crate::env::raft_runtime::Instant;
+use crate::ids::MemberId;
 
 pub(super) struct Network {
     pub owner: Rc<dyn Owner>,
@@ -23,15 +24,15 @@ pub(super) struct Network {
     /// The term in group 0 of the leader that wanted this replica's last campaign, if any did.
     pub sponsor: Cell<Option<u64>>,
     /// For each member that has all its data, when the last heartbeat that it answered was sent.
-    pub answered: RefCell<BTreeMap<u64, Instant>>,
+    pub answered: RefCell<BTreeMap<MemberId, Instant>>,
     /// How long each member takes to answer a heartbeat.
-    pub round_trips: RefCell<BTreeMap<u64, RoundTrip>>,
+    pub round_trips: RefCell<BTreeMap<MemberId, RoundTrip>>,
     /// The term in which each member last voted for this one, and the end of its log then.
-    pub voters_ends: RefCell<BTreeMap<u64, (u64, LogId)>>,
+    pub voters_ends: RefCell<BTreeMap<MemberId, (u64, LogId)>>,
     /// The acknowledgements that openraft has not been given yet, by member.
-    pub withheld: RefCell<BTreeMap<u64, Option<LogId>>>,
+    pub withheld: RefCell<BTreeMap<MemberId, Option<LogId>>>,
     /// The members that have lost or dropped entries, and accepted none since.
-    pub dropping: RefCell<BTreeSet<u64>>,
+    pub dropping: RefCell<BTreeSet<MemberId>>,
     /// The last term in which a member refused its vote.
     pub refused_in: Cell<u64>,
 }
@@ -39,7 +40,7 @@ pub(super) struct Network {
 impl Network {
     /// Where the log of `member` ended when it voted in `term`, if that is before `id`. It is told
     /// only once, since the log grows.
-    pub fn take_hint(&self, member: u64, term: u64, id: LogId) -> Option<ConflictHint<Types>> {
+    pub fn take_hint(&self, member: MemberId, term: u64, id: LogId) -> Option<ConflictHint<Types>> {
         let mut ends = self.voters_ends.borrow_mut();
         let (voted_in, end) = ends.remove(&member)?;
         (voted_in == term && end < id).then(|| ConflictHint::new(vec![end.into()]))
@@ -51,7 +52,7 @@ impl Network {
     }
 
     /// Whether `member` also still follows it.
-    pub fn leads(&self, member: u64, term: u64) -> bool {
+    pub fn leads(&self, member: MemberId, term: u64) -> bool {
         let entries = self.log.entries();
         self.is_leading(term)
             && (entries.members_at(u64::MAX)).is_none_or(|it| it.peers.contains_key(&member))

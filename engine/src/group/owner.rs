@@ -5,6 +5,7 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::group::message::LogMessage;
 use crate::group::types::LogId;
+use crate::ids::MemberId;
 
 /// Callbacks from a group to the shard that owns it.
 pub trait Owner: 'static {
@@ -26,13 +27,13 @@ pub trait Owner: 'static {
     fn node_term(&self) -> u64;
 
     /// Called when `member` needs entries that were purged after a checkpoint.
-    fn needs_checkpoint(&self, member: u64);
+    fn needs_checkpoint(&self, member: MemberId);
 
     /// Sends a message to the same group of another member.
-    fn send(&self, member: u64, message: LogMessage);
+    fn send(&self, member: MemberId, message: LogMessage);
 
     /// Whether there is a large backlog of messages to `member`.
-    fn is_congested(&self, member: u64) -> bool;
+    fn is_congested(&self, member: MemberId) -> bool;
 
     /// Whether any member is [far](super::distance::FAR) from this node, which leads.
     fn has_far_member(&self) -> bool;

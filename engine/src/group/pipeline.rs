@@ -21,6 +21,7 @@ use super::message::{Head, LogMessage, Outcome};
 use super::network::{Network, failure};
 use super::raft::Types;
 use super::types::{Entry, LogId};
+use crate::ids::MemberId;
 
 /// Limits on what a member has not acknowledged.
 const MESSAGES_MAX: usize = 256;
@@ -32,7 +33,7 @@ type Item = Result<AppendResult<Types>, RPCError<Types>>;
 pub(super) struct Pipeline<S> {
     /// `None` once there will be no more.
     requests: Option<S>,
-    to: u64,
+    to: MemberId,
     call: Call,
     network: Rc<Network>,
     unanswered: VecDeque<Sent>,
@@ -82,7 +83,7 @@ impl Head {
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
-    pub fn new(requests: S, to: u64, network: Rc<Network>) -> Self {
+    pub fn new(requests: S, to: MemberId, network: Rc<Network>) -> Self {
         Self {
             requests: Some(requests),
             to,

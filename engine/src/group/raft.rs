@@ -13,7 +13,7 @@ use openraft::{Config, RaftTypeConfig, SnapshotPolicy, StepDownPolicy};
 
 use super::types::{Entry, LogId, Members, Payload, Peer, Timing, Vote};
 use crate::env::raft_runtime::RaftRuntime;
-use crate::ids::GroupId;
+use crate::ids::{GroupId, MemberId};
 
 /// The lease of a leader in the groups above 0, which have no heartbeats to renew it.
 const TEN_YEARS_MS: u64 = 10 * 365 * 86_400_000;
@@ -24,6 +24,9 @@ const VOTE_TIMEOUTS: u64 = 16;
 /// Requests that may wait for a group's main task.
 pub(super) const REQUESTS_MAX: usize = 1024;
 
+/// Whom a member votes for to enter a term without a candidate. No member has this id.
+pub(crate) const NOBODY: MemberId = MemberId(0);
+
 /// openraft's type configuration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Types;
@@ -31,13 +34,13 @@ pub struct Types;
 impl RaftTypeConfig for Types {
     type D = Batch;
     type R = ();
-    type NodeId = u64;
+    type NodeId = MemberId;
     type Node = ();
     type Term = u64;
     type LeaderId = Vote;
     type Vote = Ballot;
     type Membership = RaftMembership;
-    type MembershipEdit = ChangeMembers<u64, ()>;
+    type MembershipEdit = ChangeMembers<MemberId, ()>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = RaftRuntime;
@@ -50,7 +53,7 @@ impl RaftTypeConfig for Types {
 pub type Ballot = openraft::Vote<Vote>;
 
 pub(super) type RaftLogId = openraft::LogId<u64>;
-pub(super) type RaftMembership = openraft::Membership<u64, ()>;
+pub(super) type RaftMembership = openraft::Membership<MemberId, ()>;
 
 /// An encoded batch of effects.
 #[derive(Clone, Debug)]
@@ -110,11 +113,11 @@ impl From<&Members> for RaftMembership {
 
 impl RaftLeaderId for Vote {
     type Term = u64;
-    type NodeId = u64;
+    type NodeId = MemberId;
     /// A term has one leader, so the term names it.
     type Committed = u64;
 
-    fn new(term: u64, member: u64) -> Self {
+    fn new(term: u64, member: MemberId) -> Self {
         Self { term, member }
     }
 
@@ -122,7 +125,7 @@ impl RaftLeaderId for Vote {
         self.term
     }
 
-    fn node_id(&self) -> &u64 {
+    fn node_id(&self) -> &MemberId {
         &self.member
     }
 
@@ -168,7 +171,7 @@ impl RaftPayload for Payload {
         if self.get_membership().as_ref() == Some(&membership) {
             return self;
         }
-        let ids: BTreeSet<u64> = membership.nodes().map(|(id, ())| *id).collect();
+        let ids: BTreeSet<MemberId> = membership.nodes().map(|(id, ())| *id).collect();
         Self::Members(Arc::new(Members {
             voters: membership.get_joint_config().clone(),
             peers: ids.into_iter().map(|id| (id, Peer::default())).collect(),

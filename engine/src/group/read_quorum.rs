@@ -11,12 +11,13 @@ use smallvec::{SmallVec, smallvec};
 use super::message::{Head, LogMessage, Outcome};
 use super::replica::Replica;
 use crate::group::Followers;
+use crate::ids::MemberId;
 
 /// The members that have known no term after the leader's, at some time since the reads arrived.
 pub struct ReadQuorum<'a> {
     replica: &'a Replica,
     term: u64,
-    heard: RefCell<SmallVec<[u64; 8]>>,
+    heard: RefCell<SmallVec<[MemberId; 8]>>,
 }
 
 impl<'a> ReadQuorum<'a> {
@@ -32,7 +33,7 @@ impl<'a> ReadQuorum<'a> {
     }
 
     /// Whether this node and `asker`, which followed it in `term`, are a quorum by themselves.
-    pub fn is_made_by(self, asker: u64, term: u64) -> bool {
+    pub fn is_made_by(self, asker: MemberId, term: u64) -> bool {
         self.count(asker, term);
         self.leads() && self.has_majority()
     }
@@ -72,7 +73,7 @@ impl<'a> ReadQuorum<'a> {
         }
     }
 
-    fn on_answer(&self, from: u64, answer: &LogMessage) -> Option<()> {
+    fn on_answer(&self, from: MemberId, answer: &LogMessage) -> Option<()> {
         let LogMessage::Heard { term, outcome, .. } = *answer else {
             return None;
         };
@@ -83,13 +84,13 @@ impl<'a> ReadQuorum<'a> {
         (!matches!(outcome, Outcome::Refused(_))).then(|| self.count(from, term))
     }
 
-    fn count(&self, member: u64, term: u64) {
+    fn count(&self, member: MemberId, term: u64) {
         if term == self.term && !self.is_heard(member) {
             self.heard.borrow_mut().push(member);
         }
     }
 
-    fn is_heard(&self, member: u64) -> bool {
+    fn is_heard(&self, member: MemberId) -> bool {
         self.heard.borrow().contains(&member)
     }
 

@@ -20,13 +20,14 @@ use super::{GroupError, Owner, Start, Timing};
 use crate::env::raft_runtime::spawn;
 use crate::error::Error;
 use crate::group::raft;
-use crate::ids::GroupId;
+use crate::group::raft::NOBODY;
+use crate::ids::{GroupId, MemberId};
 use crate::wal::WalError;
 
 pub struct Replica {
     pub(super) id: GroupId,
     /// This node's member id.
-    pub(super) member: u64,
+    pub(super) member: MemberId,
     pub(super) timing: Timing,
     pub(super) log: LogStore,
     pub(super) machine: Machine,
@@ -145,7 +146,7 @@ impl Replica {
 
     /// This member's latest vote.
     pub fn ballot(&self) -> Ballot {
-        self.log.ballot().unwrap_or(Ballot::new(0, 0))
+        self.log.ballot().unwrap_or(Ballot::new(0, NOBODY))
     }
 
     /// Whether that vote is not durable yet.
@@ -169,7 +170,7 @@ impl Replica {
 
     /// The term in which this node follows `leader`, if it does. It has voted in no later one,
     /// which a member that has lost its disk cannot say.
-    pub fn followed_term(&self, leader: u64) -> Option<u64> {
+    pub fn followed_term(&self, leader: MemberId) -> Option<u64> {
         let ballot = self.ballot();
         let follows = ballot.committed && ballot.leader_id.member == leader;
         (follows && self.owner.is_whole()).then_some(ballot.leader_id.term)

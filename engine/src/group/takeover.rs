@@ -17,6 +17,8 @@ use super::replica::Replica;
 use super::types::{Entry, LogId, Members, Payload};
 use crate::env::raft_runtime::{Instant, spawn, within};
 use crate::error::Error;
+use crate::group::raft::NOBODY;
+use crate::ids::MemberId;
 
 /// A takeover fails after this many times its patience.
 const ATTEMPTS: u32 = 7;
@@ -112,9 +114,9 @@ impl Takeover {
     async fn survey(
         &self,
         members: &Members,
-        silent: Option<u64>,
+        silent: Option<MemberId>,
         wait: Duration,
-    ) -> (u64, LogEnd, Duration) {
+    ) -> (MemberId, LogEnd, Duration) {
         if silent.is_some()
             && let Some((best, end)) = within(wait, self.find_best_log(members, silent)).await
         {
@@ -127,7 +129,7 @@ impl Takeover {
 
     /// The member with the greatest log in the first majority to answer, which that majority would
     /// elect. This node wins a tie, and `but` is not asked.
-    async fn find_best_log(&self, members: &Members, but: Option<u64>) -> (u64, LogEnd) {
+    async fn find_best_log(&self, members: &Members, but: Option<MemberId>) -> (MemberId, LogEnd) {
         let (replica, own) = (&self.replica, self.replica.member);
         if members.is_sole_voter(own) {
             return (own, self.log_end());
@@ -148,9 +150,9 @@ impl Takeover {
             };
             let mut ends = ends.borrow_mut();
             ends.extend([(from, end), (own, self.log_end())]);
-            let is_voter = |id: &u64| members.voters.iter().any(|voters| voters.contains(id));
+            let is_voter = |id: &MemberId| members.voters.iter().any(|voters| voters.contains(id));
             let able =
-                |(id, end): &(&u64, &LogEnd)| is_voter(id) && end.is_whole && end.may_campaign;
+                |(id, end): &(&MemberId, &LogEnd)| is_voter(id) && end.is_whole && end.may_campaign;
             let best = ends.iter().filter(able);
             let (best, end) = best.max_by_key(|(id, end)| (end.last, **id == own))?;
             // A member that is being added may still be a learner here, and then has no say.
@@ -191,7 +193,7 @@ impl Takeover {
     }
 
     /// Has `best` elected, and waits until this log has reached `end`.
-    async fn follow_best(&self, reign: u64, members: &Arc<Members>, best: u64, end: LogEnd) {
+    async fn follow_best(&self, reign: u64, members: &Arc<Members>, best: MemberId, end: LogEnd) {
         let (replica, before) = (&self.replica, self.replica.log.last());
         let has_caught_up = || {
             let last = replica.log.last();
@@ -275,7 +277,7 @@ impl Takeover {
 
     /// Asks `to` to campaign once it has the whole log, or, if `is_urgent`, at once. openraft's own
     /// transfer is not used, because a leader cannot resume after one that fails.
-    pub fn hand_over(&self, to: u64, is_urgent: bool) {
+    pub fn hand_over(&self, to: MemberId, is_urgent: bool) {
         let last = self.replica.log.last().filter(|_| !is_urgent);
         if let Some(term) = self.replica.led_term() {
             self.replica
@@ -290,7 +292,7 @@ impl Takeover {
         let leader = Ballot::new_committed(term, self.replica.member);
         let (raft, term) = (self.replica.raft(), term + 1);
         let request = VoteRequest {
-            vote: Ballot::new(term, 0),
+            vote: Ballot::new(term, NOBODY),
             last_log_id: Some(LogId { term, index: 0 }.into()),
             leadership_transfer_from: Some(leader),
         };

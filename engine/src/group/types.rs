@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::error::Error;
+use crate::ids::MemberId;
 use crate::level;
 
 /// What `--force-new-cluster` adds to the membership's version: more than changes ever reach.
@@ -115,7 +116,7 @@ pub enum Payload {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
     pub term: u64,
-    pub member: u64,
+    pub member: MemberId,
 }
 
 /// A group's membership, as its log has it.
@@ -153,14 +154,14 @@ pub struct Members {
     /// Increases with every change.
     pub version: u64,
     /// One voter set, or the old and the new set during a change, when a quorum needs both.
-    pub voters: Vec<BTreeSet<u64>>,
+    pub voters: Vec<BTreeSet<MemberId>>,
     /// All members by id. Those that are not voters receive entries but count toward no quorum.
-    pub peers: BTreeMap<u64, Peer>,
+    pub peers: BTreeMap<MemberId, Peer>,
     /// Members that were added as voters and have not caught up yet. Clients see them as voters;
     /// the leader promotes each when it publishes its attributes.
-    pub pending_voters: BTreeSet<u64>,
+    pub pending_voters: BTreeSet<MemberId>,
     /// Ids of removed members, which may never rejoin.
-    pub removed: BTreeSet<u64>,
+    pub removed: BTreeSet<MemberId>,
     /// The level that all members support (see [`crate::level`]); 0 until it is known.
     pub level: u16,
     /// The target level of a downgrade in progress; 0 if there is none.
@@ -173,7 +174,7 @@ pub struct Members {
 impl Members {
     /// The initial membership of a new cluster.
     #[must_use]
-    pub fn first(peers: BTreeMap<u64, Peer>, learners: &BTreeSet<u64>) -> Self {
+    pub fn first(peers: BTreeMap<MemberId, Peer>, learners: &BTreeSet<MemberId>) -> Self {
         let voters = peers.keys().filter(|id| !learners.contains(id));
         Self {
             voters: vec![voters.copied().collect()],
@@ -184,13 +185,13 @@ impl Members {
     }
 
     /// Whether there is any member other than `own`, which may itself have been removed.
-    pub fn has_others(&self, own: u64) -> bool {
+    pub fn has_others(&self, own: MemberId) -> bool {
         self.peers.keys().any(|id| *id != own)
     }
 
     /// Adds those of `peers` that are neither members nor removed. They do not become voters.
     #[must_use]
-    pub fn with_peers(mut self, peers: &BTreeMap<u64, Peer>) -> Self {
+    pub fn with_peers(mut self, peers: &BTreeMap<MemberId, Peer>) -> Self {
         for (id, peer) in peers.iter().filter(|(id, _)| !self.removed.contains(id)) {
             self.peers.entry(*id).or_insert_with(|| peer.clone());
         }
@@ -198,7 +199,7 @@ impl Members {
     }
 
     /// The newest voter set.
-    pub fn last_voters(&self) -> BTreeSet<u64> {
+    pub fn last_voters(&self) -> BTreeSet<MemberId> {
         self.voters.last().cloned().unwrap_or_default()
     }
 
@@ -208,19 +209,19 @@ impl Members {
     }
 
     /// Whether `member` is in every voter set, so that it is a voter in every group.
-    pub fn is_full_voter(&self, member: u64) -> bool {
+    pub fn is_full_voter(&self, member: MemberId) -> bool {
         self.voters.iter().all(|voters| voters.contains(&member))
     }
 
     /// Whether `member` needs no other for a quorum.
-    pub fn is_sole_voter(&self, member: u64) -> bool {
+    pub fn is_sole_voter(&self, member: MemberId) -> bool {
         self.voters.iter().all(|voters| voters.iter().eq([&member]))
     }
 
     /// Whether enough voters are available for an election or a commit to have a chance.
-    pub fn has_majority(&self, is_available: impl Fn(u64) -> bool) -> bool {
+    pub fn has_majority(&self, is_available: impl Fn(MemberId) -> bool) -> bool {
         let available =
-            |voters: &BTreeSet<u64>| voters.iter().filter(|id| is_available(**id)).count();
+            |voters: &BTreeSet<MemberId>| voters.iter().filter(|id| is_available(**id)).count();
         let mut sets = self.voters.iter();
         sets.all(|voters| available(voters) >= majority(voters.len()))
     }
@@ -302,13 +303,13 @@ impl Members {
     }
 
     /// The voters as clients see them, including those that have not caught up yet.
-    pub fn listed_voters(&self) -> BTreeSet<u64> {
+    pub fn listed_voters(&self) -> BTreeSet<MemberId> {
         &self.last_voters() | &self.pending_voters
     }
 
     /// Whether this is a member that does not vote until an operator promotes it.
-    pub fn is_learner(&self, member: u64) -> bool {
-        let votes = |voters: &BTreeSet<u64>| voters.contains(&member);
+    pub fn is_learner(&self, member: MemberId) -> bool {
+        let votes = |voters: &BTreeSet<MemberId>| voters.contains(&member);
         self.peers.contains_key(&member)
             && !self.voters.last().is_some_and(votes)
             && !self.pending_voters.contains(&member)
@@ -321,7 +322,7 @@ impl Members {
 
     /// Forces a cluster of only `member`. The version jumps past any that the others could reach.
     #[must_use]
-    pub fn reduced_to(mut self, member: u64) -> Self {
+    pub fn reduced_to(mut self, member: MemberId) -> Self {
         let own = self.peers.remove(&member).unwrap_or_default();
         self.removed.extend(self.peers.keys());
         Self {

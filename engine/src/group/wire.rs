@@ -34,7 +34,7 @@ use super::codec;
 use super::message::{Head, LogEnd, LogMessage, Outcome, VoteKind};
 use super::raft::Ballot;
 use super::types::{Entry, LogId, Vote};
-use crate::ids::GroupId;
+use crate::ids::{GroupId, MemberId};
 
 /// Payloads of at least this size are referenced rather than copied.
 pub const PIECE_BYTES: usize = 4 << 10;
@@ -101,7 +101,7 @@ impl Pieces {
     }
 
     fn ballot(&mut self, ballot: Ballot) -> &mut Self {
-        self.put_words(&[ballot.leader_id.term, ballot.leader_id.member]);
+        self.put_words(&[ballot.leader_id.term, ballot.leader_id.member.0]);
         self.flag(ballot.committed)
     }
 
@@ -289,7 +289,10 @@ fn head(from: &mut Bytes) -> Option<Head> {
 fn ballot(from: &mut Bytes) -> Option<Ballot> {
     let (term, member) = (count(from)?, word(from)?);
     Some(Ballot {
-        leader_id: Vote { term, member },
+        leader_id: Vote {
+            term,
+            member: MemberId(member),
+        },
         committed: flag(from)?,
     })
 }

@@ -1,6 +1,7 @@
 //! Operators' requests and replies: members, alarms and hashes.
 
 use crate::group::types::Peer;
+use crate::ids::MemberId;
 
 /// A membership change, validated by the leader. The reply is the resulting membership.
 #[derive(Clone, Debug)]
@@ -8,19 +9,22 @@ pub enum ChangeMembers {
     /// Adds a member.
     Add {
         /// An id that no current or former member has.
-        member: u64,
+        member: MemberId,
         peer_urls: Vec<String>,
         /// Add it as a non-voting member.
         is_learner: bool,
     },
     /// Removes a member permanently.
-    Remove(u64),
+    Remove(MemberId),
     /// Promotes a learner to voter.
-    Promote(u64),
+    Promote(MemberId),
     /// Updates a member's peer URLs.
-    Move { member: u64, peer_urls: Vec<String> },
+    Move {
+        member: MemberId,
+        peer_urls: Vec<String>,
+    },
     /// Records the name, client URLs and level that a member has published.
-    Describe(u64, Peer),
+    Describe(MemberId, Peer),
     /// Downgrades the cluster to this level ([`crate::level`]). 0 cancels the downgrade.
     Downgrade(u16),
 }

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use engine::env::Env;
 use engine::group::types::Members;
+use engine::ids::MemberId;
 use engine::request::ChangeMembers;
 use proto::etcdserverpb as pb;
 
@@ -45,7 +46,7 @@ impl<E: Env> Api<E> {
         self.store(meta).await?.check_admin()?;
         check_length(&request.peer_urls)?;
         let change = ChangeMembers::Move {
-            member: request.id,
+            member: MemberId(request.id),
             peer_urls: request.peer_urls,
         };
         let members = self.core.cluster.change_members(change).await?;
@@ -81,7 +82,7 @@ impl<E: Env> Api<E> {
         Ok(Reply::encode(&pb::MemberAddResponse {
             header: self.member_header(),
             member: Some(pb::Member {
-                id: member,
+                id: member.0,
                 peer_urls,
                 is_learner: request.is_learner,
                 ..Default::default()
@@ -97,7 +98,7 @@ impl<E: Env> Api<E> {
     ) -> Result<Reply, Status> {
         let request: pb::MemberRemoveRequest = decode(message)?;
         self.store(meta).await?.check_admin()?;
-        let change = ChangeMembers::Remove(request.id);
+        let change = ChangeMembers::Remove(MemberId(request.id));
         let members = self.core.cluster.change_members(change).await?;
         Ok(Reply::encode(&pb::MemberRemoveResponse {
             header: self.member_header(),
@@ -110,7 +111,7 @@ impl<E: Env> Api<E> {
         // Another client's call may have been the one that took effect.
         self.store(meta).await?.check_admin()?;
         let mut members = listed(&self.core.context().members());
-        members.retain(|member| member.id != self.member);
+        members.retain(|member| member.id != self.member.0);
         Ok(Reply::encode(&pb::MemberRemoveResponse {
             header: self.member_header(),
             members,
@@ -124,7 +125,7 @@ impl<E: Env> Api<E> {
     ) -> Result<Reply, Status> {
         let request: pb::MemberPromoteRequest = decode(message)?;
         self.store(meta).await?.check_admin()?;
-        let change = ChangeMembers::Promote(request.id);
+        let change = ChangeMembers::Promote(MemberId(request.id));
         let members = self.core.cluster.change_members(change).await?;
         Ok(Reply::encode(&pb::MemberPromoteResponse {
             header: self.member_header(),
@@ -145,8 +146,8 @@ impl<E: Env> Api<E> {
 }
 
 fn listed(members: &Members) -> Vec<pb::Member> {
-    let member = |(id, member): (&u64, &engine::group::types::Peer)| pb::Member {
-        id: *id,
+    let member = |(id, member): (&MemberId, &engine::group::types::Peer)| pb::Member {
+        id: id.0,
         name: member.name.clone(),
         peer_urls: member.peer_urls.clone(),
         client_urls: member.client_urls.clone(),

@@ -6,6 +6,7 @@ use std::pin::pin;
 use bytes::Bytes;
 use engine::env::Env;
 use engine::error::{AuthError, Error};
+use engine::ids::MemberId;
 use engine::node::cores::message::Position;
 use engine::node::cores::shared::alarms::ALARM_NO_SPACE;
 use engine::node::frontend::leader::LeaderCall;
@@ -121,7 +122,7 @@ impl<E: Env> LeaderCall for Forwarded<'_, E> {
         Ok((answer.await?, None))
     }
 
-    async fn send(&self, leader: u64) -> Option<Answer> {
+    async fn send(&self, leader: MemberId) -> Option<Answer> {
         let (core, method) = (&self.api.core, self.method);
         let mut head = CallHead {
             method,
@@ -134,7 +135,7 @@ impl<E: Env> LeaderCall for Forwarded<'_, E> {
         // These commit nothing. So they need a confirmation, and may be repeated at a successor.
         head.vouch = core.leader.vouch(leader).await;
         let (status, changed) = (&core.context().status, &core.context().leader_changed);
-        let has_successor = || (![0, leader].contains(&status.leader())).then_some(None);
+        let has_successor = || status.leader().filter(|now| *now != leader).map(|_| None);
         let answer = pin!(self.links.call(leader, head, self.message.clone()));
         let answer = select(answer, pin!(changed.until(has_successor)))
             .await
@@ -227,7 +228,7 @@ impl<E: Env> Api<E> {
         };
         let own_alarm = self.own_alarm(method, &message);
         let removes_itself = method == Method::MemberRemove
-            && decode::<pb::MemberRemoveRequest>(message.clone())?.id == self.member;
+            && decode::<pb::MemberRemoveRequest>(message.clone())?.id == self.member.0;
         let call = Forwarded {
             api: self,
             links,
@@ -259,7 +260,10 @@ impl<E: Env> Api<E> {
         );
         let member_id = self.member;
         let is_listed = asked.action == 0 && [0, alarm].contains(&asked.alarm);
-        is_listed.then_some(pb::AlarmMember { member_id, alarm })
+        is_listed.then_some(pb::AlarmMember {
+            member_id: member_id.0,
+            alarm,
+        })
     }
 
     /// Responds on the leader's behalf once this member is told of its removal.
@@ -279,7 +283,7 @@ impl<E: Env> Api<E> {
     /// undelivered write as a failed proposal.
     fn leader_timeout_status(&self, method: Method) -> Status {
         let context = self.core.context();
-        let is_known = context.status.leader() != 0;
+        let is_known = context.status.leader().is_some();
         if let Method::LeaseKeepAlive | Method::LeaseTimeToLive = method {
             return match is_known {
                 true => Error::Timeout.into(),

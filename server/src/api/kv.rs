@@ -71,7 +71,7 @@ impl<E: Env> Api<E> {
         }
         let (ops_max, has_leader) = (
             self.limits.txn_ops,
-            self.core.context().status.leader() != 0,
+            self.core.context().status.leader().is_some(),
         );
         if has_leader && cost::is_plain_txn(message, ops_max) {
             return Ok(true);

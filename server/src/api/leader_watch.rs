@@ -38,8 +38,8 @@ impl Need {
 
     pub(super) fn is_met<E: Env>(self, core: &Core<E>) -> bool {
         match core.context().status.leader() {
-            0 => false,
-            leader if self == Self::Responses || leader == core.about().member => true,
+            None => false,
+            Some(leader) if self == Self::Responses || leader == core.about().member => true,
             _ => !core.context().index_memory.is_left_behind(),
         }
     }

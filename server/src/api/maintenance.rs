@@ -8,6 +8,7 @@ use bytes::Bytes;
 use engine::env::Env;
 use engine::error::Error;
 use engine::group::types::Members;
+use engine::ids::MemberId;
 use engine::request::ChangeMembers;
 use futures::future::{Either, select};
 use proto::etcdserverpb as pb;
@@ -40,7 +41,7 @@ impl<E: Env> Api<E> {
             header: self.pb_header(status.revision),
             version: version::RELEASE.etcd.clone(),
             db_size: status.db_size,
-            leader: status.leader,
+            leader: status.leader.map_or(0, |id| id.0),
             raft_index: status.raft_index,
             raft_term: status.raft_term,
             raft_applied_index: status.raft_applied_index,
@@ -199,28 +200,28 @@ impl<E: Env> Api<E> {
     ) -> Result<Reply, Status> {
         let request: pb::MoveLeaderRequest = decode(message)?;
         self.store(meta).await?.check_admin()?;
-        let own = self.core.about().member;
-        if self.core.context().status.leader() != own {
+        let (own, target) = (self.core.about().member, MemberId(request.target_id));
+        if self.core.context().status.leader() != Some(own) {
             let text = "etcdserver: not leader";
             return Err(Status::new(Code::FailedPrecondition, text));
         }
         let members = self.core.cluster.members().await?;
-        if members.pending_voters.contains(&request.target_id) {
+        if members.pending_voters.contains(&target) {
             // What etcd answers for a voter that has not caught up.
             return Err(Status::new(Code::Unknown, TRANSFER_TIMED_OUT));
         }
-        if !members.last_voters().contains(&request.target_id) {
+        if !members.last_voters().contains(&target) {
             let text = "etcdserver: bad leader transferee";
             return Err(Status::new(Code::FailedPrecondition, text));
         }
-        if request.target_id != own {
-            let handed = self.core.cluster.hand_over(Some(request.target_id)).await;
+        if target != own {
+            let handed = self.core.cluster.hand_over(Some(target)).await;
             handed.map_err(|error| match error {
                 // etcd maps this error to no gRPC code.
                 Error::Timeout => Status::new(Code::Unknown, TRANSFER_TIMED_OUT),
                 other => other.into(),
             })?;
-            if self.core.context().status.leader() != request.target_id {
+            if self.core.context().status.leader() != Some(target) {
                 return Err(Status::new(Code::Unknown, TRANSFER_TIMED_OUT));
             }
         }

@@ -35,6 +35,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::env::Env;
 use engine::error::Error;
+use engine::ids::MemberId;
 use engine::node::resources::in_flight::Load;
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -52,7 +53,7 @@ use crate::peer::dial::Paths;
 pub struct Api<E: Env> {
     core: Rc<Core<E>>,
     /// ID of the member that the client is connected to. Goes in every response header.
-    member: u64,
+    member: MemberId,
     header: HeaderBase,
     /// Connections for forwarding calls to the leader. `None` in an `Api` that serves forwarded
     /// calls.
@@ -87,7 +88,7 @@ impl<E: Env> Api<E> {
         Self {
             queues: queue_watch::QueueWatches::new(core.clone()),
             member: about.member,
-            header: HeaderBase::new(about.cluster, about.member),
+            header: HeaderBase::new(about.cluster, about.member.0),
             links: None,
             removal: Arc::default(),
             auth,
@@ -124,10 +125,10 @@ impl<E: Env> Api<E> {
     /// Serves the calls that `member` forwards: puts its ID in response headers and leaves the
     /// request limits to it.
     #[must_use]
-    pub fn on_behalf_of(mut self, member: u64) -> Self {
+    pub fn on_behalf_of(mut self, member: MemberId) -> Self {
         self.member = member;
         self.limits = FORWARDED;
-        self.header = HeaderBase::new(self.core.about().cluster, member);
+        self.header = HeaderBase::new(self.core.about().cluster, member.0);
         self
     }
 
@@ -144,7 +145,7 @@ impl<E: Env> Api<E> {
     fn pb_header(&self, revision: i64) -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader {
             cluster_id: self.core.about().cluster,
-            member_id: self.member,
+            member_id: self.member.0,
             revision,
             raft_term: self.core.context().status.term(),
         })

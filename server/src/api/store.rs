@@ -128,7 +128,7 @@ impl<E: Env> Store<E> {
     /// meanwhile, so this member's own denial stands unless a leader soon tells it better.
     pub async fn check_watch(&self, range: &KeyRange) -> Result<(), Error> {
         let context = self.core.context();
-        if self.check_watch_locally(range).is_err() && context.status.leader() != 0 {
+        if self.check_watch_locally(range).is_err() && context.status.leader().is_some() {
             let late = pin!(self.core.sleep(context.timing.election()));
             select(Box::pin(self.core.leader.catch_up()), late).await;
         }

@@ -12,14 +12,13 @@ use engine::limits;
 use tuning::Raft;
 
 use super::auth::AuthConfig;
-use super::default_host;
 use super::discovery::Discovery;
 use super::flags::{Flags, PEER_URL};
 use super::identity::{self, InitialCluster};
 use super::settings::Settings;
 use super::tls::TlsConfig;
 use super::urls::{self, Url};
-use super::{AutoCompaction, Config, LogConfig, LogOutput, Rotation};
+use super::{AutoCompaction, Config, LogConfig, LogOutput, Rotation, default_host};
 use crate::store_dir;
 
 /// A larger quota logs a warning, as in etcd.
@@ -353,7 +352,7 @@ fn cluster(flags: &Flags, settings: &Settings) -> Result<InitialCluster, String>
 }
 
 /// All members except `name`. Each publishes its own client URLs later.
-fn others(cluster: &InitialCluster, name: &str, token: &str) -> BTreeMap<u64, Peer> {
+fn others(cluster: &InitialCluster, name: &str, token: &str) -> BTreeMap<MemberId, Peer> {
     let peer = |(id, name, urls): (MemberId, &str, &[Url])| {
         let peer = Peer {
             name: name.to_owned(),
@@ -361,7 +360,7 @@ fn others(cluster: &InitialCluster, name: &str, token: &str) -> BTreeMap<u64, Pe
             client_urls: Vec::new(),
             level: 0,
         };
-        (id.0, peer)
+        (id, peer)
     };
     cluster.others(name, token).map(peer).collect()
 }

@@ -98,13 +98,13 @@ pub fn member_id(peer_urls: &[Url], token: &str) -> MemberId {
 
 /// The ID of a member added at runtime: like `member_id`, with the Unix time in seconds instead of
 /// the token.
-pub fn added_id(peer_urls: &[String], now_s: u64) -> u64 {
+pub fn added_id(peer_urls: &[String], now_s: u64) -> MemberId {
     let mut sorted: Vec<&String> = peer_urls.iter().collect();
     sorted.sort_unstable();
     let mut hash = Sha1::new();
     sorted.iter().for_each(|url| hash.update(url));
     hash.update(now_s.to_string());
-    first_eight(hash)
+    MemberId(first_eight(hash))
 }
 
 /// etcd's cluster id: the first 8 bytes of SHA-1 over the sorted member ids, big-endian each.

@@ -28,12 +28,12 @@ use std::time::Duration;
 use clap::{CommandFactory, FromArgMatches, ValueEnum};
 use engine::group::types::Peer;
 use engine::ids::{ClusterId, MemberId};
-
-pub use crate::log::settings::{LogConfig, LogFormat, LogOutput, Rotation};
 pub use flags::Flags;
 pub use gates::Gates;
 pub use identity::InitialCluster;
 pub use urls::{Destination, Url};
+
+pub use crate::log::settings::{LogConfig, LogFormat, LogOutput, Rotation};
 
 #[derive(Debug)]
 pub enum Parsed {
@@ -67,9 +67,9 @@ pub struct Config {
     pub initial_cluster: InitialCluster,
     pub member_id: MemberId,
     /// The other initial members, by ID.
-    pub others: BTreeMap<u64, Peer>,
+    pub others: BTreeMap<MemberId, Peer>,
     /// The initial members that are learners, possibly including this one.
-    pub learners: BTreeSet<u64>,
+    pub learners: BTreeSet<MemberId>,
     /// How to discover a new cluster's members. `None` if the flags list them.
     pub discovery: Option<discovery::Discovery>,
     /// The ID for a new cluster, derived as in etcd.

@@ -13,6 +13,7 @@ use std::time::Instant;
 
 use bytes::Buf;
 use engine::group::types::{Members, Peer};
+use engine::ids::MemberId;
 use engine::node::startup::restore::RestoreEnd;
 use serde::Deserialize;
 
@@ -153,7 +154,7 @@ fn read_cluster(
         Err(_) => (config.others.clone(), true),
     };
     if let Ok((log, _)) = &read {
-        others.remove(&log.member);
+        others.remove(&MemberId(log.member));
     }
     let urls = others.values().flat_map(|peer| &peer.peer_urls);
     let urls: Vec<&str> = urls.map(String::as_str).collect();
@@ -265,11 +266,11 @@ fn read_members(
             client_urls: Vec::new(),
             level,
         };
-        (id, peer)
+        (MemberId(id), peer)
     };
     Ok(Members::first(
         all.into_iter().map(peer).collect(),
-        &learners,
+        &learners.into_iter().map(MemberId).collect(),
     ))
 }
 

@@ -23,13 +23,14 @@ pub mod transfers;
 
 use std::sync::Arc;
 
-pub use self::core::CoreMetrics;
 pub use cell::Snapshot;
+use engine::ids::MemberId;
 pub use grpc::Counters;
 pub use node::NodeMetrics;
-
-use crate::config::version;
 use page::Page;
+
+pub use self::core::CoreMetrics;
+use crate::config::version;
 
 #[derive(Clone, Debug)]
 pub struct Metrics {
@@ -84,7 +85,7 @@ impl Metrics {
         let calls = cores.iter().filter_map(|core| core.grpc.get());
         grpc::render(&calls.map(Arc::as_ref).collect::<Vec<_>>(), &mut page);
         let peers: Vec<_> = cores.iter().map(|core| &core.peers).collect();
-        peer::render(self.node.member_id(), &peers, &mut page);
+        peer::render(MemberId(self.node.member_id()), &peers, &mut page);
         process::render(self.started_s, &mut page);
         self.disk.render(&mut page);
         absent::render(&mut page);

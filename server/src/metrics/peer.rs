@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use engine::ids::MemberId;
+
 use super::cell::{Counter, Gauge, Histogram, ROUND_TRIP_BOUNDS, Snapshot};
 use super::page::Page;
 
@@ -48,25 +50,25 @@ pub struct LogState {
     /// Number of entries retained for replication.
     pub kept: u64,
     /// Each peer's ID and the number of entries it lacks.
-    pub lacking: Vec<(u64, u64)>,
+    pub lacking: Vec<(MemberId, u64)>,
 }
 
 /// One core's peer metrics.
 #[derive(Debug, Default)]
 pub struct PeerMetrics {
-    links: Mutex<BTreeMap<u64, Arc<LinkCounters>>>,
+    links: Mutex<BTreeMap<MemberId, Arc<LinkCounters>>>,
     logs: Mutex<Vec<LogState>>,
 }
 
 impl PeerMetrics {
     /// The counters for `member`, created on first use.
-    pub fn link(&self, member: u64) -> Arc<LinkCounters> {
+    pub fn link(&self, member: MemberId) -> Arc<LinkCounters> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         links.entry(member).or_default().clone()
     }
 
     /// Drops the counters of a removed member.
-    pub fn forget(&self, member: u64) {
+    pub fn forget(&self, member: MemberId) {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         links.remove(&member);
     }
@@ -85,7 +87,7 @@ pub struct Standing {
     pub lag_entries: Option<u64>,
 }
 
-pub fn standing<'a>(member: u64, cores: impl Iterator<Item = &'a PeerMetrics>) -> Standing {
+pub fn standing<'a>(member: MemberId, cores: impl Iterator<Item = &'a PeerMetrics>) -> Standing {
     let mut round_trips = Snapshot::empty(&ROUND_TRIP_BOUNDS);
     let (mut is_connected, mut lag_entries) = (None, None);
     for core in cores {
@@ -107,9 +109,9 @@ pub fn standing<'a>(member: u64, cores: impl Iterator<Item = &'a PeerMetrics>) -
     }
 }
 
-type Links = BTreeMap<u64, Vec<Arc<LinkCounters>>>;
+type Links = BTreeMap<MemberId, Vec<Arc<LinkCounters>>>;
 
-pub fn render(own: u64, cores: &[&PeerMetrics], page: &mut Page) {
+pub fn render(own: MemberId, cores: &[&PeerMetrics], page: &mut Page) {
     let mut links = Links::new();
     for core in cores {
         let all = core.links.lock().unwrap_or_else(PoisonError::into_inner);

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::ids::MemberId;
+
 use super::{Counters, Metrics};
 use crate::rpc::{Code, Kind, Method};
 
@@ -136,7 +138,7 @@ fn client_version_labels_are_bounded() {
 #[test]
 fn peer_metrics_merge_across_cores() {
     let metrics = metrics();
-    let links = [0, 1].map(|core| metrics.core(core).unwrap().peers.link(0xab));
+    let links = [0, 1].map(|core| metrics.core(core).unwrap().peers.link(MemberId(0xab)));
     for link in &links {
         link.sent_bytes.add(5);
         link.is_connected.set(1);

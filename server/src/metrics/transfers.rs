@@ -1,5 +1,6 @@
 //! Checkpoint transfers, exported under the names that etcd uses for Raft snapshots.
 
+use engine::ids::MemberId;
 use engine::node::cores::transfers::{Tally, Transfers, bounds_ns};
 
 use super::page::Page;
@@ -13,7 +14,7 @@ type Row = (u64, u64, [u64; 11], u64);
 
 /// The name and value of the variable from which [`inherited`] restores `received`.
 pub fn variable(received: &Transfers) -> (&'static str, String) {
-    let row = |(peer, it): (&u64, &Tally)| (*peer, it.failures, it.successes, it.took_ns);
+    let row = |(peer, it): (&MemberId, &Tally)| (peer.0, it.failures, it.successes, it.took_ns);
     let rows: Vec<Row> = received.0.iter().map(row).collect();
     (VARIABLE, serde_json::to_string(&rows).unwrap_or_default())
 }
@@ -30,7 +31,7 @@ pub fn inherited() -> Transfers {
             successes,
             took_ns,
         };
-        received.0.insert(peer, tally);
+        received.0.insert(MemberId(peer), tally);
     }
     received
 }

@@ -107,12 +107,12 @@ pub(super) async fn run(id: CoreId, input: Input) {
 /// timeout.
 async fn give_up_lead(core: &Core) {
     let context = core.context();
-    if context.is_alone() || context.status.leader() != core.about().member {
+    if context.is_alone() || context.status.leader() != Some(core.about().member) {
         return;
     }
     // The call also fails if another transfer was faster.
     if let Err(error) = core.cluster.hand_over(None).await
-        && context.status.leader() == core.about().member
+        && context.status.leader() == Some(core.about().member)
     {
         return tracing::warn!(%error, "leadership transfer failed at shutdown");
     }

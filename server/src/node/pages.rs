@@ -160,7 +160,7 @@ impl Pages {
         if let Some(name) = names.find(|name| !exclude(name)) {
             return Some(format!("ALARM {name}"));
         }
-        if !serializable && self.core.context().status.leader() == 0 {
+        if !serializable && self.core.context().status.leader().is_none() {
             // A member whose disk hangs cannot record its successor's term.
             let hang = self.core.context().hang();
             let cause = hang.map_or(String::new(), |hang| format!(": {hang}"));
@@ -236,7 +236,7 @@ impl Pages {
             }
         };
         let member = self.core.about().member;
-        let leads = status.leader == member;
+        let leads = status.leader == Some(member);
         let body = serde_json::json!({
             "cmdline": arguments,
             "file_descriptor_limit": files.current,
@@ -245,7 +245,7 @@ impl Pages {
                 "term": status.raft_term,
                 "commit": status.raft_index,
                 "applied": status.raft_applied_index,
-                "lead": format!("{:x}", status.leader),
+                "lead": format!("{:x}", status.leader.unwrap_or_default()),
                 "raftState": if leads { "StateLeader" } else { "StateFollower" },
             },
         });

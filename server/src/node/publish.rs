@@ -227,16 +227,16 @@ async fn publish_node(core: &Core, metrics: &Metrics) {
         return;
     };
     let order = &core.context().order;
-    node.has_leader.set(i64::from(status.leader != 0));
+    node.has_leader.set(i64::from(status.leader.is_some()));
     node.leader_changes
         .set(core.context().status.leader_changes());
     let accounts = core.context().guard.accounts();
-    node.epoch.set(order.epoch() as i64);
+    node.epoch.set(order.epoch().0 as i64);
     node.fail_over_ms
         .set(core.context().status.fail_over_ms() as i64);
     node.auth_revision.set(accounts.revision as i64);
     node.is_leader
-        .set(i64::from(status.leader == core.about().member));
+        .set(i64::from(status.leader == Some(core.about().member)));
     let members = core.context().members();
     let is_learner = members.is_learner(core.about().member);
     node.is_learner.set(i64::from(is_learner));

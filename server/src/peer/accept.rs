@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use engine::group::types::Peer;
+use engine::ids::MemberId;
 use flume::{Receiver, Sender};
 use runtime::executor::spawn_scheduled;
 use runtime::listen::Listener;
@@ -235,7 +236,7 @@ async fn serve_one(link: &Link, mut io: Stream, hello: &Hello, version: u16) -> 
 }
 
 /// The error for a duplicate member: two hosts with the same data or flags.
-fn duplicate_member(member: u64, peer: &Peer) -> Status {
+fn duplicate_member(member: MemberId, peer: &Peer) -> Status {
     let why = format!(
         "another process is already running as member {member:x} at {}: its data directory was \
          copied, or its name and URLs were reused; delete the duplicate's data and add it as a new \

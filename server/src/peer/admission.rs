@@ -4,7 +4,8 @@ use std::rc::Rc;
 
 use engine::error::Error;
 use engine::limits::NODE_REQUEST_BYTES;
-use engine::node::resources::in_flight::{Load, LoadMax, LoadReservation};
+use engine::node::options::LoadMax;
+use engine::node::resources::in_flight::{Load, LoadReservation};
 
 use crate::grpc::limits::{NODE_CALLS, NODE_UNREAD_BYTES};
 

@@ -1,7 +1,7 @@
 //! The header of a forwarded call: the method, the caller's credentials and the sender's vouch.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use engine::ids::ShardId;
+use engine::ids::{MemberId, ShardId};
 use engine::node::cores::message::Vouch;
 
 use crate::grpc::{Credentials, Method};
@@ -32,7 +32,7 @@ impl CallHead {
     }
 
     /// Consumes the header of a call from `member`. `None` if it is malformed.
-    pub fn take(payload: &mut Bytes, member: u64) -> Option<Self> {
+    pub fn take(payload: &mut Bytes, member: MemberId) -> Option<Self> {
         let first = payload.try_get_u8().ok()?;
         let vouch = match first & HAS_VOUCH {
             0 => None,
@@ -121,7 +121,7 @@ mod tests {
                 revision: 7,
             },
         ] {
-            let (member, shard, term) = (9, ShardId(3), 4);
+            let (member, shard, term) = (MemberId(9), ShardId(3), 4);
             let vouch = (credentials != Credentials::None).then_some(Vouch {
                 member,
                 shard,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::env::Peers;
 use engine::group::types::Members;
+use engine::ids::MemberId;
 use engine::node::cores::message::PeerMessage;
 use runtime::executor::spawn_scheduled;
 
@@ -26,7 +27,7 @@ const HELD_UP_BYTES: usize = 1 << 20;
 
 /// One core's links to the other members.
 pub struct Links {
-    links: RefCell<BTreeMap<u64, Rc<Link>>>,
+    links: RefCell<BTreeMap<MemberId, Rc<Link>>>,
     /// The peer list shared with the backup heartbeat thread. Core 0 only.
     others: Option<Others>,
 }
@@ -37,7 +38,7 @@ impl Links {
         Self { links, others }
     }
 
-    pub(super) fn get(&self, member: u64) -> Option<Rc<Link>> {
+    pub(super) fn get(&self, member: MemberId) -> Option<Rc<Link>> {
         self.links.borrow().get(&member).cloned()
     }
 
@@ -89,12 +90,12 @@ impl Links {
 /// Where a core's forwarded calls go: over its [`Links`], or over a simulated network.
 pub trait Paths {
     /// The connection to `member` on which to send a call, if there is one.
-    fn path(&self, member: u64, is_urgent: bool) -> Option<Rc<Connection>>;
+    fn path(&self, member: MemberId, is_urgent: bool) -> Option<Rc<Connection>>;
 }
 
 impl dyn Paths + '_ {
     /// Forwards a client call to `member`. `None` if it was not sent.
-    pub async fn call(&self, member: u64, head: CallHead, message: Bytes) -> Option<Answer> {
+    pub async fn call(&self, member: MemberId, head: CallHead, message: Bytes) -> Option<Answer> {
         // Renewals travel with the heartbeats.
         let path = self.path(member, head.method == Method::LeaseKeepAlive)?;
         path.call(head, message).await
@@ -102,7 +103,7 @@ impl dyn Paths + '_ {
 }
 
 impl Paths for Links {
-    fn path(&self, member: u64, is_urgent: bool) -> Option<Rc<Connection>> {
+    fn path(&self, member: MemberId, is_urgent: bool) -> Option<Rc<Connection>> {
         let link = self.get(member)?;
         let path = link.path(is_urgent);
         if path.is_none() {
@@ -113,18 +114,18 @@ impl Paths for Links {
 }
 
 impl Peers<PeerMessage> for Links {
-    fn send(&self, member: u64, message: PeerMessage) {
+    fn send(&self, member: MemberId, message: PeerMessage) {
         if let Some(link) = self.links.borrow().get(&member) {
             link.send(message);
         }
     }
 
-    fn is_congested(&self, member: u64) -> bool {
+    fn is_congested(&self, member: MemberId) -> bool {
         let path = self.get(member).and_then(|link| link.path(false));
         path.is_some_and(|path| path.outbox.bytes() > HELD_UP_BYTES)
     }
 
-    fn connected_for(&self, member: u64) -> Duration {
+    fn connected_for(&self, member: MemberId) -> Duration {
         let at = self.get(member).and_then(|link| link.connected_at.get());
         at.map_or(Duration::ZERO, |at| at.elapsed())
     }

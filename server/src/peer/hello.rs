@@ -20,8 +20,8 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use engine::env::Env;
-
 use engine::group::types::Members;
+use engine::ids::MemberId;
 
 use super::refusal::MISMATCH;
 use crate::Core;
@@ -74,8 +74,8 @@ pub struct Hello {
     pub shards: u16,
     pub level: u16,
     pub cluster: u64,
-    pub from: u64,
-    pub to: u64,
+    pub from: MemberId,
+    pub to: MemberId,
     pub heartbeat_ms: u32,
     pub election_ms: u32,
     pub run: u64,
@@ -125,7 +125,7 @@ pub fn too_old(version: u16) -> String {
 const UPDATE: &str = "upgrade the older member";
 
 /// The hello that `core` of process `run` sends to member `to`.
-pub fn to<E: Env>(core: &Core<E>, to: u64, run: u64) -> Hello {
+pub fn to<E: Env>(core: &Core<E>, to: MemberId, run: u64) -> Hello {
     let (about, context) = (core.about(), core.context());
     let ms = |ms: u64| u32::try_from(ms).unwrap_or(u32::MAX);
     Hello {
@@ -151,7 +151,7 @@ impl Hello {
         for short in [self.newest, self.core, self.shards, self.level] {
             bytes.put_u16_le(short);
         }
-        for long in [self.cluster, self.from, self.to] {
+        for long in [self.cluster, self.from.0, self.to.0] {
             bytes.put_u64_le(long);
         }
         bytes.put_u32_le(self.heartbeat_ms);
@@ -180,8 +180,8 @@ impl Hello {
             shards: fields.get_u16_le(),
             level: fields.get_u16_le(),
             cluster: fields.get_u64_le(),
-            from: fields.get_u64_le(),
-            to: fields.get_u64_le(),
+            from: MemberId(fields.get_u64_le()),
+            to: MemberId(fields.get_u64_le()),
             heartbeat_ms: fields.get_u32_le(),
             election_ms: fields.get_u32_le(),
             run: fields.get_u64_le(),
@@ -287,8 +287,8 @@ pub(super) mod tests {
         shards: 4,
         level: 7,
         cluster: 5,
-        from: 6,
-        to: 7,
+        from: MemberId(6),
+        to: MemberId(7),
         heartbeat_ms: 100,
         election_ms: 1000,
         run: 8,
@@ -363,7 +363,10 @@ pub(super) mod tests {
         let ids = "member 7 is in cluster 9, and member 6 in cluster 5";
         refused(other, &members, ids);
         refused(
-            Hello { to: 9, ..theirs },
+            Hello {
+                to: MemberId(9),
+                ..theirs
+            },
             &members,
             "the member at this address is 6",
         );

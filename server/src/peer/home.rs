@@ -7,9 +7,11 @@
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
+use engine::ids::MemberId;
 use sha2::{Digest, Sha256};
 
 use crate::config::Url;
@@ -29,7 +31,7 @@ pub struct Home {
 
 impl Home {
     /// Looks for the mark of `member`, which advertises `urls`.
-    pub fn read(data_dir: &Path, member: u64, urls: &[Url]) -> Self {
+    pub fn read(data_dir: &Path, member: MemberId, urls: &[Url]) -> Self {
         let dir = data_dir.join("member");
         let id = identify(&dir, member, urls).ok();
         let found = std::fs::read_to_string(dir.join(NAME)).ok();
@@ -69,7 +71,7 @@ fn text_of(id: u64) -> String {
 /// A copy of the files has another inode and birth time. A snapshot of the volume keeps those, and
 /// is told apart by its path or its host's names. Schemes and ports may change, as in a move to
 /// TLS.
-fn identify(dir: &Path, member: u64, urls: &[Url]) -> io::Result<u64> {
+fn identify(dir: &Path, member: MemberId, urls: &[Url]) -> io::Result<u64> {
     let (found, system) = (dir.metadata()?, rustix::system::uname());
     let born = found.created().ok();
     let born = born.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
@@ -93,7 +95,7 @@ mod tests {
     fn home_marker_is_invalid_in_a_copy() {
         let root = tempfile::tempdir().unwrap();
         let (data, dir) = (root.path(), root.path().join("member"));
-        let read = |member, url| Home::read(data, member, &[Url::parse(url).unwrap()]);
+        let read = |member, url| Home::read(data, MemberId(member), &[Url::parse(url).unwrap()]);
         std::fs::create_dir(&dir).unwrap();
         let new = read(1, "http://a:1");
         assert_eq!(new.id(), None);

@@ -109,7 +109,11 @@ pub fn join(config: &mut Config, tls: Option<&Arc<Tls>>) -> Result<(), Exit> {
     config.flags.shards = Some(cluster.shards);
     (config.member_id, config.cluster_id) = (MemberId(own), ClusterId(cluster.id));
     let learners = cluster.members.iter().filter(|member| member.is_learner);
-    config.learners = learners.map(|member| member.id).chain([own]).collect();
+    config.learners = learners
+        .map(|member| member.id)
+        .chain([own])
+        .map(MemberId)
+        .collect();
     let others = cluster
         .members
         .into_iter()
@@ -121,7 +125,7 @@ pub fn join(config: &mut Config, tls: Option<&Arc<Tls>>) -> Result<(), Exit> {
             client_urls: member.client_urls,
             level: 0,
         };
-        (member.id, peer)
+        (MemberId(member.id), peer)
     };
     config.others = others.map(peer).collect();
     Ok(())

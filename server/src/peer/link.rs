@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use engine::env::signal::{Notify, Signal};
 use engine::group::types::Peer;
+use engine::ids::MemberId;
 use engine::node::cores::message::{PeerMessage, peer_wire};
 use futures::future::{Either, select};
 use runtime::timer::Sleep;
@@ -57,7 +58,7 @@ const LAST_ANSWER_MAX: Duration = Duration::from_secs(5);
 pub type CallHandler = Box<dyn FnMut(Frame, bool)>;
 
 /// Makes the handler for a member's calls, given the queue for the responses.
-pub type CallServer = Box<dyn Fn(u64, Rc<Outbox>) -> CallHandler>;
+pub type CallServer = Box<dyn Fn(MemberId, Rc<Outbox>) -> CallHandler>;
 
 /// This node's side of a core's links.
 pub struct Local {
@@ -72,7 +73,7 @@ pub struct Local {
     pub metrics: Arc<CoreMetrics>,
     pub calls: CallServer,
     /// The members that refuse this one because its data is not theirs.
-    pub mismatched: RefCell<BTreeSet<u64>>,
+    pub mismatched: RefCell<BTreeSet<MemberId>>,
 }
 
 pub(super) struct Link {
@@ -104,7 +105,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub fn new(local: Rc<Local>, member: u64) -> Self {
+    pub fn new(local: Rc<Local>, member: MemberId) -> Self {
         Self {
             hello: hello::to(&local.core, member, local.run),
             urls: RefCell::default(),

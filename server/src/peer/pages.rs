@@ -5,6 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use engine::group::types::Members;
+use engine::ids::MemberId;
 use runtime::seam::Duplex;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
@@ -95,8 +96,8 @@ async fn respond(
 
 /// The members in etcd's JSON format.
 fn listed(members: &Members) -> Value {
-    let member = |(id, peer): (&u64, &engine::group::types::Peer)| {
-        let mut member = json!({ "id": id, "peerURLs": peer.peer_urls });
+    let member = |(id, peer): (&MemberId, &engine::group::types::Peer)| {
+        let mut member = json!({ "id": id.0, "peerURLs": peer.peer_urls });
         if members.is_learner(*id) {
             member["isLearner"] = true.into();
         }

@@ -5,6 +5,7 @@ use std::io;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use engine::group::types::Peer;
+use engine::ids::MemberId;
 
 use crate::grpc::{Code, Status};
 use crate::log::throttle::Throttle;
@@ -15,17 +16,17 @@ pub const MISMATCH: &str = "cluster ID mismatch";
 
 thread_local! {
     /// The recently logged refusals, by member and cause. The rate limit bounds their number.
-    static LOGGED: RefCell<Throttle<(u64, String)>> = const { RefCell::new(Throttle::new()) };
+    static LOGGED: RefCell<Throttle<(MemberId, String)>> = const { RefCell::new(Throttle::new()) };
 }
 
 /// Whether to log that `member` was refused with `error`. It redials many times a second.
-pub fn should_log(member: u64, error: &io::Error) -> bool {
+pub fn should_log(member: MemberId, error: &io::Error) -> bool {
     let cause = (member, error.to_string());
     LOGGED.with_borrow_mut(|logged| logged.admit_if(cause, rejected::has_room))
 }
 
 /// Logs why the connection to a member failed.
-pub fn warn(member: u64, peer: &Peer, cause: &str) {
+pub fn warn(member: MemberId, peer: &Peer, cause: &str) {
     // Images match the whole of the `error` field.
     let (error, detail) = match cause.split_once(": ") {
         Some((MISMATCH, detail)) => (MISMATCH, Some(detail)),
@@ -67,9 +68,9 @@ mod tests {
     #[test]
     fn repeated_refusal_is_logged_once() {
         let logs = |member, cause: &str| should_log(member, &io::Error::other(cause));
-        assert!(logs(1, "old protocol"));
-        assert!(!logs(1, "old protocol"));
-        assert!(logs(2, "old protocol"));
-        assert!(logs(1, "removed"));
+        assert!(logs(MemberId(1), "old protocol"));
+        assert!(!logs(MemberId(1), "old protocol"));
+        assert!(logs(MemberId(2), "old protocol"));
+        assert!(logs(MemberId(1), "removed"));
     }
 }

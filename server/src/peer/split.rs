@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use engine::error::Error;
 use engine::group::Timing;
 use engine::group::types::Peer;
+use engine::ids::MemberId;
 use engine::node::cluster::markers::{REJOIN_ADVICE, SPLIT_ADVICE};
 
 use super::callers::{Caller, Callers};
@@ -56,7 +57,7 @@ pub fn check_nobody_calls(
     let is_remote = config.flags.listen_peer_urls.iter().any(is_remote);
     let token = introduction::token_digest(config);
     let is_for_us = |it: &Caller| {
-        it.hello.to == config.member_id.0 || join::expects(it, config) && !it.has_other_token(token)
+        it.hello.to == config.member_id || join::expects(it, config) && !it.has_other_token(token)
     };
     let callers = Callers::listen(config, tls);
     match callers.find(call_interval(timing, is_remote), is_for_us) {
@@ -100,7 +101,7 @@ fn describe(caller: &Caller) -> String {
 pub struct SplitGuard {
     token: u64,
     /// When each former member last called.
-    calls: RefCell<BTreeMap<u64, Instant>>,
+    calls: RefCell<BTreeMap<MemberId, Instant>>,
 }
 
 impl SplitGuard {

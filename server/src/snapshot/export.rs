@@ -127,7 +127,7 @@ fn buckets(kept: &NodeSnapshot, compacted: i64, about: &About) -> Vec<Small> {
                     .iter()
                     .map(|(id, ttl)| etcd::lease(*id, *ttl))
                     .collect(),
-                etcd::MEMBERS => vec![member(about.member, &kept.member)],
+                etcd::MEMBERS => vec![member(about.member.0, &kept.member)],
                 etcd::META => meta(kept, compacted, about),
                 etcd::AUTH => auth(&kept.accounts),
                 etcd::AUTH_USERS => accounts::users(&kept.accounts),
@@ -150,7 +150,7 @@ fn auth(accounts: &Accounts) -> Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 fn meta(kept: &NodeSnapshot, compacted: i64, about: &About) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let state = serde_json::json!({ "voters": [about.member], "auto_leave": false });
+    let state = serde_json::json!({ "voters": [about.member.0], "auto_leave": false });
     let mut pairs = vec![
         (etcd::CONF_STATE, state.to_string().into_bytes()),
         (

@@ -73,7 +73,7 @@ impl fmt::Display for Fingerprint {
 fn hash_members(members: &Members) -> u64 {
     let mut hash = Hasher::default();
     for (id, peer) in &members.peers {
-        hash.add(id.to_le_bytes())
+        hash.add(id.0.to_le_bytes())
             .add([u8::from(members.is_learner(*id))])
             .add(peer.peer_urls.join(","));
     }

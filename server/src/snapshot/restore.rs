@@ -273,7 +273,7 @@ fn superblock(args: &RestoreArgs) -> Result<(Superblock, Members), Exit> {
             client_urls: Vec::new(),
             level: records::level(cluster.members()),
         };
-        (id.0, peer)
+        (id, peer)
     };
     let own = (MemberId(superblock.member), &*args.name, advertised);
     let peers = cluster.others(&args.name, token).chain([own]).map(peer);
@@ -310,7 +310,10 @@ mod tests {
         };
         let (a, members) = of("a", "http://127.0.0.1:1");
         let (b, other) = of("b", "http://localhost:2");
-        assert!(other.peers.contains_key(&a.member) && members.peers.contains_key(&b.member));
+        assert!(
+            other.peers.contains_key(&MemberId(a.member))
+                && members.peers.contains_key(&MemberId(b.member))
+        );
         assert_eq!((a.cluster, members), (b.cluster, other));
     }
 

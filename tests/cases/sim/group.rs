@@ -12,7 +12,7 @@ use engine::group::raft::Ballot;
 use engine::group::recovered::GroupLog;
 use engine::group::types::{Entry, LogId, Members, Payload, Peer};
 use engine::group::{Group, Owner, ReadQuorum, Start, Timing};
-use engine::ids::GroupId;
+use engine::ids::{GroupId, MemberId};
 use futures::FutureExt;
 use tests::sim::clock::SimEnv;
 use tests::sim::tasks;
@@ -21,7 +21,7 @@ use super::log_store::{new_lane, start};
 
 /// A shard that only records why its node must stop, and what it sends.
 #[derive(Default)]
-struct Witness(RefCell<Option<Error>>, RefCell<Vec<(u64, LogMessage)>>);
+struct Witness(RefCell<Option<Error>>, RefCell<Vec<(MemberId, LogMessage)>>);
 
 impl Owner for Witness {
     fn apply(&self, _: LogId, _: Bytes) -> Result<bool, Error> {
@@ -34,11 +34,11 @@ impl Owner for Witness {
     fn node_term(&self) -> u64 {
         0
     }
-    fn needs_checkpoint(&self, _: u64) {}
-    fn send(&self, to: u64, message: LogMessage) {
+    fn needs_checkpoint(&self, _: MemberId) {}
+    fn send(&self, to: MemberId, message: LogMessage) {
         self.1.borrow_mut().push((to, message));
     }
-    fn is_congested(&self, _: u64) -> bool {
+    fn is_congested(&self, _: MemberId) -> bool {
         false
     }
     fn has_far_member(&self) -> bool {
@@ -57,14 +57,14 @@ impl Owner for Witness {
 
 /// Opens member 9 of a group with 1 and 2.
 async fn open() -> (Group, Rc<Witness>) {
-    let peers = [1, 2, 9].map(|id| (id, Peer::default()));
+    let peers = [1, 2, 9].map(|id| (MemberId(id), Peer::default()));
     let payload = Payload::Members(Members::first(peers.into(), &[].into()).into());
     let (disk, lane) = new_lane().await;
     start(&lane);
     let witness = Rc::new(Witness::default());
     let group = Group::open::<SimEnv>(Start {
         id: GroupId(1),
-        member: 9,
+        member: MemberId(9),
         timing: Timing {
             heartbeat_ms: 100,
             election_ms: 1000,
@@ -95,7 +95,7 @@ async fn settle() {
 fn answers(witness: &Witness) -> Vec<LogMessage> {
     let answer = |sent| match sent {
         (
-            1,
+            MemberId(1),
             LogMessage::AskVote {
                 token,
                 kind,
@@ -106,10 +106,10 @@ fn answers(witness: &Witness) -> Vec<LogMessage> {
             token,
             kind,
             is_granted: true,
-            ballot: Ballot::new(term, 9),
+            ballot: Ballot::new(term, MemberId(9)),
             last,
         }),
-        (1, LogMessage::Heartbeat { token, head }) => Some(LogMessage::Heard {
+        (MemberId(1), LogMessage::Heartbeat { token, head }) => Some(LogMessage::Heard {
             token,
             term: head.term,
             outcome: Outcome::Accepted,
@@ -126,7 +126,7 @@ async fn elect(group: &Group, witness: &Witness) -> u64 {
         settle().await;
         answers(witness)
             .into_iter()
-            .for_each(|it| group.inbound.receive(1, it));
+            .for_each(|it| group.inbound.receive(MemberId(1), it));
     }
     group.led_term().unwrap()
 }
@@ -140,12 +140,14 @@ fn only_a_heartbeat_sent_after_a_read_confirms_it() {
         assert_eq!((&mut first).now_or_never(), None);
         let early = answers(&witness).remove(0);
         assert_eq!((&mut second).now_or_never(), None);
-        group.inbound.receive(1, early.clone());
+        group.inbound.receive(MemberId(1), early.clone());
         assert_eq!(first.now_or_never(), Some(true));
         assert_eq!((&mut second).now_or_never(), None);
-        group.inbound.receive(1, early);
+        group.inbound.receive(MemberId(1), early);
         assert_eq!((&mut second).now_or_never(), None);
-        group.inbound.receive(1, answers(&witness).remove(0));
+        group
+            .inbound
+            .receive(MemberId(1), answers(&witness).remove(0));
         assert_eq!(second.now_or_never(), Some(true));
     });
 }
@@ -156,13 +158,16 @@ fn asker_counts_only_as_another_voter_in_the_term_that_this_node_leads() {
         let (group, witness) = open().await;
         let term = elect(&group, &witness).await;
         let counts = |asker, its_term| ReadQuorum::new(&group, term).is_made_by(asker, its_term);
-        assert!(counts(1, term));
+        assert!(counts(MemberId(1), term));
         for (asker, its_term) in [(1, term + 1), (1, term - 1), (9, term), (3, term)] {
-            assert!(!counts(asker, its_term), "{asker} in term {its_term}");
+            assert!(
+                !counts(MemberId(asker), its_term),
+                "{asker} in term {its_term}"
+            );
         }
         group.takeover.resign(term);
         settle().await;
-        assert!(!counts(1, term));
+        assert!(!counts(MemberId(1), term));
     });
 }
 
@@ -202,9 +207,11 @@ fn follower_purges_what_it_applied_ahead_of_openraft() {
             head: head(LogId::default(), 1),
             entries: (1..=4).map(entry).collect(),
         };
-        group.inbound.receive(1, append);
+        group.inbound.receive(MemberId(1), append);
         settle().await;
-        group.inbound.receive(1, LogMessage::Commit(head(id(4), 3)));
+        group
+            .inbound
+            .receive(MemberId(1), LogMessage::Commit(head(id(4), 3)));
         assert_eq!(group.status(), (4, 3));
         group.checkpointed(id(3), Some(id(3)));
         assert_eq!(group.log().purged(), Some(id(1)));
@@ -243,7 +250,7 @@ async fn follow(
     let mut count = 0;
     for sent in witness.1.take() {
         let (
-            1,
+            MemberId(1),
             LogMessage::Append {
                 token,
                 number,
@@ -265,7 +272,7 @@ async fn follow(
         };
         let term = head.term;
         group.inbound.receive(
-            1,
+            MemberId(1),
             LogMessage::Appended {
                 token,
                 number,

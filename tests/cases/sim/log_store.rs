@@ -101,12 +101,15 @@ fn checkpoint_restates_inflight_vote() {
     tasks::run(async {
         let (disk, lane) = new_lane().await;
         let found = GroupLog {
-            vote: Some(Vote { term: 4, member: 7 }),
+            vote: Some(Vote {
+                term: 4,
+                member: MemberId(7),
+            }),
             ..GroupLog::default()
         };
         let mut store = open(&disk, &lane, found);
         let checkpoint = store.clone();
-        let vote = Ballot::new(5, 8);
+        let vote = Ballot::new(5, MemberId(8));
         let mut saving = pin!(store.save_vote(&vote));
         assert!(poll!(&mut saving).is_pending(), "nobody writes the log yet");
         let hard_state = checkpoint.hard_state();

@@ -2,6 +2,7 @@
 //! parses.
 
 use bytes::{Bytes, BytesMut};
+use engine::ids::MemberId;
 use engine::node::cores::message::peer_wire;
 use http2::{Code, Config, Connection, Fields, Handler, Role};
 use prost::Message;
@@ -153,9 +154,9 @@ pub fn peer_messages(bytes: &[u8]) {
 /// Parses a call forwarded by another member.
 pub fn peer_calls(bytes: &[u8]) {
     let mut payload = Bytes::copy_from_slice(bytes);
-    if let Some(head) = CallHead::take(&mut payload, 1) {
+    if let Some(head) = CallHead::take(&mut payload, MemberId(1)) {
         let again = [&head.encode()[..], &payload].concat();
-        let taken = CallHead::take(&mut again.into(), 1);
+        let taken = CallHead::take(&mut again.into(), MemberId(1));
         assert_eq!(taken, Some(head));
     }
 }

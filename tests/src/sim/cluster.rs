@@ -12,6 +12,7 @@ use std::time::Duration;
 use engine::env::MemoryDisk;
 use engine::error::Error;
 use engine::group::types::Members;
+use engine::ids::MemberId;
 use engine::keys::KeyRange;
 use engine::level;
 use engine::node::options::Checks;
@@ -149,13 +150,13 @@ impl Cluster {
         } else {
             level::LEVEL
         };
-        let member = |id| Member {
+        let member = |id: u64| Member {
             is_member: Cell::new(id < 11 + plan.nodes),
             joins: Cell::new(false),
             named: RefCell::default(),
             level: Cell::new(level),
             is_outdated: Cell::new(false),
-            id,
+            id: MemberId(id),
             // Every other member has one lane, which its cores share.
             executors: Cell::new((2, 1 + ((plan.seed + id) % 2) as u16)),
             inboxes: Default::default(),
@@ -497,7 +498,7 @@ impl Cluster {
             }
         });
         let cores = self.drive(&format!("node {id} begins to serve"), serving)?;
-        let random = Stream::Audit(member.id).of(seed);
+        let random = Stream::Audit(member.id.0).of(seed);
         let book = self.book.clone();
         let auditing = spawn_in(member.life.get(), async move {
             // After a linearizable read the node has caught up with the leader.
@@ -535,7 +536,7 @@ fn describe(member: &Member) -> String {
         "node {}: term {}, leader {}, settled {} of {}, {}, caught up: {}; {:?}; {}",
         member.id,
         status.term(),
-        status.leader(),
+        status.leader().unwrap_or_default(),
         order.settled(),
         order.last(),
         if order.is_open() { "open" } else { "closed" },

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use engine::error::Error;
 use engine::event::{Event, KeyValue};
+use engine::ids::MemberId;
 use engine::keys::KeyRange;
 use engine::request::{
     DeleteReply, OpReply, PutReply, RangeReply, RangeRequest, TxnReply, TxnRequest,
@@ -123,7 +124,7 @@ pub struct Model {
     /// The virtual time, in nanoseconds, at which the observer had seen through a revision.
     pub(super) shown_at: BTreeMap<i64, u64>,
     /// The highest revision that each member has shown to a reader or a watcher.
-    pub(super) shown_on: BTreeMap<u64, i64>,
+    pub(super) shown_on: BTreeMap<MemberId, i64>,
     /// When a clock last jumped. Leases may expire early unless they were renewed since.
     pub(super) jumped_ns: u64,
     pub(super) acked: BTreeMap<i64, (Request, Reply)>,

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use engine::env::{MemoryDisk, Peers};
 use engine::error::Error;
 use engine::group::message::LogMessage;
-use engine::ids::{CoreId, ShardId};
+use engine::ids::{CoreId, MemberId, ShardId};
 use engine::node::cores::message::{PeerMessage, peer_wire};
 use testkit::random::Random;
 
@@ -35,25 +35,25 @@ const CONGESTED_BYTES: u64 = 1 << 20;
 #[derive(Default)]
 pub struct Inbox {
     /// Arrival time in nanoseconds, sender and message, ordered by arrival.
-    messages: VecDeque<(u64, u64, PeerMessage)>,
+    messages: VecDeque<(u64, MemberId, PeerMessage)>,
     receiver: Option<Waker>,
 }
 
 /// Selects messages by their receiver and contents.
-pub type Filter = Box<dyn Fn(u64, &PeerMessage) -> bool>;
+pub type Filter = Box<dyn Fn(MemberId, &PeerMessage) -> bool>;
 
 /// As in the server, each core has two connections to each other member, used in both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Connection {
     /// The lower member ID first.
-    ends: (u64, u64),
+    ends: (MemberId, MemberId),
     core: CoreId,
     /// It carries heartbeats, votes and reads rather than entries.
     is_urgent: bool,
 }
 
 impl Connection {
-    pub fn new(one: u64, other: u64, core: CoreId, is_urgent: bool) -> Self {
+    pub fn new(one: MemberId, other: MemberId, core: CoreId, is_urgent: bool) -> Self {
         Self {
             ends: (one.min(other), one.max(other)),
             core,
@@ -63,10 +63,10 @@ impl Connection {
 }
 
 /// A message in a stalled connection, after its sender and its receiver.
-type Held = (u64, u64, PeerMessage);
+type Held = (MemberId, MemberId, PeerMessage);
 
 pub struct Member {
-    pub id: u64,
+    pub id: MemberId,
     /// The number of cores at its next start, and of those that write a log.
     pub executors: Cell<(u16, u16)>,
     /// By the sender's core.
@@ -82,7 +82,7 @@ pub struct Member {
     /// Starts by joining an existing cluster, because it was added later or lost its disk.
     pub joins: Cell<bool>,
     /// The member list returned when it was added.
-    pub named: RefCell<Option<Vec<u64>>>,
+    pub named: RefCell<Option<Vec<MemberId>>>,
     /// The level of its release, and whether that was found to be too old.
     pub level: Cell<u16>,
     pub is_outdated: Cell<bool>,
@@ -137,10 +137,10 @@ pub struct Network {
     pub members: Vec<Member>,
     pub random: RefCell<Random>,
     /// Partitioned links, as (from, to).
-    pub cut: RefCell<BTreeSet<(u64, u64)>>,
+    pub cut: RefCell<BTreeSet<(MemberId, MemberId)>>,
     /// Members that get no messages of one shard's log, as when one core's connection is stuck.
     /// Heartbeats and elections of log 0 still pass.
-    pub starved: RefCell<BTreeSet<(u64, ShardId)>>,
+    pub starved: RefCell<BTreeSet<(MemberId, ShardId)>>,
     /// Connections that deliver nothing, and what waits in them.
     pub stalled: RefCell<BTreeMap<Connection, Vec<Held>>>,
     /// What the distance between any two members adds to a round trip.
@@ -152,11 +152,11 @@ pub struct Network {
     /// One in this many messages is dropped.
     pub loss: Cell<u64>,
     /// Arrival time of the last message on each link, in nanoseconds.
-    pub last: RefCell<BTreeMap<(u64, u64), u64>>,
+    pub last: RefCell<BTreeMap<(MemberId, MemberId), u64>>,
     /// The bandwidth of each link, if it is limited. Urgent messages pass those that wait for it.
     pub bytes_per_s: Cell<Option<u64>>,
     /// When each link will have sent what is queued for it, in nanoseconds.
-    pub busy_until: RefCell<BTreeMap<(u64, u64), u64>>,
+    pub busy_until: RefCell<BTreeMap<(MemberId, MemberId), u64>>,
     pub votes: RefCell<Votes>,
     /// Receives violations of `votes`.
     pub book: Recorder,
@@ -172,13 +172,13 @@ pub fn is_replication(message: &LogMessage) -> bool {
 
 /// One core's transport to the other members.
 pub struct SimPeers {
-    pub from: u64,
+    pub from: MemberId,
     pub core: CoreId,
     pub net: Rc<Network>,
 }
 
 impl Peers<PeerMessage> for SimPeers {
-    fn send(&self, to: u64, message: PeerMessage) {
+    fn send(&self, to: MemberId, message: PeerMessage) {
         let kept = self.net.votes.borrow_mut().sent(self.from, to, &message);
         self.net.book.check(kept);
         let connection = Connection::new(self.from, to, self.core, message.is_urgent());
@@ -188,7 +188,7 @@ impl Peers<PeerMessage> for SimPeers {
         }
     }
 
-    fn is_congested(&self, to: u64) -> bool {
+    fn is_congested(&self, to: MemberId) -> bool {
         let Some(bytes_per_s) = self.net.bytes_per_s.get() else {
             return false;
         };
@@ -211,7 +211,7 @@ impl Network {
     }
 
     #[allow(clippy::print_stderr)]
-    fn transmit(&self, from: u64, core: CoreId, to: u64, message: PeerMessage) {
+    fn transmit(&self, from: MemberId, core: CoreId, to: MemberId, message: PeerMessage) {
         let (copies, is_lost) = {
             let mut random = self.random.borrow_mut();
             let copies = 1 + usize::from(random.one_in(40));
@@ -241,7 +241,7 @@ impl Network {
     }
 
     /// Queues `message` for a link, and returns the nanoseconds until it has been sent.
-    fn enqueue(&self, from: u64, to: u64, message: &PeerMessage) -> u64 {
+    fn enqueue(&self, from: MemberId, to: MemberId, message: &PeerMessage) -> u64 {
         let Some(bytes_per_s) = self.bytes_per_s.get().filter(|_| !message.is_urgent()) else {
             return 0;
         };
@@ -253,7 +253,7 @@ impl Network {
     }
 
     /// Whether a fault keeps `message` from its receiver.
-    fn blocks(&self, from: u64, to: u64, message: &PeerMessage) -> bool {
+    fn blocks(&self, from: MemberId, to: MemberId, message: &PeerMessage) -> bool {
         let is_starved = |shard| self.starved.borrow().contains(&(to, shard));
         let drops = self.drops.borrow();
         self.cut.borrow().contains(&(from, to))
@@ -264,7 +264,7 @@ impl Network {
 
     /// Picks the next message's latency. Most messages stay in order, as on one connection; a few
     /// may overtake, as after a reconnect.
-    pub fn delay(&self, from: u64, to: u64) -> Duration {
+    pub fn delay(&self, from: MemberId, to: MemberId) -> Duration {
         let mut random = self.random.borrow_mut();
         let most = if random.one_in(100) { 60_000 } else { 800 };
         let now = executor::current().now_ns();
@@ -313,7 +313,7 @@ impl Network {
         .await
     }
 
-    fn deliver(&self, from: u64, cores: &[SimCore], at: usize, message: &PeerMessage) {
+    fn deliver(&self, from: MemberId, cores: &[SimCore], at: usize, message: &PeerMessage) {
         let known = cores[0].context().members();
         if known.removed.contains(&from) {
             return self.reject_removed(from);
@@ -327,7 +327,7 @@ impl Network {
     }
 
     /// Passes on the membership that a stranger sends when it is refused.
-    fn introduce(&self, id: u64, to: &SimCore) {
+    fn introduce(&self, id: MemberId, to: &SimCore) {
         if let Some(cores) = self.running(id) {
             to.cluster
                 .receive_introduction((*cores[0].context().members()).clone());
@@ -335,18 +335,18 @@ impl Network {
     }
 
     /// Stops a removed member, which learns of its removal when it connects.
-    fn reject_removed(&self, id: u64) {
+    fn reject_removed(&self, id: MemberId) {
         for core in self.running(id).iter().flat_map(|cores| cores.iter()) {
             core.context().stop(&Error::Removed);
         }
     }
 
-    fn running(&self, id: u64) -> Option<Rc<Vec<SimCore>>> {
+    fn running(&self, id: MemberId) -> Option<Rc<Vec<SimCore>>> {
         let member = self.members.iter().find(|member| member.id == id)?;
         member.cores.borrow().clone()
     }
 
-    pub fn serving(&self, id: u64) -> Option<Rc<Vec<SimCore>>> {
+    pub fn serving(&self, id: MemberId) -> Option<Rc<Vec<SimCore>>> {
         let member = self.members.iter().find(|member| member.id == id)?;
         member
             .cores

@@ -9,7 +9,10 @@ use super::*;
 
 const AT: LogId = LogId { term: 4, index: 9 };
 
-const VOTE_OF_7: Vote = Vote { term: 4, member: 7 };
+const VOTE_OF_7: Vote = Vote {
+    term: 4,
+    member: MemberId(7),
+};
 
 fn members() -> Members {
     let peer = Peer {
@@ -19,12 +22,12 @@ fn members() -> Members {
         level: 8,
     };
     Members {
-        voters: vec![BTreeSet::from([7])],
-        peers: BTreeMap::from([(7, peer)]),
+        voters: vec![BTreeSet::from([MemberId(7)])],
+        peers: BTreeMap::from([(MemberId(7), peer)]),
         pending_voters: BTreeSet::new(),
         lineage: 0,
         version: 3,
-        removed: BTreeSet::from([5, 6]),
+        removed: BTreeSet::from([MemberId(5), MemberId(6)]),
         level: 8,
         downgrade: 7,
     }
@@ -37,7 +40,7 @@ fn entries_round_trip() {
         Payload::Batch(Bytes::from_static(b"batch")),
         Payload::Members(members().into()),
         Payload::Members(Arc::new(Members {
-            pending_voters: BTreeSet::from([7]),
+            pending_voters: BTreeSet::from([MemberId(7)]),
             ..members()
         })),
         Payload::Members(Arc::new(Members {
@@ -87,7 +90,10 @@ fn truncated_membership_is_rejected() {
     }
     for end in [first, second] {
         let read = read_members(bytes.slice(..end)).unwrap();
-        assert_eq!(read.peers[&7].peer_urls, members.peers[&7].peer_urls);
+        assert_eq!(
+            read.peers[&MemberId(7)].peer_urls,
+            members.peers[&MemberId(7)].peer_urls
+        );
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::group::types::Payload;
-use crate::ids::GroupId;
+use crate::ids::{GroupId, MemberId};
 
 const GROUP: GroupId = GroupId(3);
 
@@ -25,9 +25,9 @@ fn highest_vote_wins_on_replay() {
     let mut log = GroupLog::default();
     let vote = |term, member| Vote { term, member };
     for (term, member) in [(4, 7), (5, 8), (4, 7), (5, 9)] {
-        take_vote(&mut log, vote(term, member));
+        take_vote(&mut log, vote(term, MemberId(member)));
     }
-    assert_eq!(log.vote, Some(vote(5, 8)));
+    assert_eq!(log.vote, Some(vote(5, MemberId(8))));
     assert_eq!(log.term(), 5);
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::env::Env;
+use crate::ids::MemberId;
 use crate::level;
 use crate::node::cluster::leadership::Leadership;
 use crate::node::cluster::local_member::LocalMember;
@@ -34,7 +35,7 @@ pub(crate) struct FullMembers<E: Env> {
     local: Rc<LocalMember<E>>,
     leadership: Rc<Leadership<E>>,
     /// The polls for which each report still holds.
-    peers: RefCell<BTreeMap<u64, u8>>,
+    peers: RefCell<BTreeMap<MemberId, u8>>,
     logged: Cell<Fill>,
     leases: Cell<IndexSize>,
     overfull_polls: Cell<u32>,
@@ -87,7 +88,7 @@ impl<E: Env> FullMembers<E> {
         self.decide();
     }
 
-    pub fn on_report(&self, member: u64) {
+    pub fn on_report(&self, member: MemberId) {
         if self
             .peers
             .borrow_mut()
@@ -103,12 +104,12 @@ impl<E: Env> FullMembers<E> {
     /// The alarms that this member shows. They are in no log, and end by themselves.
     pub fn alarms(&self) -> Alarms {
         let concerns_all = self.local.context.index_memory.refuses_puts();
-        let shown = |id: &u64| concerns_all || *id == self.local.about.member;
+        let shown = |id: &MemberId| concerns_all || *id == self.local.about.member;
         let members = self.full().into_iter().filter(shown);
-        members.map(|id| (id, ALARM_NO_SPACE)).collect()
+        members.map(|id| (id.0, ALARM_NO_SPACE)).collect()
     }
 
-    fn full(&self) -> BTreeSet<u64> {
+    fn full(&self) -> BTreeSet<MemberId> {
         let is_full = self.local.context.index_memory.is_full();
         let own = is_full.then_some(self.local.about.member);
         self.peers.borrow().keys().copied().chain(own).collect()

@@ -15,6 +15,7 @@ use crate::env::Env;
 use crate::env::raft_runtime::within;
 use crate::error::Error;
 use crate::group::types::Members;
+use crate::ids::MemberId;
 use crate::node::cluster::checkpoints::Checkpoints;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cluster::reign::Reign;
@@ -44,9 +45,9 @@ const POLL: (Duration, Duration) = (Duration::from_millis(5), Duration::from_sec
 const PATIENCE: u32 = 3;
 
 /// Stands for the member that differs if no majority agrees, as in etcd.
-const UNKNOWN_MEMBER: u64 = 0;
+const UNKNOWN_MEMBER: MemberId = MemberId(0);
 
-type Digests = BTreeMap<u64, Digest>;
+type Digests = BTreeMap<MemberId, Digest>;
 
 pub(crate) struct HashChecks<E: Env> {
     local: Rc<LocalMember<E>>,
@@ -54,7 +55,7 @@ pub(crate) struct HashChecks<E: Env> {
     /// Held while this member compares.
     running: Mutex<()>,
     /// Each peer's last paced and unpaced check, and the reply to it.
-    served: RefCell<BTreeMap<(u64, bool), (u64, DigestMessage)>>,
+    served: RefCell<BTreeMap<(MemberId, bool), (u64, DigestMessage)>>,
 }
 
 impl<E: Env> HashChecks<E> {
@@ -124,7 +125,7 @@ impl<E: Env> HashChecks<E> {
             for member in differing {
                 let reign = Reign::<E>::remote(context).limited(0);
                 let raised =
-                    reign.call(async move |it| it.alarms.raise(member, ALARM_CORRUPT).await);
+                    reign.call(async move |it| it.alarms.raise(member.0, ALARM_CORRUPT).await);
                 if let Err(error) = raised.await {
                     tracing::warn!(%error, "failed to raise the CORRUPT alarm");
                 }
@@ -152,7 +153,7 @@ impl<E: Env> HashChecks<E> {
 
     /// Compares all members at the settled revision, and returns those that differ. An unpaced
     /// check ends as soon as a majority agrees with this member.
-    async fn compare(&self, is_paced: bool) -> Vec<u64> {
+    async fn compare(&self, is_paced: bool) -> Vec<MemberId> {
         let context = &self.local.context;
         let since = context.order.oldest_readable().max(0);
         let (revision, members) = (context.order.settled(), context.members());
@@ -196,7 +197,7 @@ impl<E: Env> HashChecks<E> {
         differing
     }
 
-    async fn digest_of(&self, member: u64, ask: DigestShard) -> Option<Digest> {
+    async fn digest_of(&self, member: MemberId, ask: DigestShard) -> Option<Digest> {
         if member == self.local.about.member {
             return self.own_digest(ask).await;
         }
@@ -231,7 +232,7 @@ impl<E: Env> HashChecks<E> {
         Some(sum)
     }
 
-    pub fn receive(self: &Rc<Self>, from: u64, token: u64, message: DigestMessage) {
+    pub fn receive(self: &Rc<Self>, from: MemberId, token: u64, message: DigestMessage) {
         let DigestMessage::Ask(check, ask) = message else {
             return (self.requests).answer(token, PeerMessage::Digest(token, message));
         };
@@ -254,7 +255,11 @@ impl<E: Env> HashChecks<E> {
 }
 
 /// The members whose `sum` is not that of a majority of the voters.
-fn outvoted(members: &Members, digests: &Digests, sum: fn(&Digest) -> Option<u64>) -> Vec<u64> {
+fn outvoted(
+    members: &Members,
+    digests: &Digests,
+    sum: fn(&Digest) -> Option<u64>,
+) -> Vec<MemberId> {
     let sums: BTreeSet<u64> = digests.values().filter_map(sum).collect();
     if sums.len() < 2 {
         return Vec::new();
@@ -264,6 +269,6 @@ fn outvoted(members: &Members, digests: &Digests, sum: fn(&Digest) -> Option<u64
     let Some(right) = sums.into_iter().find(wins) else {
         return vec![UNKNOWN_MEMBER];
     };
-    let differs = |member: &u64| sum_of(*member).is_some_and(|it| it != right);
+    let differs = |member: &MemberId| sum_of(*member).is_some_and(|it| it != right);
     digests.keys().copied().filter(differs).collect()
 }

@@ -11,7 +11,7 @@ use crate::env::Env;
 use crate::env::raft_runtime::Instant;
 use crate::group::Group;
 use crate::group::types::{Members, Membership, Peer};
-use crate::ids::LeaseId;
+use crate::ids::{LeaseId, MemberId};
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::context::state::NodeState;
 use crate::node::cores::message::PeerMessage;
@@ -24,8 +24,7 @@ use crate::request::Alarms;
 /// State of a Raft group.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct GroupStatus {
-    /// The leader's member id, or 0 if there is none.
-    pub leader: u64,
+    pub leader: Option<MemberId>,
     pub term: u64,
     /// Last committed index.
     pub committed: u64,
@@ -113,7 +112,7 @@ impl<E: Env> LocalMember<E> {
     }
 
     /// The name of `member`, or an empty string if it is not known.
-    pub fn member_name(&self, member: u64) -> String {
+    pub fn member_name(&self, member: MemberId) -> String {
         if member == self.about.member {
             return self.about.peer.name.clone();
         }
@@ -123,7 +122,7 @@ impl<E: Env> LocalMember<E> {
     }
 
     /// The other members that have caught up and have answered this one lately, as their leader.
-    pub fn responsive_members(&self) -> BTreeSet<u64> {
+    pub fn responsive_members(&self) -> BTreeSet<MemberId> {
         let since = Instant::current() - self.context.timing.election();
         self.group.followers().answered_since(since)
     }
@@ -134,8 +133,8 @@ impl<E: Env> LocalMember<E> {
     }
 
     /// Sends `message` to every other member, and returns those.
-    pub fn send_to_others(&self, message: &PeerMessage) -> BTreeSet<u64> {
-        let mut others: BTreeSet<u64> = self.context.members().peers.keys().copied().collect();
+    pub fn send_to_others(&self, message: &PeerMessage) -> BTreeSet<MemberId> {
+        let mut others: BTreeSet<MemberId> = self.context.members().peers.keys().copied().collect();
         others.remove(&self.about.member);
         for other in &others {
             self.context.peers.send(*other, message.clone());

@@ -10,7 +10,7 @@ use futures::future::{select, try_join_all};
 use crate::env::Env;
 use crate::error::Error;
 use crate::group::types::Peer;
-use crate::ids::CoreId;
+use crate::ids::{CoreId, MemberId};
 use crate::limits::UNKNOWN_LEASE_TTL_S;
 use crate::node::cluster::auto_compaction;
 use crate::node::cluster::checkpoints::fetch::Fetcher;
@@ -52,7 +52,7 @@ impl<E: Env> Services<E> {
     pub fn new(
         local: LocalMember<E>,
         checkpoints: CheckpointState,
-        contacts: BTreeMap<u64, Peer>,
+        contacts: BTreeMap<MemberId, Peer>,
     ) -> Self {
         let local = Rc::new(local);
         let requests = Rc::new(PeerRequests::new(local.context.peers.clone(), local.run));
@@ -101,11 +101,13 @@ impl<E: Env> Services<E> {
 
     /// To be called periodically.
     pub fn poll_memory(&self) {
-        let (context, leader) = (&self.local.context, self.local.context.status.leader());
+        let context = &self.local.context;
         context.memory.measure();
         self.full_members.poll();
         // The log will not get this member past its largest size, but a checkpoint may.
-        if context.index_memory.is_exhausted() && ![0, context.member].contains(&leader) {
+        if context.index_memory.is_exhausted()
+            && let Some(leader) = context.other_leader()
+        {
             self.fetcher.start(leader);
         }
     }
@@ -148,7 +150,7 @@ impl<E: Env> Services<E> {
                 // now leading.
                 let others = pin!(context.member_view.wait_for_others());
                 select(select(open, others), pin!(context.wait_stopped())).await;
-            } else if context.index_memory.is_full() && context.status.leader() != 0 {
+            } else if context.index_memory.is_full() && context.status.leader().is_some() {
                 tracing::warn!(remedy = REMEDY, "waiting for the memory to catch up");
             } else {
                 tracing::warn!(
@@ -218,7 +220,7 @@ impl<E: Env> Services<E> {
     }
 
     /// Handles a message from another member that is not for a group.
-    pub fn receive(&self, from: u64, message: PeerMessage) {
+    pub fn receive(&self, from: MemberId, message: PeerMessage) {
         let reign = || self.leadership.open_reign().into_iter();
         match message {
             PeerMessage::AskBegun => self.joining.reply_to_query(from),

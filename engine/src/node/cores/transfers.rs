@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::ids::MemberId;
+
 /// etcd's buckets for snapshot transfers: 0.1 s doubled up to 51.2 s.
 pub fn bounds_ns() -> [u64; 10] {
     std::array::from_fn(|at| 100_000_000_u64 << at)
@@ -30,16 +32,16 @@ pub struct Tally {
 
 /// The transfers in one direction, by peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Transfers(pub BTreeMap<u64, Tally>);
+pub struct Transfers(pub BTreeMap<MemberId, Tally>);
 
 impl Transfers {
     /// Begins a transfer with `peer`, or notes that the current one continues.
-    pub(crate) fn note_activity(&mut self, peer: u64, now_ns: u64) {
+    pub(crate) fn note_activity(&mut self, peer: MemberId, now_ns: u64) {
         let tally = self.0.entry(peer).or_default();
         tally.running_ns.get_or_insert((now_ns, now_ns)).1 = now_ns;
     }
 
-    pub(crate) fn end(&mut self, peer: u64, outcome: Outcome, now_ns: u64) {
+    pub(crate) fn end(&mut self, peer: MemberId, outcome: Outcome, now_ns: u64) {
         let tally = self.0.entry(peer).or_default();
         let Some((begun_ns, _)) = tally.running_ns.take() else {
             return;
@@ -74,13 +76,13 @@ mod tests {
     fn transfer_is_counted_once() {
         let mut all = Transfers::default();
         for outcome in [Outcome::Copied, Outcome::Failed, Outcome::Needless] {
-            all.note_activity(7, 0);
-            all.note_activity(7, 10);
+            all.note_activity(MemberId(7), 0);
+            all.note_activity(MemberId(7), 10);
             all.fail_idle(10);
-            all.end(7, outcome, 200_000_000);
-            all.end(7, outcome, 300_000_000);
+            all.end(MemberId(7), outcome, 200_000_000);
+            all.end(MemberId(7), outcome, 300_000_000);
         }
-        all.note_activity(7, 0);
+        all.note_activity(MemberId(7), 0);
         all.fail_idle(1);
         let expected = Tally {
             running_ns: None,
@@ -88,6 +90,6 @@ mod tests {
             successes: [0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0],
             took_ns: 200_000_000,
         };
-        assert_eq!(all.0[&7], expected);
+        assert_eq!(all.0[&MemberId(7)], expected);
     }
 }

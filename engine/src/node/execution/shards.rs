@@ -9,7 +9,7 @@ use smallvec::{SmallVec, smallvec};
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::ids::{CoreId, LeaseId, ShardId, ShardMask};
+use crate::ids::{CoreId, LeaseId, MemberId, ShardId, ShardMask};
 use crate::keys::KeyRange;
 use crate::limits::STEP_KEYS;
 use crate::node::cores::context::CoreContext;
@@ -232,14 +232,14 @@ impl<E: Env> Shards<E> {
 
     /// For each log, the number of entries that each member has stored. A follower knows only how
     /// many it has applied itself.
-    pub(crate) async fn progress_by_log(&self) -> Result<Vec<BTreeMap<u64, u64>>, Error> {
+    pub(crate) async fn progress_by_log(&self) -> Result<Vec<BTreeMap<MemberId, u64>>, Error> {
         self.every()
             .with(|shard| shard.group.followers().progress())
             .await
     }
 
     /// Each member's entries, added up over all logs.
-    pub(crate) async fn progress(&self) -> Result<BTreeMap<u64, u64>, Error> {
+    pub(crate) async fn progress(&self) -> Result<BTreeMap<MemberId, u64>, Error> {
         let mut sums = BTreeMap::new();
         for (member, len) in self.progress_by_log().await?.into_iter().flatten() {
             *sums.entry(member).or_default() += len;

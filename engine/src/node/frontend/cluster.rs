@@ -5,7 +5,7 @@ use std::rc::Rc;
 use crate::env::Env;
 use crate::error::Error;
 use crate::group::types::{Members, Membership};
-use crate::ids::CoreId;
+use crate::ids::{CoreId, MemberId};
 use crate::node::cluster::markers;
 use crate::node::cluster::reign::Reign;
 use crate::node::cluster::services::Services;
@@ -79,7 +79,7 @@ impl<E: Env> Cluster<E> {
     ///
     /// # Errors
     /// This node is not the leader, or it still is when the time is up.
-    pub async fn hand_over(&self, to: Option<u64>) -> Result<(), Error> {
+    pub async fn hand_over(&self, to: Option<MemberId>) -> Result<(), Error> {
         let mut services = Services::<E>::remote(&self.context);
         // A member that stops hands over however many requests it has.
         if to.is_some() {

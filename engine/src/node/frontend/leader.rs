@@ -10,6 +10,7 @@ use futures::future::{Either, select, try_join};
 
 use crate::env::Env;
 use crate::error::Error;
+use crate::ids::{Epoch, MemberId};
 use crate::node::cluster::reign::Reign;
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::message::{Position, Vouch};
@@ -40,8 +41,10 @@ pub trait LeaderCall {
     fn run_here(&self) -> impl Future<Output = Result<Self::Reply, Self::Failure>>;
 
     /// Sends the call to `leader`. `None` if it was not sent.
-    fn send(&self, leader: u64)
-    -> impl Future<Output = Option<Result<Self::Reply, Self::Failure>>>;
+    fn send(
+        &self,
+        leader: MemberId,
+    ) -> impl Future<Output = Option<Result<Self::Reply, Self::Failure>>>;
 
     /// Waits until this node's reads reflect a call that another has run.
     fn wait_visible(&self, reply: &Self::Reply) -> impl Future<Output = ()>;
@@ -96,7 +99,7 @@ impl<E: Env> Leader<E> {
         Err(refusal)
     }
 
-    async fn confirm_refusal(&self, epoch: u64) -> Result<(), Error> {
+    async fn confirm_refusal(&self, epoch: Epoch) -> Result<(), Error> {
         // Core 0 names the revision. It ends a lease for puts just before its revoke takes one.
         let proposed = Reign::<E>::remote(&self.context)
             .limited(0)
@@ -106,7 +109,7 @@ impl<E: Env> Leader<E> {
     }
 
     /// This member's word that it follows `leader`, for a call that it is about to forward.
-    pub async fn vouch(&self, leader: u64) -> Option<Vouch> {
+    pub async fn vouch(&self, leader: MemberId) -> Option<Vouch> {
         self.confirmation.vouch(leader).await
     }
 
@@ -128,7 +131,7 @@ impl<E: Env> Leader<E> {
     /// # Errors
     /// The call failed, no leader took it in time, or its leader was lost.
     pub async fn run<C: LeaderCall>(&self, call: C) -> Result<C::Reply, C::Failure> {
-        let (order, status) = (&self.context.order, &self.context.status);
+        let order = &self.context.order;
         let mut late = pin!(E::sleep(self.context.timing.request()));
         let mut interval = LOOK_AGAIN_MIN;
         let is_unled = |failure: &C::Failure| *failure == Error::NoLeader.into();
@@ -139,13 +142,13 @@ impl<E: Env> Leader<E> {
                     answered => return answered,
                 }
             }
-            let leader = status.leader();
+
             // The leader cannot tell this member's clients apart, so their shares apply here.
             let _slot = match ConnectionId::current() {
                 Some(_) => self.context.mailbox.hold(call.bytes())?,
                 None => None,
             };
-            if leader != 0 && leader != self.context.member {
+            if let Some(leader) = self.context.other_leader() {
                 let _waiting = Wait::Leader.begin();
                 match select(pin!(call.send(leader)), pin!(self.given_up(leader))).await {
                     // The target is no longer, or not yet, the leader.
@@ -175,12 +178,12 @@ impl<E: Env> Leader<E> {
     /// leadership transfer, where the old leader responds first, but on a different connection than
     /// the one that announces its successor. Watching the connection is not enough, because a hung
     /// process keeps it open.
-    async fn given_up(&self, leader: u64) -> Error {
+    async fn given_up(&self, leader: MemberId) -> Error {
         let (status, changed) = (&self.context.status, &self.context.leader_changed);
         loop {
-            let is_another = || (status.leader() != leader).then_some(());
+            let is_another = || (status.leader() != Some(leader)).then_some(());
             changed.until(is_another).await;
-            let found = pin!(changed.until(|| Some(status.leader()).filter(|now| *now != 0)));
+            let found = pin!(changed.until(|| status.leader()));
             match select(found, pin!(E::sleep(LEADER_MAX))).await {
                 Either::Left((now, _)) if now == leader => {}
                 Either::Left(_) => {

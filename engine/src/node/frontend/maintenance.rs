@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use crate::env::Env;
 use crate::error::Error;
+use crate::ids::MemberId;
 use crate::node::cluster::reign::Reign;
 use crate::node::cluster::services::Services;
 use crate::node::cores::context::CoreContext;
@@ -25,8 +26,8 @@ pub struct Status {
     pub db_size: i64,
     /// The part of `db_size` that is live data.
     pub db_size_in_use: i64,
-    /// Leader of group 0, 0 for none.
-    pub leader: u64,
+    /// Leader of group 0.
+    pub leader: Option<MemberId>,
     /// Combined progress of the logs. As in etcd, it never decreases and is never below the
     /// revision. Cluster restore tools rely on this.
     pub raft_index: u64,
@@ -74,12 +75,9 @@ impl<E: Env> Maintenance<E> {
         let db_size = db_size_in_use + space.garbage_bytes() as i64;
         let group = self.services().with(|it| it.local.group_status()).await?;
         // A leader may have been elected since core 0 replied.
-        let leader = match group.leader {
-            0 => self.context.status.leader(),
-            leader => leader,
-        };
+        let leader = group.leader.or_else(|| self.context.status.leader());
         let mut errors = Vec::new();
-        if leader == 0 {
+        if leader.is_none() {
             errors.push(Error::NoLeader.to_string());
         }
         for (member, kind) in self.alarms().await? {

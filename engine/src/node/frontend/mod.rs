@@ -31,7 +31,7 @@ use self::writes::Writes;
 use crate::env::Env;
 use crate::error::Error;
 use crate::group::DeliveryWatch;
-use crate::ids::ShardId;
+use crate::ids::{MemberId, ShardId};
 use crate::node::cluster::services::Services;
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::context::remote::Remotes;
@@ -283,7 +283,7 @@ impl<E: Env> Core<E> {
     }
 
     /// Handles a peer message, forwarding it to the responsible core if necessary.
-    pub fn receive_peer(self: &Rc<Self>, from: u64, message: PeerMessage) {
+    pub fn receive_peer(self: &Rc<Self>, from: MemberId, message: PeerMessage) {
         let id = message.shard();
         if id.0 >= self.context.shards {
             return;

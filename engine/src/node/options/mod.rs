@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::format::identity::Identity;
 use crate::group::Timing;
 use crate::group::types::{Members, Peer};
+use crate::ids::MemberId;
 use crate::limits::{CORE_REQUEST_BYTES_MIN, CORE_REQUESTS_MAX, NODE_REQUEST_BYTES};
 use crate::node::options::layout::Layout;
 use crate::wal::LaneOptions;
@@ -25,10 +26,10 @@ pub struct NodeOptions {
     /// This member's name, URLs and level.
     pub peer: Peer,
     /// The other initial members of a new cluster.
-    pub others: BTreeMap<u64, Peer>,
+    pub others: BTreeMap<MemberId, Peer>,
     /// The initial members that are learners. A joining member does not vote until its log lists it
     /// as a voter.
-    pub learners: BTreeSet<u64>,
+    pub learners: BTreeSet<MemberId>,
     /// Allows a member with a new data directory to resync from its peers even if it has served
     /// before.
     pub joins_existing: bool,
@@ -93,7 +94,7 @@ impl NodeOptions {
             },
             ..self.peer.clone()
         };
-        peers.insert(self.identity.member.0, own);
+        peers.insert(self.identity.member, own);
         Members::first(peers, &self.learners)
     }
 }
@@ -104,7 +105,7 @@ pub struct About {
     /// The cluster's id.
     pub cluster: u64,
     /// This member's id.
-    pub member: u64,
+    pub member: MemberId,
     /// This member's name and URLs.
     pub peer: Peer,
     /// As [`NodeOptions::joins_existing`].

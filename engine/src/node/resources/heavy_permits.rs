@@ -116,3 +116,30 @@ impl Permits {
             || running.len() < self.running_max && all <= HEAVY_BYTES.min(self.memory.room())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn connections_take_turns_and_a_withdrawn_request_gets_no_permit() {
+        let permits = Permits::new(1, Arc::default());
+        let [first, second, third, other] = [(1, 1), (2, 1), (3, 1), (4, 2)].map(|(id, of)| {
+            let (connection, bytes) = (Some(ConnectionId(of)), HEAVY_BYTES);
+            permits.begin(PermitRequest {
+                id,
+                connection,
+                bytes,
+            })
+        });
+        assert_eq!(first.now_or_never(), Some(Ok(())));
+        permits.end(2);
+        permits.end(1);
+        assert_eq!(second.now_or_never(), Some(Err(Error::Stopped)));
+        assert_eq!(other.now_or_never(), Some(Ok(())));
+        assert_eq!(third.now_or_never(), None);
+        assert_eq!(permits.running(), (1, 1));
+    }
+}

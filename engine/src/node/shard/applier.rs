@@ -10,7 +10,7 @@ use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::{BatchReader, Broken, Meta, Record};
 use crate::group::types::LogId;
-use crate::ids::ShardId;
+use crate::ids::{Epoch, ShardId};
 use crate::node::cores::message::{NodeEvent, PendingMeta, ShardWait};
 use crate::node::shard::admission::needs_memory;
 use crate::node::shard::data::ShardData;
@@ -31,7 +31,7 @@ pub(crate) struct Applier<E: Env> {
     large: RefCell<LargePut>,
     /// A settled revision and an epoch. Nothing at or below the one, or from before the other, is
     /// applied.
-    floor: Cell<(i64, u64)>,
+    floor: Cell<(i64, Epoch)>,
     /// What an entry last had to wait for.
     waits_for: Cell<ShardWait>,
     /// Committed entries are deferred until less data is staged.
@@ -90,7 +90,7 @@ impl<E: Env> Applier<E> {
         let group = self.data.id;
         let broken = |e: Broken| Error::Damaged(format!("group {group} entry {at}: {e}"));
         let reader = BatchReader::new(batch).map_err(broken)?;
-        let (epoch, level) = (reader.epoch(), reader.level());
+        let (epoch, level) = (Epoch(reader.epoch()), reader.level());
         if level > self.data.context.level {
             return Err(Error::outdated(level, self.data.context.level));
         }
@@ -169,7 +169,7 @@ impl<E: Env> Applier<E> {
             records.push(record);
         }
         let (floor, epoch) = self.floor.get();
-        if reader.epoch() >= epoch && !self.has_room(&records) {
+        if Epoch(reader.epoch()) >= epoch && !self.has_room(&records) {
             return Ok(false);
         }
         let mut last = None;
@@ -213,7 +213,7 @@ impl<E: Env> Applier<E> {
                 Record::Fence { .. } => continue,
             };
             // Skip records that are in the checkpoint or void (protocol.md, rule 10).
-            if revision > floor && reader.epoch() >= epoch {
+            if revision > floor && Epoch(reader.epoch()) >= epoch {
                 last = last.max(Some(revision));
                 events.extend(add_to_store(&self.data, revision, count, &changes));
                 parts.push((revision, count));
@@ -304,15 +304,15 @@ impl<E: Env> Applier<E> {
     }
 
     /// Passes over the remaining revisions of `epoch`, which lie above a gap that no log can fill.
-    pub fn skip_void(&self, epoch: u64) {
+    pub fn skip_void(&self, epoch: Epoch) {
         self.floor
-            .update(|(settled, from)| (settled, from.max(epoch + 1)));
+            .update(|(settled, from)| (settled, from.max(Epoch(epoch.0 + 1))));
         self.apply();
     }
 
     /// Enters `epoch` once all shards have reached it. After `--force-new-cluster` it may begin
     /// below `settled`: the survivor's logs may complete a revision that its leader took for void.
-    pub fn enter(&self, epoch: u64, settled: i64) {
+    pub fn enter(&self, epoch: Epoch, settled: i64) {
         self.floor.update(|(_, from)| (settled, from));
         self.lead.enter_epoch(epoch);
         self.apply();

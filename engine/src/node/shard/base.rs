@@ -3,12 +3,13 @@
 use crate::format::manifest::Manifest;
 use crate::group::codec::{self, position};
 use crate::group::types::{LogId, Members};
+use crate::ids::Epoch;
 use crate::node::shard::ShardId;
 
 /// A shard's position in the checkpoint.
 pub(crate) struct Base {
     pub settled: i64,
-    pub epoch: u64,
+    pub epoch: Epoch,
     pub generation: u64,
     pub applied: Option<LogId>,
     pub members: Option<Members>,
@@ -19,7 +20,7 @@ impl Base {
         let Some(manifest) = manifest else {
             return Self {
                 settled: 1,
-                epoch: 0,
+                epoch: Epoch(0),
                 generation: 0,
                 applied: None,
                 members: None,
@@ -29,7 +30,7 @@ impl Base {
         let applied = group.and_then(|group| group.last.as_ref()).map(position);
         Self {
             settled: manifest.settled,
-            epoch: manifest.epoch,
+            epoch: Epoch(manifest.epoch),
             generation: manifest.generation,
             applied,
             members: group.and_then(|it| codec::read_checkpointed(id.group(), &it.membership)),

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::group::Owner;
 use crate::group::message::LogMessage;
 use crate::group::types::LogId;
+use crate::ids::MemberId;
 use crate::node::cores::message::PeerMessage;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::{Applier, Env, Error};
@@ -35,17 +36,17 @@ impl<E: Env> Owner for GroupOwner<E> {
         self.data.context.status.is_recovered()
     }
 
-    fn needs_checkpoint(&self, member: u64) {
+    fn needs_checkpoint(&self, member: MemberId) {
         let message = PeerMessage::NeedsCheckpoint;
         self.data.context.peers.send(member, message);
     }
 
-    fn send(&self, member: u64, message: LogMessage) {
+    fn send(&self, member: MemberId, message: LogMessage) {
         let message = PeerMessage::Log(self.data.id, message);
         self.data.context.peers.send(member, message);
     }
 
-    fn is_congested(&self, member: u64) -> bool {
+    fn is_congested(&self, member: MemberId) -> bool {
         self.data.context.peers.is_congested(member)
     }
 

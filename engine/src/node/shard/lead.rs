@@ -24,18 +24,18 @@ pub(crate) struct Lead {
     /// the leadership has ended.
     staged_in: Cell<Option<u64>>,
     /// That of the entries which the shard applies now.
-    epoch: Cell<u64>,
+    epoch: Cell<Epoch>,
 }
 
 impl Lead {
-    pub fn new(epoch: u64) -> Self {
+    pub fn new(epoch: Epoch) -> Self {
         Self {
             epoch: Cell::new(epoch),
             ..Self::default()
         }
     }
 
-    pub fn epoch(&self) -> u64 {
+    pub fn epoch(&self) -> Epoch {
         self.epoch.get()
     }
 
@@ -78,13 +78,13 @@ impl Lead {
 
     /// Records that the fence which this node wrote in `term` of the group is applied.
     pub(super) fn set_fenced(&self, term: u64) {
-        let own = self.reign().map(|reign| Epoch::of_term(reign).0);
+        let own = self.reign().map(|reign| Epoch::of_term(reign));
         assert_eq!(own, Some(self.epoch()), "a leader writes in its own epoch");
         self.term.set(Some(term));
         self.staged_in.set(Some(term));
     }
 
-    pub(super) fn enter_epoch(&self, epoch: u64) {
+    pub(super) fn enter_epoch(&self, epoch: Epoch) {
         assert!(self.epoch.replace(epoch) < epoch, "epochs only rise");
         self.term.set(None);
         self.staged_in.set(None);
@@ -94,5 +94,38 @@ impl Lead {
         self.reign.set(reign);
         self.term.set(None);
         self.reign_changed.notify();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    #[test]
+    fn shard_writes_from_its_fence_until_the_reign_ends() {
+        let lead = Lead::new(Epoch::of_term(3));
+        let write = || lead.write(|term| ready(Ok(term))).now_or_never();
+        lead.set_reign(Some(3));
+        assert_eq!(write(), Some(Err(Error::NoLeader)));
+        lead.set_fenced(7);
+        assert_eq!(write(), Some(Ok(7)));
+        let mut open = pin!(lead.write::<(), _>(|_| pending()));
+        assert_eq!(open.as_mut().now_or_never(), None);
+        lead.set_reign(None);
+        assert_eq!(open.now_or_never(), Some(Err(Error::LeaderChanged)));
+        assert_eq!(write(), Some(Err(Error::NoLeader)));
+    }
+
+    #[test]
+    fn entries_count_as_staged_after_the_reign_but_not_after_the_epoch() {
+        let (lead, entry) = (Lead::new(Epoch::of_term(3)), LogId { term: 7, index: 1 });
+        lead.set_reign(Some(3));
+        lead.set_fenced(7);
+        lead.set_reign(None);
+        assert!(lead.has_staged(entry));
+        lead.enter_epoch(Epoch::of_term(4));
+        assert!(!lead.has_staged(entry));
     }
 }

@@ -314,8 +314,7 @@ impl<E: Env> Shard<E> {
     /// Called every heartbeat interval, with a stall that affects all shards of the core.
     pub(crate) fn tick(&self, of_core: Option<Stall>) {
         let group = &self.group;
-        let leader = self.context.status.leader();
-        group.tick(Some(leader).filter(|id| ![0, self.context.member].contains(id)));
+        group.tick(self.context.other_leader());
         let is_deposed = self
             .lead
             .term()

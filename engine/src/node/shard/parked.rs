@@ -56,3 +56,28 @@ impl Parked {
         true
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::cores::message::WaitForRoom;
+
+    #[test]
+    fn round_takes_the_oldest_writes_until_its_bytes_or_the_room_are_used() {
+        let (parked, taken) = (Parked::default(), RefCell::new(Vec::new()));
+        for bytes in [60, 50, 40, 30] {
+            parked.push(
+                ShardRequest::WaitForRoom(WaitForRoom(bytes)),
+                Responder::Nobody,
+            );
+        }
+        let submit = |it: ShardRequest, _| taken.borrow_mut().push(it.reserved_bytes());
+        assert!(!parked.admit_round(100, || false, submit));
+        assert!(!parked.take_has_admitted());
+        assert!(parked.admit_round(100, || true, submit));
+        assert_eq!(taken.take(), [60, 50]);
+        assert!(!parked.admit_round(100, || taken.borrow().is_empty(), submit));
+        assert_eq!((taken.take(), parked.count()), (vec![40], 1));
+        assert!(parked.take_has_admitted());
+    }
+}

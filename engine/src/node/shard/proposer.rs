@@ -11,7 +11,7 @@ use crate::env::raft_runtime::within;
 use crate::format::effects::BatchWriter;
 use crate::group::GroupError;
 use crate::group::types::{LogId, Members, Payload};
-use crate::ids::Epoch;
+use crate::ids::{Epoch, MemberId};
 use crate::node::cores::context::counts;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::head::{Batch, Head};
@@ -65,7 +65,7 @@ impl<E: Env> Proposer<E> {
             counts::add(&self.data.context.counts.batches, 1);
             counts::add(&self.data.context.counts.batched, batch.records() as u64);
             batch.set_level(self.data.context.members().level());
-            let batch = batch.finish(self.lead.epoch());
+            let batch = batch.finish(self.lead.epoch().0);
             if self
                 .lead
                 .write(|term| self.group.proposals().propose(term, batch))
@@ -101,7 +101,7 @@ impl<E: Env> Proposer<E> {
 
     /// Makes this node the leader of the group, and commits its fence. Returns `None` once the shard
     /// has applied that, or the member whose entries did not come in time.
-    pub async fn take_lead(&self, lead: TakeLead) -> Result<Option<u64>, Error> {
+    pub async fn take_lead(&self, lead: TakeLead) -> Result<Option<MemberId>, Error> {
         // This runs in a task of its own, so a later message may have overtaken it.
         if self.data.context.status.reign() != Some(lead.reign) {
             return Err(Error::NoLeader);
@@ -111,7 +111,7 @@ impl<E: Env> Proposer<E> {
         let fenced = self.lead.during(lead.reign, self.fence(&lead)).await;
         match fenced.ok_or(Error::NoLeader)? {
             // A later leader's fence came first.
-            Ok(_) if self.lead.epoch() != Epoch::of_term(lead.reign).0 => Err(Error::NoLeader),
+            Ok(_) if self.lead.epoch() != Epoch::of_term(lead.reign) => Err(Error::NoLeader),
             Ok(term) => {
                 self.lead.set_fenced(term);
                 Ok(None)
@@ -135,7 +135,7 @@ impl<E: Env> Proposer<E> {
             };
             let mut fence = BatchWriter::new();
             fence.fence(
-                self.data.context.member,
+                self.data.context.member.0,
                 self.data.context.entropy.next_u64(),
             );
             let fence = Payload::Batch(fence.finish(Epoch::of_term(lead.reign).0));

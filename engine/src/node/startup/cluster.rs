@@ -10,7 +10,7 @@ use crate::format::manifest::Manifest;
 use crate::group::codec;
 use crate::group::recovered::GroupLog;
 use crate::group::types::{Entry, LogId, Members, Membership, Payload, Peer};
-use crate::ids::GroupId;
+use crate::ids::{GroupId, MemberId};
 use crate::node::cluster::markers;
 use crate::node::startup::{BootError, NodeOptions, covered};
 
@@ -25,7 +25,7 @@ pub(crate) struct Cluster {
     /// The data directory is new.
     pub is_joining: bool,
     /// The members at the time this one joined, if it has not caught up since.
-    pub contacts: BTreeMap<u64, Peer>,
+    pub contacts: BTreeMap<MemberId, Peer>,
     /// The level ([`crate::level`]) required to read the data.
     pub level: u16,
 }
@@ -72,7 +72,7 @@ impl Cluster {
 
     /// Drops all members but `own`, for `--force-new-cluster`, by an entry at the end of group 0's
     /// `log` in a term above `term_min`.
-    pub(super) fn reduce_to(&mut self, own: u64, log: &GroupLog, term_min: u64) {
+    pub(super) fn reduce_to(&mut self, own: MemberId, log: &GroupLog, term_min: u64) {
         let before = Members::clone(&self.membership.logged);
         for (id, peer) in before.peers.iter().filter(|(id, _)| **id != own) {
             tracing::warn!(

@@ -28,7 +28,7 @@ use crate::format::superblock::{self, Superblock};
 use crate::group::codec::{self, position};
 use crate::group::recovered::GroupLog;
 use crate::group::types::LogId;
-use crate::ids::{CoreId, GroupId, LaneId, ShardId};
+use crate::ids::{CoreId, GroupId, LaneId, MemberId, ShardId};
 use crate::mvcc::{checkpoint, pages};
 use crate::node::cluster::{install, markers};
 pub use crate::node::cores::context::CoreEnv;
@@ -175,7 +175,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     let is_restored = manifest.is_some() && logs.iter().all(is_from_term_0);
     if options.is_reduced && (is_restored || !cluster.is_joining) {
         superblock::raise(disk).await?;
-        cluster.reduce_to(superblock.member, &logs[0], options.reduced_term);
+        cluster.reduce_to(MemberId(superblock.member), &logs[0], options.reduced_term);
         // There are no peers left to query. The marker stays until the new membership is in the
         // log.
         cluster.is_joining = false;

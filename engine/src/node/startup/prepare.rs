@@ -13,7 +13,7 @@ use crate::format::superblock::Superblock;
 use crate::group::recovered::GroupLog;
 use crate::group::types::Peer;
 use crate::group::{Owner, Start};
-use crate::ids::{CoreId, LaneId, ShardId};
+use crate::ids::{CoreId, Epoch, LaneId, MemberId, ShardId};
 use crate::limits::LOG_CACHE_BYTES;
 use crate::memory::ShardShare;
 use crate::mvcc::directories::Listing;
@@ -108,7 +108,7 @@ pub async fn prepare<E: Env>(
 fn about(superblock: &Superblock, options: &NodeOptions) -> About {
     About {
         cluster: superblock.cluster,
-        member: superblock.member,
+        member: MemberId(superblock.member),
         peer: Peer {
             level: options.level(),
             ..options.peer.clone()
@@ -165,7 +165,7 @@ fn context<E: Env>(
         outside
             .shared
             .order
-            .set_epoch(manifest.map_or(0, |m| m.epoch));
+            .set_epoch(Epoch(manifest.map_or(0, |m| m.epoch)));
         outside.shared.data_level.raise(cluster.level);
 
         if !cluster.is_joining {

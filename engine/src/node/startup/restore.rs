@@ -21,7 +21,7 @@ use crate::format::manifest::{GroupImage, LogEnd, LogPosition, Manifest, ShardIm
 use crate::format::superblock::{self, Superblock};
 use crate::group::codec::{self, position};
 use crate::group::types::{Members, Vote};
-use crate::ids::{GroupId, LaneId, LeaseId, Revision, ShardId};
+use crate::ids::{GroupId, LaneId, LeaseId, MemberId, Revision, ShardId};
 use crate::limits::BLOCK_BYTES;
 use crate::mvcc::checkpoint::{self, IndexWriter};
 use crate::mvcc::pages::{PageOptions, Pages, SealRecord};
@@ -286,7 +286,13 @@ pub(super) async fn begin_log<D: Disk>(
         if term > 0 {
             // With a vote for itself, the member elects nobody in this term.
             let member = superblock.member;
-            let (head, payload) = codec::vote_frame(group, Vote { term, member });
+            let (head, payload) = codec::vote_frame(
+                group,
+                Vote {
+                    term,
+                    member: MemberId(member),
+                },
+            );
             lane.append(head, &[&payload], None)?;
         }
     }

@@ -1,9 +1,10 @@
 //! Tests that IDs match those a real etcd printed for the same flags.
 #![allow(clippy::unwrap_used)]
 
+use engine::ids::{ClusterId, MemberId};
+
 use super::{InitialCluster, added_id, check_self, member_id};
 use crate::config::urls::{Url, parse_list};
-use engine::ids::{ClusterId, MemberId};
 
 #[test]
 fn ids_match_etcd_3_5() {
@@ -29,7 +30,10 @@ fn ids_match_etcd_3_5() {
 #[test]
 fn added_member_id_matches_etcd_3_7() {
     let urls = ["http://10.0.0.2:2380", "http://10.0.0.1:2380"].map(str::to_owned);
-    assert_eq!(added_id(&urls, 1_798_223_128), 0x3a47_50fc_0c40_8509);
+    assert_eq!(
+        added_id(&urls, 1_798_223_128),
+        MemberId(0x3a47_50fc_0c40_8509)
+    );
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use askama::Template;
 use engine::group::types::Peer;
+use engine::ids::MemberId;
 use indicatif::{HumanBytes, HumanCount};
 
 use crate::Core;
@@ -151,7 +152,7 @@ fn problems(
     members: &[Member],
 ) -> Vec<String> {
     let mut all = Vec::new();
-    if core.context().status.leader() == 0 {
+    if core.context().status.leader().is_none() {
         all.push("This member knows no leader.".to_owned());
     }
     if core.context().space.is_full() {
@@ -178,7 +179,7 @@ fn problems(
     all
 }
 
-fn member(core: &Core, metrics: &Metrics, id: u64, about: &Peer) -> Member {
+fn member(core: &Core, metrics: &Metrics, id: MemberId, about: &Peer) -> Member {
     let (own, leader) = (core.about().member, core.context().status.leader());
     let link = peer::standing(id, metrics.cores().map(|it| &it.peers));
     let is_web = |url: &&String| url.starts_with("http://") || url.starts_with("https://");
@@ -191,7 +192,7 @@ fn member(core: &Core, metrics: &Metrics, id: u64, about: &Peer) -> Member {
         id: format!("{id:x}"),
         role: match core.context().members().is_learner(id) {
             true => "learner",
-            false if id == leader => "leader",
+            false if Some(id) == leader => "leader",
             false => "follower",
         },
         page: url.map(|url| format!("{}/stoa/", url.trim_end_matches('/'))),
@@ -199,9 +200,9 @@ fn member(core: &Core, metrics: &Metrics, id: u64, about: &Peer) -> Member {
         is_reached: id == own || link.is_connected,
         round_trip: duration(link.round_trips.mean_ns()),
         lag: match link.lag_entries {
-            _ if id == leader => NONE.to_owned(),
+            _ if Some(id) == leader => NONE.to_owned(),
             Some(entries) => HumanCount(entries).to_string(),
-            None if leader == own || leader == 0 => "unknown".to_owned(),
+            None if leader.is_none_or(|it| it == own) => "unknown".to_owned(),
             None => "see the leader".to_owned(),
         },
     }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use engine::ids::CoreId;
+use engine::ids::{CoreId, MemberId};
 use engine::node::cores::message::PeerMessage;
 
 use super::Cluster;
@@ -65,7 +65,7 @@ impl Cluster {
             return;
         }
         let others = self.members().map(|it| it.id).filter(|id| *id != member.id);
-        let others: Vec<u64> = others.collect();
+        let others: Vec<MemberId> = others.collect();
         // The backup thread is none of the cores.
         drop(spawn_on(member.life.get(), CORES_MAX, async move {
             for _ in 0..BACKUP_HEARTBEATS {

@@ -6,7 +6,7 @@ use engine::env::{MemoryDisk, Peers};
 use engine::error::Error;
 use engine::format::identity::Identity;
 use engine::group::types::{Peer, majority};
-use engine::ids::ShardId;
+use engine::ids::{MemberId, ShardId};
 use engine::node::cores::message::PeerMessage;
 use engine::node::startup::BootError;
 
@@ -30,7 +30,7 @@ impl Cluster {
         let (id, net) = (member.id, self.net.clone());
         let mut options = node::options(&self.shape);
         (options.cores, options.lanes) = member.executors.get();
-        options.identity = Identity::new(7, id);
+        options.identity = Identity::new(7, id.0);
         let all = member.named.borrow().clone();
         let all = all.unwrap_or_else(|| self.members().map(|other| other.id).collect());
         let others = all.into_iter().filter(|other| *other != id);
@@ -227,7 +227,7 @@ impl Cluster {
     }
 }
 
-pub(super) fn named(id: u64) -> Peer {
+pub(super) fn named(id: MemberId) -> Peer {
     Peer {
         name: id.to_string(),
         peer_urls: vec![id.to_string()],

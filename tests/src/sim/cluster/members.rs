@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use engine::error::Error;
 use engine::group::types::Members;
+use engine::ids::MemberId;
 use engine::request::ChangeMembers;
 
 use super::{Cluster, logged_members};
@@ -14,7 +15,7 @@ use crate::sim::tasks::{JoinHandle, spawn_in};
 
 impl Cluster {
     /// Asks the leader to add a spare, promote a learner or remove `member`.
-    pub(super) fn change_members(&self, member: u64, adds: bool) {
+    pub(super) fn change_members(&self, member: MemberId, adds: bool) {
         let Some(leader) = self.net.choose(true) else {
             return;
         };
@@ -39,7 +40,7 @@ impl Cluster {
     }
 
     /// Asks the leader to give `member` another peer URL. Simulated messages find it by its ID.
-    pub(super) fn update_member(&self, member: u64) {
+    pub(super) fn update_member(&self, member: MemberId) {
         let peer_urls = vec![format!("{member} at step {}", self.executor.steps())];
         if let Some(leader) = self.net.choose(true) {
             self.begin_change(leader, ChangeMembers::Move { member, peer_urls });

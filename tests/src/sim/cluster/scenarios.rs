@@ -105,7 +105,7 @@ fn group_0(member: &Member) -> Group {
 
 /// Makes `to` campaign although it lags in a log above 0, as it may
 /// when it wins an ordinary election.
-fn force_transfer(leader: &SimCore, to: u64) {
+fn force_transfer(leader: &SimCore, to: MemberId) {
     let term = leader.context().status.term();
     let take_over = LogMessage::TakeOver { term, last: None };
     let take_over = PeerMessage::Log(engine::ids::ShardId(0), take_over);
@@ -236,14 +236,15 @@ impl Cluster {
     /// Drops the entries of shard `shard` that are sent to `member`, for each pair in `missed`, and
     /// all offers of a checkpoint.
     fn withhold(&self, missed: &[(&Member, u16)]) {
-        let missed: Vec<(u64, u16)> = missed.iter().map(|(it, shard)| (it.id, *shard)).collect();
+        let missed: Vec<(MemberId, u16)> =
+            missed.iter().map(|(it, shard)| (it.id, *shard)).collect();
         self.drop_if(move |to, message| match message {
             PeerMessage::Log(shard, LogMessage::Append { .. }) => missed.contains(&(to, shard.0)),
             message => matches!(message, PeerMessage::NeedsCheckpoint),
         });
     }
 
-    fn drop_if(&self, drops: impl Fn(u64, &PeerMessage) -> bool + 'static) {
+    fn drop_if(&self, drops: impl Fn(MemberId, &PeerMessage) -> bool + 'static) {
         self.net.drops.replace(Some(Box::new(drops)));
     }
 }
@@ -387,7 +388,7 @@ fn log_started_from_checkpoint_survives_next_checkpoint() {
         };
         let cores = cluster.net.serving(founder.id).unwrap();
         drop(spawn_in(founder.life.get(), async move {
-            cores[0].receive_peer(99, read)
+            cores[0].receive_peer(MemberId(99), read)
         }));
         cluster.wait(1);
         let learner = cluster.add_learner();

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use engine::error::Error;
+use engine::ids::MemberId;
 use engine::keys::KeyRange;
 use engine::node::cores::message::Position;
 use engine::node::frontend::leader::LeaderCall;
@@ -107,7 +108,7 @@ impl LeaderCall for Call {
         self.attempt(self.cores.clone()).await
     }
 
-    async fn send(&self, leader: u64) -> Option<Outcome> {
+    async fn send(&self, leader: MemberId) -> Option<Outcome> {
         let (net, own) = (&self.net, self.cores[0].about().member);
         let member = net.members.iter().find(|member| member.id == leader)?;
         let (life, cores) = (member.life.get(), net.serving(leader)?);

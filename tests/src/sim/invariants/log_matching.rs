@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use engine::group::types::Entry;
+use engine::ids::MemberId;
 
 use crate::sim::node::SimCore;
 
@@ -10,7 +11,7 @@ use crate::sim::node::SimCore;
 #[derive(Default)]
 pub struct Logs {
     /// The member and its entry, by (shard, index).
-    entries: BTreeMap<(u16, u64), (u64, Entry)>,
+    entries: BTreeMap<(u16, u64), (MemberId, Entry)>,
     /// The last index compared, by (life, shard).
     compared: BTreeMap<(u64, u16), u64>,
 }
@@ -30,7 +31,7 @@ impl Logs {
         Ok(())
     }
 
-    fn compare(&mut self, member: u64, shard: u16, entry: &Entry) -> Result<(), String> {
+    fn compare(&mut self, member: MemberId, shard: u16, entry: &Entry) -> Result<(), String> {
         let first = self.entries.entry((shard, entry.id.index));
         let (other, first) = first.or_insert_with(|| (member, entry.clone()));
         if first != entry {
@@ -56,10 +57,16 @@ mod tests {
             payload: Payload::Batch(batch.into()),
         };
         let mut logs = Logs::default();
-        logs.compare(11, 0, &entry(1, "a")).unwrap();
-        logs.compare(12, 0, &entry(1, "a")).unwrap();
-        logs.compare(12, 1, &entry(1, "b")).unwrap();
-        assert_violation(logs.compare(13, 0, &entry(1, "b")), "node 11 committed");
-        assert_violation(logs.compare(13, 0, &entry(2, "a")), "node 11 committed");
+        logs.compare(MemberId(11), 0, &entry(1, "a")).unwrap();
+        logs.compare(MemberId(12), 0, &entry(1, "a")).unwrap();
+        logs.compare(MemberId(12), 1, &entry(1, "b")).unwrap();
+        assert_violation(
+            logs.compare(MemberId(13), 0, &entry(1, "b")),
+            "node 11 committed",
+        );
+        assert_violation(
+            logs.compare(MemberId(13), 0, &entry(2, "a")),
+            "node 11 committed",
+        );
     }
 }

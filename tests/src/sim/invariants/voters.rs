@@ -3,9 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use engine::ids::MemberId;
+
 use crate::sim::node::SimCore;
 
-type Sets = Vec<BTreeSet<u64>>;
+type Sets = Vec<BTreeSet<MemberId>>;
 
 /// Checks a node that assigns revisions.
 pub fn check(cores: &[SimCore]) -> Result<(), String> {
@@ -47,7 +49,10 @@ mod tests {
 
     #[test]
     fn voters_not_in_group_0_are_detected() {
-        let (old, new) = (BTreeSet::from([11, 12, 13]), BTreeSet::from([11, 12]));
+        let (old, new) = (
+            BTreeSet::from([11, 12, 13].map(MemberId)),
+            BTreeSet::from([11, 12].map(MemberId)),
+        );
         let joint = vec![old.clone(), new.clone()];
         is_covered(&joint, &vec![old.clone()]).unwrap();
         is_covered(&joint, &vec![new.clone()]).unwrap();

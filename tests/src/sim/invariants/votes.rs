@@ -4,16 +4,21 @@
 use std::collections::BTreeMap;
 
 use engine::group::message::{LogMessage, VoteKind};
-use engine::ids::ShardId;
+use engine::ids::{MemberId, ShardId};
 use engine::node::cores::message::PeerMessage;
 
 /// The term and the candidate of the latest vote that each member has sent in each group.
 #[derive(Default)]
-pub struct Votes(BTreeMap<(u64, ShardId), (u64, u64)>);
+pub struct Votes(BTreeMap<(MemberId, ShardId), (u64, MemberId)>);
 
 impl Votes {
     /// Checks a message that `member` sends, whether or not it arrives.
-    pub fn sent(&mut self, member: u64, to: u64, message: &PeerMessage) -> Result<(), String> {
+    pub fn sent(
+        &mut self,
+        member: MemberId,
+        to: MemberId,
+        message: &PeerMessage,
+    ) -> Result<(), String> {
         let PeerMessage::Log(
             shard,
             LogMessage::Voted {
@@ -39,7 +44,7 @@ impl Votes {
     }
 
     /// Checks the term that `member` is in.
-    pub fn observe(&self, member: u64, shard: ShardId, term: u64) -> Result<(), String> {
+    pub fn observe(&self, member: MemberId, shard: ShardId, term: u64) -> Result<(), String> {
         match self.0.get(&(member, shard)) {
             Some((voted, _)) if term < *voted => Err(format!(
                 "node {member} voted in term {voted} of log {shard} and is back in term {term}"
@@ -49,7 +54,7 @@ impl Votes {
     }
 
     /// Releases a member that lost its disk. Rule 12 keeps its earlier votes from doing harm.
-    pub fn forget(&mut self, member: u64) {
+    pub fn forget(&mut self, member: MemberId) {
         self.0.retain(|(voter, _), _| *voter != member);
     }
 }
@@ -68,17 +73,20 @@ mod tests {
                 token: 0,
                 kind: VoteKind::Election,
                 is_granted: true,
-                ballot: Ballot::new(5, 12),
+                ballot: Ballot::new(5, MemberId(12)),
                 last: None,
             };
             PeerMessage::Log(ShardId(shard), voted)
         };
         let mut votes = Votes::default();
-        votes.sent(11, 12, &vote(0)).unwrap();
-        votes.sent(11, 12, &vote(0)).unwrap();
-        votes.sent(11, 13, &vote(1)).unwrap();
-        votes.observe(11, ShardId(0), 5).unwrap();
-        assert_violation(votes.observe(11, ShardId(0), 4), "back in term 4");
-        assert_violation(votes.sent(11, 13, &vote(0)), "for 12 and 13");
+        votes.sent(MemberId(11), MemberId(12), &vote(0)).unwrap();
+        votes.sent(MemberId(11), MemberId(12), &vote(0)).unwrap();
+        votes.sent(MemberId(11), MemberId(13), &vote(1)).unwrap();
+        votes.observe(MemberId(11), ShardId(0), 5).unwrap();
+        assert_violation(votes.observe(MemberId(11), ShardId(0), 4), "back in term 4");
+        assert_violation(
+            votes.sent(MemberId(11), MemberId(13), &vote(0)),
+            "for 12 and 13",
+        );
     }
 }

@@ -18,7 +18,7 @@ use crate::format::fault::Fault;
 use crate::format::identity::Identity;
 use crate::format::manifest::{Manifest, ShardImage};
 use crate::format::page::PageLocation;
-use crate::ids::ShardId;
+use crate::ids::{MemberId, ShardId};
 use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
 use crate::mvcc::checkpoint::{load_manifest, manifest_path};
 use crate::mvcc::pages;
@@ -69,7 +69,7 @@ struct Version {
 
 /// The checkpoint that is being copied.
 struct Source<'a> {
-    member: u64,
+    member: MemberId,
     version: Version,
     shards: Vec<ShardImage>,
     /// The sender's identity in the files, which is replaced with `owner`.
@@ -84,7 +84,7 @@ pub(crate) struct Fetcher<E: Env> {
     requests: Rc<PeerRequests>,
     is_running: Cell<bool>,
     /// The last peer that sent `NeedsCheckpoint`.
-    next_source: Cell<Option<u64>>,
+    next_source: Cell<Option<MemberId>>,
     /// Consecutive attempts that failed for lack of disk space or memory.
     full_tries: Cell<u32>,
     /// Replies to any request for a part. While they come, the peer is alive and the link moves.
@@ -114,7 +114,7 @@ impl<E: Env> Fetcher<E> {
 
     /// Starts fetching the checkpoint of `from`, whose log no longer has the entries this member
     /// needs.
-    pub fn start(self: &Rc<Self>, from: u64) {
+    pub fn start(self: &Rc<Self>, from: MemberId) {
         self.next_source.set(Some(from));
         if self.is_running.replace(true) {
             return;
@@ -166,7 +166,7 @@ impl<E: Env> Fetcher<E> {
     }
 
     /// Fetches a member's checkpoint, removing the partial files on failure.
-    async fn copy_or_clear(&self, from: u64) -> Result<(), FetchError> {
+    async fn copy_or_clear(&self, from: MemberId) -> Result<(), FetchError> {
         let (from_id, from_name) = (format!("{from:x}"), self.local.member_name(from));
         let cause = match self.local.context.index_memory.is_exhausted() {
             true => "no memory for more log entries",
@@ -199,7 +199,7 @@ impl<E: Env> Fetcher<E> {
     }
 
     /// Fetches a member's checkpoint and records the outcome in the metrics of both members.
-    async fn copy_and_count(&self, from: u64) -> Result<i64, FetchError> {
+    async fn copy_and_count(&self, from: MemberId) -> Result<i64, FetchError> {
         let clock = &self.local.context.clock;
         let received = &self.local.context.counts.checkpoints_received;
         received.borrow_mut().note_activity(from, clock.now_ns());
@@ -224,7 +224,7 @@ impl<E: Env> Fetcher<E> {
 
     /// Fetches a member's checkpoint and returns the revision of the merged one. If the member
     /// writes a new one meanwhile, switches to it and fetches only the difference.
-    async fn copy_checkpoint(&self, from: u64) -> Result<i64, FetchError> {
+    async fn copy_checkpoint(&self, from: MemberId) -> Result<i64, FetchError> {
         adopt::clear(&self.local.disk, self.local.context.shards).await?;
         let copied = Copied::default();
         let (mut gone, mut run) = (None, None);
@@ -246,14 +246,14 @@ impl<E: Env> Fetcher<E> {
     /// Merges the checkpoint with the manifest `image` into the local one, for the next start.
     async fn copy(
         &self,
-        from: u64,
+        from: MemberId,
         version: Version,
         image: &[u8],
         copied: &Copied,
     ) -> Result<i64, FetchError> {
         let path = manifest_path();
         let mut theirs = Manifest::decode(&path, image)?;
-        let is_expected = theirs.cluster == self.local.about.cluster && theirs.member == from;
+        let is_expected = theirs.cluster == self.local.about.cluster && theirs.member == from.0;
         if !is_expected || theirs.shards.len() != usize::from(self.local.context.shards) {
             return Err(FetchError::Foreign);
         }
@@ -273,7 +273,7 @@ impl<E: Env> Fetcher<E> {
         // delays members that copy from this one, but those are at earlier revisions and this one
         // waits only for a later one, so no two wait for each other.
         let mut state = self.checkpoints.state.lock().await;
-        let owner = Identity::new(self.local.about.cluster, self.local.about.member);
+        let owner = Identity::new(self.local.about.cluster, self.local.about.member.0);
         let merged = match load_manifest(&self.local.disk, owner).await? {
             Some(own) if own.settled >= theirs.settled => {
                 adopt::remove_parts(&self.local.disk, self.local.context.shards, |_| false).await?;
@@ -313,7 +313,7 @@ impl<E: Env> Fetcher<E> {
             self.fetch_shard(source, shard, image, &mut named).await?;
         }
         adopt::remove_parts(&self.local.disk, shards, |path| named.contains(path)).await?;
-        manifest.member = self.local.about.member;
+        manifest.member = self.local.about.member.0;
         // These positions refer to the peer's log.
         manifest.lanes.clear();
         Ok(())
@@ -327,7 +327,8 @@ impl<E: Env> Fetcher<E> {
             .progress_by_log()
             .await
             .unwrap_or_default();
-        let own = |progress: &BTreeMap<u64, u64>| progress.get(&self.local.about.member).copied();
+        let own =
+            |progress: &BTreeMap<MemberId, u64>| progress.get(&self.local.about.member).copied();
         let mut groups = progress.iter().map(own).zip(&manifest.groups);
         groups.any(|(own, group)| own.unwrap_or(0) < covered_len(group))
     }
@@ -341,14 +342,13 @@ impl<E: Env> Fetcher<E> {
     }
 
     /// Whether a member other than `asked` has offered its checkpoint, or leads.
-    fn has_other_source(&self, asked: u64) -> bool {
-        let next = self.next_source.get();
-        next.is_some_and(|next| next != asked)
-            || ![0, asked].contains(&self.local.context.status.leader())
+    fn has_other_source(&self, asked: MemberId) -> bool {
+        let known = [self.next_source.get(), self.local.context.status.leader()];
+        known.into_iter().flatten().any(|it| it != asked)
     }
 
     /// Fetches the manifest of a member's current checkpoint.
-    async fn fetch_manifest(&self, from: u64) -> Result<(Version, Vec<u8>), FetchError> {
+    async fn fetch_manifest(&self, from: MemberId) -> Result<(Version, Vec<u8>), FetchError> {
         let (mut image, mut begun, mut generation) = (Vec::new(), None, 0);
         loop {
             let offset = image.len() as u64;
@@ -482,7 +482,7 @@ impl<E: Env> Fetcher<E> {
 
     async fn fetch_part(
         &self,
-        from: u64,
+        from: MemberId,
         wanted: u64,
         file: CheckpointFile,
         offset: u64,

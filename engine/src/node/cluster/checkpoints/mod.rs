@@ -19,7 +19,7 @@ use crate::error::{Class, Error};
 use crate::format::checkpoint::INDEX_VERSION;
 use crate::format::identity::Identity;
 use crate::format::manifest::{LogEnd, Manifest, ShardImage};
-use crate::ids::{LaneId, ShardId};
+use crate::ids::{LaneId, MemberId, ShardId};
 use crate::level;
 use crate::limits::CHECKPOINT_WAL_BYTES;
 use crate::mvcc::checkpoint;
@@ -170,11 +170,11 @@ impl<E: Env> Checkpoints<E> {
 
     /// Whether a member has advanced since the last poll, but not to where the logs ended then.
     /// `replicated` holds that poll's entry counts and is updated.
-    async fn is_member_catching_up(&self, replicated: &mut BTreeMap<u64, u64>) -> bool {
+    async fn is_member_catching_up(&self, replicated: &mut BTreeMap<MemberId, u64>) -> bool {
         let now = self.local.shards.progress().await.unwrap_or_default();
         let before = std::mem::replace(replicated, now);
         let end = before.get(&self.local.about.member).copied().unwrap_or(0);
-        let is_on_its_way = |(member, had): (&u64, &u64)| {
+        let is_on_its_way = |(member, had): (&MemberId, &u64)| {
             let has = replicated.get(member);
             has.is_some_and(|has| had < has && *has < end)
         };
@@ -227,7 +227,7 @@ impl<E: Env> Checkpoints<E> {
                 .cloned()
         };
         let Some(image) = current().await else { return };
-        let identity = Identity::new(self.local.about.cluster, self.local.about.member);
+        let identity = Identity::new(self.local.about.cluster, self.local.about.member.0);
         let pause =
             async |bytes| E::sleep(Duration::from_nanos(bytes * 1_000_000_000 / rate)).await;
         if let Err(error) =
@@ -299,10 +299,10 @@ impl<E: Env> Checkpoints<E> {
         let meta = self.local.state.borrow().encode();
         let manifest = Manifest {
             cluster: self.local.about.cluster,
-            member: self.local.about.member,
+            member: self.local.about.member.0,
             generation,
             settled,
-            epoch,
+            epoch: epoch.0,
             compacted: self.local.context.order.compacted().max(0),
             shards: parts.iter().map(|part| part.shard.clone()).collect(),
             groups: parts.into_iter().map(|part| part.group).collect(),

@@ -53,15 +53,14 @@ impl ReclaimPace {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::Ordering::SeqCst;
-
     use super::*;
+    use crate::node::resources::space::shortage::SpaceShortage;
 
     #[test]
     fn a_full_disk_gets_another_checkpoint_only_after_a_change_and_a_pause() {
         let (pace, order, space) = (ReclaimPace::default(), Order::new(1), DiskSpace::new(1, 0));
         assert!(!pace.is_due(&order, &space, false, 0));
-        space.shortages.store(1, SeqCst);
+        SpaceShortage::default().record(&space, false, false);
         assert!(pace.is_due(&order, &space, true, 0));
         pace.record(&order, &space, Some(10), 10);
         assert!(!pace.is_due(&order, &space, false, 1000));

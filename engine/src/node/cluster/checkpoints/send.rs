@@ -7,6 +7,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use crate::env::{Disk, DiskFile, Env, OpenMode};
+use crate::ids::MemberId;
 use crate::mvcc::pages::cached_image;
 use crate::node::cluster::checkpoints::Checkpoints;
 use crate::node::cluster::checkpoints::renewal::{Renewal, Renewals};
@@ -31,7 +32,7 @@ pub(crate) struct Sender<E: Env> {
     local: Rc<LocalMember<E>>,
     checkpoints: Rc<Checkpoints<E>>,
     /// Requests for parts, by member and token, and whether the part has been sent.
-    part_requests: RefCell<BTreeMap<(u64, u64), bool>>,
+    part_requests: RefCell<BTreeMap<(MemberId, u64), bool>>,
     sends: RefCell<Transfers>,
     is_scrubbing: Cell<bool>,
     /// Parts that were read with an earlier one.
@@ -65,7 +66,7 @@ impl<E: Env> Sender<E> {
     /// longer current. The first part of the manifest is sent whatever its generation.
     pub fn send(
         self: &Rc<Self>,
-        to: u64,
+        to: MemberId,
         token: u64,
         generation: u64,
         file: CheckpointFile,
@@ -99,7 +100,7 @@ impl<E: Env> Sender<E> {
     }
 
     /// Counts the outcome that a peer reports, and acknowledges a completed copy.
-    pub fn end(&self, to: u64, token: u64, outcome: Outcome) {
+    pub fn end(&self, to: MemberId, token: u64, outcome: Outcome) {
         let now = self.local.context.clock.now_ns();
         self.transfers().end(to, outcome, now);
         self.ahead.take();

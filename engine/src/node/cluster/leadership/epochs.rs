@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::ids::ShardId;
+use crate::ids::{Epoch, ShardId};
 use crate::node::cluster::leadership::Leadership;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cores::context::counts;
@@ -19,7 +19,7 @@ struct Waits(Vec<ShardWait>);
 
 impl Waits {
     /// The epoch to enter, if every shard has reached one after `epoch`.
-    fn next_epoch(&self, epoch: u64) -> Option<u64> {
+    fn next_epoch(&self, epoch: Epoch) -> Option<Epoch> {
         let reached = |wait: &ShardWait| match *wait {
             ShardWait::Epoch(reached) => reached,
             ShardWait::Revision { epoch, .. } => epoch,
@@ -29,7 +29,7 @@ impl Waits {
 
     /// Whether shards wait for a revision of `epoch` that no log has, as after
     /// `--force-new-cluster`: all the others have left that epoch.
-    fn has_lasting_gap(&self, epoch: u64, settled: i64) -> bool {
+    fn has_lasting_gap(&self, epoch: Epoch, settled: i64) -> bool {
         let is_blocked = |wait: &ShardWait| match *wait {
             ShardWait::Epoch(reached) => reached > epoch,
             ShardWait::Revision {
@@ -82,7 +82,7 @@ impl<E: Env> Epochs<E> {
         }
     }
 
-    async fn enter(&self, epoch: u64) -> Result<(), Error> {
+    async fn enter(&self, epoch: Epoch) -> Result<(), Error> {
         // If the epoch is another leader's, this node has to stop assigning revisions first.
         self.leadership.observe();
         let (context, shards) = (&self.local.context, &self.local.shards);
@@ -118,27 +118,33 @@ fn drop_void<E: Env>(shards: &Shards<E>, settled: i64) {
 
 #[cfg(test)]
 mod tests {
-    use super::ShardWait::Epoch;
     use super::*;
 
     const FAR: ShardWait = ShardWait::Revision {
-        epoch: 1,
+        epoch: Epoch(1),
         revision: 50,
     };
 
+    fn at(epoch: u64) -> ShardWait {
+        ShardWait::Epoch(Epoch(epoch))
+    }
+
     #[test]
     fn the_earliest_epoch_that_all_shards_have_reached_is_next() {
-        assert_eq!(Waits(vec![Epoch(3), Epoch(1)]).next_epoch(1), None);
-        assert_eq!(Waits(vec![Epoch(3), FAR]).next_epoch(1), None);
-        assert_eq!(Waits(vec![Epoch(3), Epoch(2)]).next_epoch(1), Some(2));
+        assert_eq!(Waits(vec![at(3), at(1)]).next_epoch(Epoch(1)), None);
+        assert_eq!(Waits(vec![at(3), FAR]).next_epoch(Epoch(1)), None);
+        assert_eq!(
+            Waits(vec![at(3), at(2)]).next_epoch(Epoch(1)),
+            Some(Epoch(2))
+        );
     }
 
     #[test]
     fn a_gap_lasts_only_if_no_shard_can_fill_it() {
-        assert!(Waits(vec![Epoch(2), FAR]).has_lasting_gap(1, 49));
-        assert!(!Waits(vec![Epoch(2), FAR]).has_lasting_gap(1, 50));
-        assert!(!Waits(vec![Epoch(1), FAR]).has_lasting_gap(1, 49));
-        assert!(!Waits(vec![Epoch(3), FAR]).has_lasting_gap(2, 49));
-        assert!(!Waits(vec![Epoch(2), Epoch(2)]).has_lasting_gap(1, 49));
+        assert!(Waits(vec![at(2), FAR]).has_lasting_gap(Epoch(1), 49));
+        assert!(!Waits(vec![at(2), FAR]).has_lasting_gap(Epoch(1), 50));
+        assert!(!Waits(vec![at(1), FAR]).has_lasting_gap(Epoch(1), 49));
+        assert!(!Waits(vec![at(3), FAR]).has_lasting_gap(Epoch(2), 49));
+        assert!(!Waits(vec![at(2), at(2)]).has_lasting_gap(Epoch(1), 49));
     }
 }

@@ -16,6 +16,7 @@ use crate::env::Env;
 use crate::env::raft_runtime::{Instant, within};
 use crate::error::Error;
 use crate::format::superblock;
+use crate::ids::Epoch;
 use crate::node::cluster::compaction::Compactions;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cluster::membership::Roster;
@@ -34,7 +35,7 @@ pub(crate) struct Leadership<E: Env> {
     last_term: Cell<u64>,
     led_until: Cell<Option<Instant>>,
     /// An epoch, and how many takeovers this node has begun in it.
-    takeovers: Cell<(u64, u32)>,
+    takeovers: Cell<(Epoch, u32)>,
     /// When its leader was last heard from before the election timer ran out, if it has.
     silent_since: Cell<Option<Option<Instant>>>,
     /// The data directory is known to have the current format.
@@ -189,33 +190,33 @@ impl<E: Env> Leadership<E> {
         let is_heard = self.silent_since.get() != Some(local.group.inbound.heard_at());
         let begins = won.filter(|term| *term > self.last_term.get());
         let leader = match won {
-            Some(_) if begins.is_some() || status.reign().is_some() => local.about.member,
-            None if ballot.committed && is_heard => vote.member,
-            _ => 0,
+            Some(_) if begins.is_some() || status.reign().is_some() => Some(local.about.member),
+            None if ballot.committed && is_heard => Some(vote.member),
+            _ => None,
         };
         // A vote is made known once it is durable. Until then a restart could go back on it.
         let term = match local.group.is_voting() {
             true => status.term(),
             false => vote.term,
         };
-        let leader = if term == vote.term { leader } else { 0 };
+        let leader = leader.filter(|_| term == vote.term);
         if (term, leader) == (status.term(), status.leader()) {
             return;
         }
         let previous = status.leader();
         status.set_leader(term, leader);
-        let named = if leader == 0 { previous } else { leader };
+        let named = leader.or(previous).unwrap_or_default();
         let (id, leader_name) = (format!("{named:x}"), local.member_name(named));
         if let Some(term) = begins {
             let cause = self.election_reason();
             tracing::info!(term, leader = id, leader_name, cause, "elected leader");
             self.begin_reign(term);
-        } else if leader != 0 {
+        } else if leader.is_some() {
             tracing::info!(term, leader = id, leader_name, "following new leader");
-        } else if previous != 0 {
+        } else if previous.is_some() {
             tracing::info!(term, leader = id, leader_name, "lost leader");
         }
-        if leader != 0 && !self.is_format_raised.replace(true) {
+        if leader.is_some() && !self.is_format_raised.replace(true) {
             E::spawn(self.clone().raise_format());
         }
         local.notify_leader_change();
@@ -270,7 +271,7 @@ impl<E: Env> Leadership<E> {
         };
         let term = reign.term.number;
         reign.end();
-        self.local.context.status.set_leader(term, 0);
+        self.local.context.status.set_leader(term, None);
         self.led_until.set(Some(Instant::current()));
         tracing::warn!(term, cause = why, "stepped down as leader");
         self.local.notify_leader_change();

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::env::raft_runtime::Instant;
 use crate::group::Timing;
-use crate::group::raft::Ballot;
+use crate::group::raft::{Ballot, NOBODY};
+use crate::ids::MemberId;
 
 /// What restarts the timer when it changes.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -46,7 +47,7 @@ impl ElectionTimer {
         let jitter = Duration::from_micros(random % (timeout.as_micros() as u64 / 4).max(1));
         let before = self.seen.replace(seen);
         // A resigning leader votes for nobody, so there is no candidate to wait for.
-        let is_vacant = seen.ballot.leader_id.member == 0
+        let is_vacant = seen.ballot.leader_id.member == NOBODY
             && before.is_some_and(|before| before.heard_at == seen.heard_at);
         if before != Some(seen) && !is_vacant {
             let vote = |it: Seen| (it.ballot, it.is_voting);
@@ -82,7 +83,7 @@ mod tests {
             election_ms: 1000,
         };
         let seen = Seen {
-            ballot: Ballot::new_committed(1, 7),
+            ballot: Ballot::new_committed(1, MemberId(7)),
             is_voting: false,
             heard_at: Some(at(0)),
         };
@@ -102,7 +103,7 @@ mod tests {
     #[test]
     fn a_vote_has_a_whole_timeout_once_it_is_durable() {
         let (mut timer, mut seen) = following();
-        (seen.ballot, seen.is_voting) = (Ballot::new(2, 8), true);
+        (seen.ballot, seen.is_voting) = (Ballot::new(2, MemberId(8)), true);
         assert!(!timer.poll(seen, at(900), 0));
         seen.is_voting = false;
         assert!(!timer.poll(seen, at(1700), 0));
@@ -112,7 +113,7 @@ mod tests {
     #[test]
     fn a_term_without_a_candidate_delays_no_campaign() {
         let (mut timer, mut seen) = following();
-        seen.ballot = Ballot::new(2, 0);
+        seen.ballot = Ballot::new(2, MemberId(0));
         assert!(!timer.poll(seen, at(900), 0));
         assert!(timer.poll(seen, at(1000), 0));
     }

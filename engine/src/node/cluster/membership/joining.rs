@@ -24,6 +24,7 @@ use crate::env::signal::Signal;
 use crate::error::Error;
 use crate::format::fault::Fault;
 use crate::group::types::LogId;
+use crate::ids::MemberId;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cluster::markers;
 use crate::node::cluster::membership::Roster;
@@ -36,7 +37,7 @@ pub(crate) struct Joining<E: Env> {
     local: Rc<LocalMember<E>>,
     roster: Rc<Roster<E>>,
     /// The peers' replies to this member's query.
-    replies: RefCell<BTreeMap<u64, JoinReply>>,
+    replies: RefCell<BTreeMap<MemberId, JoinReply>>,
     /// The entries that this member needs before it votes, once the leader has named them.
     barriers: RefCell<Option<Vec<LogId>>>,
     admitted: Signal,
@@ -93,7 +94,7 @@ impl<E: Env> Joining<E> {
         Ok(())
     }
 
-    async fn ask_whether_begun(&self) -> Result<BTreeMap<u64, JoinReply>, Error> {
+    async fn ask_whether_begun(&self) -> Result<BTreeMap<MemberId, JoinReply>, Error> {
         let waits = self.local.joins_empty() && !self.local.context.is_alone();
         let (began, mut is_warned) = (Instant::current(), false);
         loop {
@@ -155,7 +156,7 @@ impl<E: Env> Joining<E> {
     }
 
     /// Replies to a joining member with whether the cluster has started.
-    pub fn reply_to_query(&self, member: u64) {
+    pub fn reply_to_query(&self, member: MemberId) {
         let members = self.local.membership().logged;
         let reply = JoinReply {
             has_begun: self.local.group.has_had_leader(),
@@ -168,7 +169,7 @@ impl<E: Env> Joining<E> {
     }
 
     /// Records a peer's reply to `AskBegun`.
-    pub fn on_reply(&self, member: u64, reply: JoinReply) {
+    pub fn on_reply(&self, member: MemberId, reply: JoinReply) {
         self.replies.borrow_mut().insert(member, reply);
     }
 }

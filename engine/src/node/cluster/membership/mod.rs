@@ -18,6 +18,7 @@ use crate::env::raft_runtime::Instant;
 use crate::env::signal::Signal;
 use crate::error::Error;
 use crate::group::types::{Members, Peer};
+use crate::ids::MemberId;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cores::message::PeerMessage;
 use crate::request::ChangeMembers;
@@ -31,7 +32,7 @@ pub(crate) struct Roster<E: Env> {
     changed: Signal,
     /// The members at the time this one joined. It stays connected to them while it replays
     /// memberships from before their time.
-    contacts: BTreeMap<u64, Peer>,
+    contacts: BTreeMap<MemberId, Peer>,
     /// The newest membership that a peer has sent.
     told: RefCell<Members>,
     /// The cores are being given another view.
@@ -45,7 +46,7 @@ pub(crate) struct Roster<E: Env> {
 }
 
 impl<E: Env> Roster<E> {
-    pub fn new(local: &Rc<LocalMember<E>>, contacts: BTreeMap<u64, Peer>) -> Self {
+    pub fn new(local: &Rc<LocalMember<E>>, contacts: BTreeMap<MemberId, Peer>) -> Self {
         Self {
             local: local.clone(),
             changed: Signal::default(),
@@ -136,7 +137,7 @@ impl<E: Env> Roster<E> {
             self.is_updating.set(true);
             let before = context.members();
             let gone = before.peers.keys().filter(|id| view.removed.contains(id));
-            let gone: Vec<u64> = gone.copied().collect();
+            let gone: Vec<MemberId> = gone.copied().collect();
             gone.iter().for_each(|member| self.send_members(*member));
             if view.removed.contains(&self.local.about.member) {
                 return context.stop(&Error::Removed);
@@ -213,9 +214,9 @@ impl<E: Env> Roster<E> {
                 let own = ChangeMembers::Describe(self.local.about.member, self.local.own_member());
                 // The loop retries on failure.
                 let _ = change(own).await;
-            } else if context.status.leader() != 0 {
+            } else if let Some(leader) = context.status.leader() {
                 let member = PeerMessage::Member(Box::new(self.local.own_member()));
-                context.peers.send(context.status.leader(), member);
+                context.peers.send(leader, member);
             }
             E::sleep(PUBLISH_EVERY).await;
         }
@@ -252,7 +253,7 @@ impl<E: Env> Roster<E> {
         }
     }
 
-    pub fn send_members(&self, member: u64) {
+    pub fn send_members(&self, member: MemberId) {
         let message = PeerMessage::Members(Box::new(self.view()));
         self.local.context.peers.send(member, message);
     }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use crate::env::Env;
 use crate::group::types::LogId;
+use crate::ids::MemberId;
 use crate::node::cluster::reign::term::Term;
 use crate::node::cores::message::PeerMessage;
 
@@ -15,7 +16,7 @@ type Admission = (u64, Option<Vec<LogId>>);
 pub(crate) struct Admissions<E: Env> {
     term: Rc<Term<E>>,
     /// The last process of each member that has asked.
-    asked: RefCell<BTreeMap<u64, Admission>>,
+    asked: RefCell<BTreeMap<MemberId, Admission>>,
 }
 
 impl<E: Env> Admissions<E> {
@@ -26,7 +27,7 @@ impl<E: Env> Admissions<E> {
 
     /// Commits a barrier in every log for the process `run` of `member`, which answers nothing
     /// meanwhile. No candidate that it voted for before losing its disk can win after that.
-    pub fn admit(self: &Rc<Self>, member: u64, run: u64) {
+    pub fn admit(self: &Rc<Self>, member: MemberId, run: u64) {
         if self
             .asked
             .borrow()
@@ -51,7 +52,7 @@ impl<E: Env> Admissions<E> {
         });
     }
 
-    fn answer(&self, member: u64) {
+    fn answer(&self, member: MemberId) {
         if let Some((run, Some(barriers))) = self.asked.borrow().get(&member).cloned() {
             let admission = PeerMessage::Admission { run, barriers };
             self.term.context.peers.send(member, admission);

@@ -74,7 +74,7 @@ impl<E: Env> AlarmChanges<E> {
             // Each refused write asks again, and the entries would pile up.
             return Err(Error::NoSpace);
         }
-        let alarm = (term.about.member, ALARM_NO_SPACE);
+        let alarm = (term.about.member.0, ALARM_NO_SPACE);
         self.log(&[alarm], true).await.map(drop)
     }
 

@@ -19,6 +19,7 @@ use crate::env::raft_runtime::within;
 use crate::env::signal::Signal;
 use crate::error::Error;
 use crate::group::types::{Members, Payload, Peer, majority};
+use crate::ids::MemberId;
 use crate::node::cluster::membership::Roster;
 use crate::node::cluster::reign::term::Term;
 use crate::node::cluster::reign::transfer::Transfer;
@@ -41,7 +42,7 @@ pub(crate) struct Reconfiguration<E: Env> {
     completed: Cell<Option<u64>>,
     on_completed: Signal,
     /// The attributes that each peer last published.
-    published: RefCell<BTreeMap<u64, Peer>>,
+    published: RefCell<BTreeMap<MemberId, Peer>>,
 }
 
 impl<E: Env> Reconfiguration<E> {
@@ -63,7 +64,7 @@ impl<E: Env> Reconfiguration<E> {
 
     /// Handles attributes published by a peer. The latest report wins even if an earlier one is
     /// still being committed: the peer may have restarted with another release.
-    pub fn on_published(self: &Rc<Self>, member: u64, peer: &Peer) {
+    pub fn on_published(self: &Rc<Self>, member: MemberId, peer: &Peer) {
         self.published.borrow_mut().insert(member, peer.clone());
         if self.term.known_members().peers.get(&member) == Some(peer) {
             return;
@@ -126,7 +127,8 @@ impl<E: Env> Reconfiguration<E> {
         if voters == before.last_voters() {
             return Ok(Some(after));
         }
-        let is_ready = |answered: &BTreeSet<u64>| after.has_majority(|id| answered.contains(&id));
+        let is_ready =
+            |answered: &BTreeSet<MemberId>| after.has_majority(|id| answered.contains(&id));
         if !term.probe_members(is_ready).await {
             return Err(match change {
                 ChangeMembers::Promote(_) => Error::LearnerNotReady,
@@ -217,7 +219,7 @@ impl<E: Env> Reconfiguration<E> {
             return Ok(());
         }
         let (peers, voters) = (&self.term.context.peers, before.last_voters());
-        let mut heard: Vec<u64> = (&self.term.responsive_members() & &voters)
+        let mut heard: Vec<MemberId> = (&self.term.responsive_members() & &voters)
             .into_iter()
             .collect();
         // Treat a disconnected member as inactive so that it can be removed right after it exits.
@@ -229,7 +231,7 @@ impl<E: Env> Reconfiguration<E> {
         check_health(before, self.term.about.member, &heard, connected, change)
     }
 
-    async fn check_learner(&self, member: u64) -> Result<(), Error> {
+    async fn check_learner(&self, member: MemberId) -> Result<(), Error> {
         let (mut has, mut all) = (None, 0);
         for progress in self.term.shards.progress_by_log().await? {
             all += progress.get(&self.term.about.member).copied().unwrap_or(0);
@@ -250,20 +252,20 @@ impl<E: Env> Reconfiguration<E> {
 /// the leader.
 fn check_health(
     members: &Members,
-    own: u64,
-    heard: &[u64],
+    own: MemberId,
+    heard: &[MemberId],
     connected: usize,
     change: &ChangeMembers,
 ) -> Result<(), Error> {
     let voters = members.listed_voters();
-    let is_started = |id: &&u64| members.peers.get(id).is_some_and(|it| !it.name.is_empty());
-    let started = |but: u64| {
-        let others = voters.iter().filter(|id| **id != but);
+    let is_started = |id: &&MemberId| members.peers.get(id).is_some_and(|it| !it.name.is_empty());
+    let started = |but: Option<MemberId>| {
+        let others = voters.iter().filter(|id| Some(**id) != but);
         (others.clone().count(), others.filter(is_started).count())
     };
     match change {
         ChangeMembers::Add { is_learner, .. } => {
-            let (count, started) = started(0);
+            let (count, started) = started(None);
             let is_second = (count, started) == (1, 1);
             if !is_learner && !is_second && started < majority(count + 1) {
                 return Err(Error::NotEnoughStarted);
@@ -275,7 +277,7 @@ fn check_health(
         }
         ChangeMembers::Remove(member) if members.is_learner(*member) => Ok(()),
         ChangeMembers::Remove(member) => {
-            let (count, started) = started(*member);
+            let (count, started) = started(Some(*member));
             if started < majority(count) {
                 return Err(Error::NotEnoughStarted);
             }
@@ -286,7 +288,7 @@ fn check_health(
             }
         }
         ChangeMembers::Promote(_) => {
-            let (count, started) = started(0);
+            let (count, started) = started(None);
             match started + 1 < majority(count + 1) {
                 true => Err(Error::NotEnoughStarted),
                 false => Ok(()),
@@ -299,21 +301,21 @@ fn check_health(
 }
 
 /// Whether a member other than `but` uses one of `urls` as a peer URL.
-fn is_taken(members: &Members, urls: &[String], but: u64) -> bool {
-    let others = members.peers.iter().filter(|(id, _)| **id != but);
+fn is_taken(members: &Members, urls: &[String], but: Option<MemberId>) -> bool {
+    let others = members.peers.iter().filter(|(id, _)| Some(**id) != but);
     let mut taken = others.flat_map(|(_, peer)| &peer.peer_urls);
     taken.any(|url| urls.contains(url))
 }
 
 /// Checks that neither the ID nor a URL of a member to add is known.
-fn check_is_new(members: &Members, member: u64, peer_urls: &[String]) -> Result<(), Error> {
+fn check_is_new(members: &Members, member: MemberId, peer_urls: &[String]) -> Result<(), Error> {
     if members.removed.contains(&member) {
         return Err(Error::MemberNotFound);
     }
     if members.peers.contains_key(&member) {
         return Err(Error::MemberExists);
     }
-    match is_taken(members, peer_urls, 0) {
+    match is_taken(members, peer_urls, None) {
         true => Err(Error::PeerUrlExists),
         false => Ok(()),
     }
@@ -362,7 +364,7 @@ fn changed(
         }
         ChangeMembers::Move { member, peer_urls } => {
             let peer = after.peers.get_mut(member).ok_or(Error::MemberNotFound)?;
-            if is_taken(before, peer_urls, *member) {
+            if is_taken(before, peer_urls, Some(*member)) {
                 return Err(Error::PeerUrlExists);
             }
             peer.peer_urls.clone_from(peer_urls);

@@ -7,6 +7,7 @@ use crate::env::Env;
 use crate::env::raft_runtime::Instant;
 use crate::error::Error;
 use crate::format::fault::Fault;
+use crate::ids::MemberId;
 use crate::node::cluster::compaction::Compactions;
 use crate::node::cluster::markers;
 use crate::node::cluster::reign::term::Term;
@@ -20,7 +21,10 @@ const SYNCS_TO_CATCH_UP: u32 = 3;
 
 /// Returns `None` once every shard has applied this leader's fence, or a member that is ahead of
 /// this one in some log.
-pub(super) async fn take_groups<E: Env>(term: &Term<E>, failed: u32) -> Result<Option<u64>, Error> {
+pub(super) async fn take_groups<E: Env>(
+    term: &Term<E>,
+    failed: u32,
+) -> Result<Option<MemberId>, Error> {
     let patience = term.context.timing.election() / 2 + SYNCS_TO_CATCH_UP * term.group.vote_time();
     let lead = TakeLead {
         reign: term.number,
@@ -70,7 +74,7 @@ pub(super) async fn open<E: Env>(
     term.open();
     let silence_ms = silence.map(|it| it.as_millis() as u64);
     context.status.set_fail_over_ms(silence_ms.unwrap_or(0));
-    let (revision, epoch) = (order.settled(), order.epoch());
+    let (revision, epoch) = (order.settled(), order.epoch().0);
     tracing::info!(
         revision,
         epoch,

@@ -16,7 +16,7 @@ use crate::env::raft_runtime::{Instant, within};
 use crate::env::signal::Signal;
 use crate::error::Error;
 use crate::format::effects::Meta;
-use crate::ids::{Epoch, LeaseId};
+use crate::ids::{Epoch, LeaseId, MemberId};
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cluster::reign::proposals::Proposal;
 use crate::node::cluster::reign::scope::Scope;
@@ -27,7 +27,7 @@ const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Why a leader gives way, and to whom.
 pub(crate) struct Resignation {
-    pub to: Option<u64>,
+    pub to: Option<MemberId>,
     pub why: String,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct Term<E: Env> {
     /// The takeover has ended. The order is open since, except during a transfer.
     has_opened: Cell<bool>,
     /// The member that has been asked to take over.
-    asked: Cell<Option<u64>>,
+    asked: Cell<Option<MemberId>>,
     resignation: Cell<Option<Resignation>>,
     resigned: Signal,
     last_proposal: RefCell<Option<Proposal>>,
@@ -98,7 +98,7 @@ impl<E: Env> Term<E> {
         assert!(!self.has_ended(), "only a leader assigns revisions");
         assert_eq!(
             order.epoch(),
-            Epoch::of_term(self.number).0,
+            Epoch::of_term(self.number),
             "in its own epoch"
         );
         if self.context.stopped().is_none() {
@@ -205,7 +205,7 @@ impl<E: Env> Term<E> {
     /// # Errors
     /// The term ended first, and the next leader has to answer.
     pub(super) async fn confirm_proposed(&self) -> Result<(), Error> {
-        let (settled, epoch) = (self.context.order.settled(), Epoch::of_term(self.number).0);
+        let (settled, epoch) = (self.context.order.settled(), Epoch::of_term(self.number));
         let confirmed = self.shards.confirmation.confirm_state(settled, epoch);
         self.during(try_join(confirmed, self.wait_for_proposals()))
             .await?
@@ -229,7 +229,7 @@ impl<E: Env> Term<E> {
     }
 
     /// Asks for the step-down, in favor of `to` or else of the best member.
-    pub(super) fn give_up(&self, to: Option<u64>, why: String) {
+    pub(super) fn give_up(&self, to: Option<MemberId>, why: String) {
         let to = to.or_else(|| self.successor());
         self.resignation.set(Some(Resignation { to, why }));
         self.resigned.notify();
@@ -240,18 +240,18 @@ impl<E: Env> Term<E> {
         Some(self.resigned.until(|| self.resignation.take()).await)
     }
 
-    pub fn asked(&self) -> Option<u64> {
+    pub fn asked(&self) -> Option<MemberId> {
         self.asked.get()
     }
 
     /// Asks `to` to campaign: once it has the whole log or, if `is_urgent`, at once.
-    pub(super) fn hand_over(&self, to: u64, is_urgent: bool) {
+    pub(super) fn hand_over(&self, to: MemberId, is_urgent: bool) {
         self.asked.set(Some(to));
         self.group.takeover.hand_over(to, is_urgent);
     }
 
     /// Asks `to` to campaign, until group 0 has left this term.
-    pub async fn ask_to_lead(&self, to: u64) {
+    pub async fn ask_to_lead(&self, to: MemberId) {
         let is_over = || (self.group.led_term() != Some(self.number)).then_some(());
         while is_over().is_none() {
             self.hand_over(to, false);
@@ -261,14 +261,14 @@ impl<E: Env> Term<E> {
     }
 
     /// The best member to lead next, judged by group 0 alone.
-    pub fn successor(&self) -> Option<u64> {
+    pub fn successor(&self) -> Option<MemberId> {
         self.successor_by(&self.group.followers().progress())
     }
 
     /// The voter that `has` the most entries, preferring reachable voters.
-    pub(super) fn successor_by(&self, has: &BTreeMap<u64, u64>) -> Option<u64> {
+    pub(super) fn successor_by(&self, has: &BTreeMap<MemberId, u64>) -> Option<MemberId> {
         let (members, responsive) = (self.membership().logged, self.responsive_members());
-        let is_there = |member: &u64| {
+        let is_there = |member: &MemberId| {
             responsive.contains(member) && !self.context.peers.connected_for(*member).is_zero()
         };
         let voters = members.last_voters();
@@ -288,7 +288,7 @@ impl<E: Env> Term<E> {
     /// Sends a heartbeat, and returns whether those that answer it within an election timeout, with
     /// this member, are `enough`. Only members that have caught up count; an earlier answer may
     /// predate the loss of a disk.
-    pub(super) async fn probe_members(&self, enough: impl Fn(&BTreeSet<u64>) -> bool) -> bool {
+    pub(super) async fn probe_members(&self, enough: impl Fn(&BTreeSet<MemberId>) -> bool) -> bool {
         let began = Instant::current();
         self.group.send_heartbeats();
         loop {

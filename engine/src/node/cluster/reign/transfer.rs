@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::env::Env;
 use crate::env::raft_runtime::within;
 use crate::error::Error;
+use crate::ids::MemberId;
 use crate::node::cluster::reign::term::Term;
 
 /// How often a transfer checks what its target has stored.
@@ -59,7 +60,7 @@ impl<E: Env> Transfer<E> {
     }
 
     /// Hands over to a member that is not `full`, as this one is.
-    pub fn leave_full_memory(self: &Rc<Self>, full: &BTreeSet<u64>) {
+    pub fn leave_full_memory(self: &Rc<Self>, full: &BTreeSet<MemberId>) {
         let (this, mut progress) = (self.clone(), self.term.group.followers().progress());
         progress.retain(|member, _| !full.contains(member));
         if let Some(to) = self.term.successor_by(&progress) {
@@ -70,7 +71,7 @@ impl<E: Env> Transfer<E> {
     }
 
     /// See [`Cluster::hand_over`](crate::node::frontend::cluster::Cluster::hand_over).
-    pub async fn to(&self, to: Option<u64>) -> Result<(), Error> {
+    pub async fn to(&self, to: Option<MemberId>) -> Result<(), Error> {
         let (term, context) = (&self.term, &self.term.context);
         let patience = context.timing.election();
         let prepared = term.during(within(patience, self.prepare(to))).await?;
@@ -89,13 +90,13 @@ impl<E: Env> Transfer<E> {
         }
         context.check_running()?;
         // As in etcd, this node must know the new leader by the time the call returns.
-        let is_known = || (context.status.leader() != 0).then_some(());
+        let is_known = || context.status.leader();
         within(patience, context.leader_changed.until(is_known)).await;
         Ok(())
     }
 
     /// Returns the target once it has responded and caught up, at a moment when the order is open.
-    async fn prepare(&self, to: Option<u64>) -> Result<u64, Error> {
+    async fn prepare(&self, to: Option<MemberId>) -> Result<MemberId, Error> {
         let term = &self.term;
         term.wait_open().await;
         let to = match to {
@@ -114,7 +115,7 @@ impl<E: Env> Transfer<E> {
     }
 
     /// Returns only if the transfer has failed. Otherwise the term ends.
-    async fn drain_and_ask(&self, to: u64) {
+    async fn drain_and_ask(&self, to: MemberId) {
         let (term, context) = (&self.term, &self.term.context);
         let drained = async {
             context.settler.wait_settled(context.order.last()).await;
@@ -130,7 +131,7 @@ impl<E: Env> Transfer<E> {
     }
 
     /// Waits until `member` has stored the entries that the logs hold now.
-    async fn wait_replicated_to(&self, member: u64) -> Result<(), Error> {
+    async fn wait_replicated_to(&self, member: MemberId) -> Result<(), Error> {
         let (shards, own) = (&self.term.shards, self.term.about.member);
         let mut logs = shards.progress_by_log().await?;
         let goal: Vec<_> = logs.iter().map(|log| log.get(&own).copied()).collect();

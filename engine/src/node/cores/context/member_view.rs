@@ -3,10 +3,11 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
+use crate::ids::MemberId;
 use crate::node::cores::context::{Members, Signal};
 
 pub struct MemberView {
-    own: u64,
+    own: MemberId,
     members: RefCell<Arc<Members>>,
     /// Derived from `members`, since every request asks.
     is_alone: Cell<bool>,
@@ -15,7 +16,7 @@ pub struct MemberView {
 }
 
 impl MemberView {
-    pub(crate) fn new(own: u64, members: Members) -> Self {
+    pub(crate) fn new(own: MemberId, members: Members) -> Self {
         Self {
             own,
             is_alone: Cell::new(!members.has_others(own)),

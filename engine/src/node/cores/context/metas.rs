@@ -11,7 +11,7 @@ use crate::format::effects::Meta;
 use crate::ids::LeaseId;
 use crate::node::cores::context::mailbox::Mailbox;
 use crate::node::cores::context::state::NodeState;
-use crate::node::cores::context::{Clock, CoreContext, CoreId, MemberView};
+use crate::node::cores::context::{Clock, CoreContext, CoreId, MemberId, MemberView};
 use crate::node::cores::message::{NodeEvent, PendingMeta};
 use crate::node::cores::shared::Shared;
 use crate::node::cores::shared::alarms::{ALARM_NO_SPACE, ALARM_STANDBY};
@@ -125,7 +125,10 @@ impl Metas {
             _ => ("CORRUPT", "writes are refused"),
         };
         let members = self.members.get();
-        let member_name = members.peers.get(&member).map(|peer| peer.name.as_str());
+        let member_name = members
+            .peers
+            .get(&MemberId(member))
+            .map(|peer| peer.name.as_str());
         let member = format!("{member:x}");
         let space = &self.shared.space;
         let (db_size_bytes, in_use_bytes) = (space.used_bytes(), space.live_bytes());

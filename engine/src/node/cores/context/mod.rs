@@ -26,7 +26,7 @@ use crate::error::{AuthError, Error};
 use crate::format::superblock::Superblock;
 use crate::group::Timing;
 use crate::group::types::Members;
-use crate::ids::CoreId;
+use crate::ids::{CoreId, MemberId};
 use crate::node::cores::context::claims::Claims;
 use crate::node::cores::context::counts::Counts;
 use crate::node::cores::context::mailbox::Mailbox;
@@ -69,7 +69,7 @@ pub struct CoreContext {
     /// Number of shards on all cores.
     pub shards: u16,
     pub layout: Layout,
-    pub(crate) member: u64,
+    pub(crate) member: MemberId,
     /// Heartbeat interval and election timeout.
     pub timing: Timing,
     /// The level of this release ([`crate::level`]).
@@ -127,7 +127,7 @@ impl CoreContext {
         let load = Load::within(load_max, shared.memory.clone());
         let mailbox = Mailbox::new(core, cores, env.mail.clone(), load, counts.clone());
         let mailbox = Rc::new(mailbox);
-        let member_view = Rc::new(MemberView::new(superblock.member, members));
+        let member_view = Rc::new(MemberView::new(MemberId(superblock.member), members));
         let watching = Rc::new(Watching::new(options.watch, core, shared));
         let metas = state.map(|it| Rc::new(Metas::new(it, shared, clock, &mailbox, &member_view)));
         let pressure = Pressure::new(&shared.memory, &shared.index_memory, clock, mailbox.clone());
@@ -146,7 +146,7 @@ impl CoreContext {
             cores,
             shards: superblock.shards,
             layout: options.layout(superblock.shards),
-            member: superblock.member,
+            member: MemberId(superblock.member),
             timing: options.timing,
             level: options.level(),
             batch_delay: options.batch_delay,
@@ -177,6 +177,11 @@ impl CoreContext {
     /// The committed membership, and the addresses of any member that a quorum may soon need.
     pub fn members(&self) -> Arc<Members> {
         self.member_view.get()
+    }
+
+    /// The leader, if it is known and is another member.
+    pub fn other_leader(&self) -> Option<MemberId> {
+        self.status.leader().filter(|id| *id != self.member)
     }
 
     /// Replaces this core's view of the membership.

@@ -48,7 +48,7 @@ impl Rig {
             bytes: 1,
         });
         let mailbox = Rc::new(Mailbox::new(core, 2, outside.clone(), load, counts.clone()));
-        let view = Rc::new(MemberView::new(1, Members::default()));
+        let view = Rc::new(MemberView::new(MemberId(1), Members::default()));
         let (state, clock): (_, Rc<dyn Clock>) = (NodeState::new(1), outside.clone());
         let metas = Rc::new(Metas::new(state, &shared, &clock, &mailbox, &view));
         let watching = Rc::new(Watching::new(Default::default(), core, &shared));

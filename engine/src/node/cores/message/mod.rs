@@ -31,7 +31,7 @@ pub use to_shard::*;
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::group::Stall;
-use crate::ids::{CoreId, ShardId};
+use crate::ids::{CoreId, Epoch, MemberId, ShardId};
 use crate::mvcc::read::Run;
 use crate::node::cores::message::replies::Sender;
 use crate::request::{PutReply, PutRequest};
@@ -167,7 +167,7 @@ pub enum Message {
     /// A message from another member.
     Peer {
         /// The sender's member id.
-        from: u64,
+        from: MemberId,
         message: PeerMessage,
     },
     /// To core 0.
@@ -203,9 +203,9 @@ pub enum NodeEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShardWait {
     /// For all shards to reach its epoch.
-    Epoch(u64),
+    Epoch(Epoch),
     /// For `revision` to settle, because its own are too far above the settled one.
-    Revision { epoch: u64, revision: i64 },
+    Revision { epoch: Epoch, revision: i64 },
 }
 
 /// The destination of a response.

@@ -9,6 +9,7 @@ use futures::channel::oneshot;
 
 use crate::env::Peers;
 use crate::env::raft_runtime::within;
+use crate::ids::MemberId;
 use crate::node::cores::message::PeerMessage;
 
 /// This node's unanswered requests, by token.
@@ -38,7 +39,7 @@ impl PeerRequests {
     /// to any of them.
     pub async fn ask(
         &self,
-        member: u64,
+        member: MemberId,
         (tries, interval): (u32, Duration),
         question: impl Fn(u64) -> PeerMessage,
     ) -> Option<PeerMessage> {

@@ -28,6 +28,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{CheckpointFile, JoinReply, PeerMessage};
 use crate::group::codec;
+use crate::group::raft::NOBODY;
 use crate::group::types::{LogId, Members};
 use crate::group::wire::{self, Pieces, word};
 use crate::ids::ShardId;
@@ -61,7 +62,7 @@ pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
         PeerMessage::Repair(shard, token, it) => checks::put_repair(&mut out, shard.0, *token, it),
         PeerMessage::Member(peer) => {
             let mut members = Members::default();
-            members.peers.insert(0, (**peer).clone());
+            members.peers.insert(NOBODY, (**peer).clone());
             put_members(&mut out, MEMBER, &members);
         }
         PeerMessage::Members(members) => put_members(&mut out, MEMBERS, members),
@@ -181,7 +182,7 @@ pub fn decode(mut from: Bytes) -> Option<PeerMessage> {
         }
         MEMBER => {
             let mut members = codec::read_members(std::mem::take(from))?;
-            PeerMessage::Member(Box::new(members.peers.remove(&0)?))
+            PeerMessage::Member(Box::new(members.peers.remove(&NOBODY)?))
         }
         MEMBERS => PeerMessage::Members(Box::new(codec::read_members(std::mem::take(from))?)),
         NEEDS_CHECKPOINT => PeerMessage::NeedsCheckpoint,

@@ -8,6 +8,7 @@ use std::sync::atomic::{self, AtomicBool, AtomicI64, AtomicU64};
 pub use revisions::PARTS_MAX;
 use revisions::Revisions;
 
+use crate::ids::Epoch;
 use crate::memory::Padded;
 
 mod revisions;
@@ -64,12 +65,12 @@ impl Order {
     }
 
     /// The current epoch.
-    pub fn epoch(&self) -> u64 {
-        self.epoch.0.load(SeqCst)
+    pub fn epoch(&self) -> Epoch {
+        Epoch(self.epoch.0.load(SeqCst))
     }
 
-    pub fn set_epoch(&self, epoch: u64) {
-        self.epoch.0.store(epoch, SeqCst);
+    pub fn set_epoch(&self, epoch: Epoch) {
+        self.epoch.0.store(epoch.0, SeqCst);
     }
 
     /// The compaction revision, -1 before the first.

@@ -3,6 +3,8 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use crate::ids::MemberId;
+
 /// Written by core 0, except for the backpressure count.
 #[derive(Debug, Default)]
 #[repr(align(128))]
@@ -44,13 +46,15 @@ impl MemberStatus {
         self.term.load(SeqCst)
     }
 
-    /// The known leader of the current term, or 0.
-    pub fn leader(&self) -> u64 {
-        self.leader.load(SeqCst)
+    /// The leader of the current term, if one is known.
+    pub fn leader(&self) -> Option<MemberId> {
+        let id = self.leader.load(SeqCst);
+        (id != 0).then_some(MemberId(id))
     }
 
     /// Publishes the current term and leader.
-    pub(crate) fn set_leader(&self, term: u64, leader: u64) {
+    pub(crate) fn set_leader(&self, term: u64, leader: Option<MemberId>) {
+        let leader = leader.map_or(0, |id| id.0);
         self.term.store(term, SeqCst);
         let before = self.leader.swap(leader, SeqCst);
         if leader != 0 && leader != before {

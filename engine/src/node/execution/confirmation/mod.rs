@@ -21,7 +21,7 @@ use crate::env::raft_runtime::{self, within};
 use crate::env::task::start;
 use crate::error::Error;
 use crate::group::ReadQuorum;
-use crate::ids::{CoreId, ShardId};
+use crate::ids::{CoreId, Epoch, MemberId, ShardId};
 use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::peer_requests::PeerRequests;
 use crate::node::cores::message::{
@@ -93,14 +93,14 @@ impl<E: Env> Confirmation<E> {
     ///
     /// # Errors
     /// This node lost leadership. Nothing was written, so retrying on the next leader is safe.
-    pub async fn confirm_state(self: &Rc<Self>, revision: i64, epoch: u64) -> Result<(), Error> {
+    pub async fn confirm_state(self: &Rc<Self>, revision: i64, epoch: Epoch) -> Result<(), Error> {
         self.revision().await?;
         self.wait_settled_in(epoch, revision).await
     }
 
     /// The second half of [`Confirmation::confirm_state`]. In another epoch, `revision` may be
     /// another write.
-    pub async fn wait_settled_in(&self, epoch: u64, revision: i64) -> Result<(), Error> {
+    pub async fn wait_settled_in(&self, epoch: Epoch, revision: i64) -> Result<(), Error> {
         let (context, order) = (&self.context, &self.context.order);
         let holds = order.is_open()
             && order.epoch() == epoch
@@ -125,7 +125,7 @@ impl<E: Env> Confirmation<E> {
     }
 
     /// This member's word that it follows `leader` now, if it does.
-    pub async fn vouch(&self, leader: u64) -> Option<Vouch> {
+    pub async fn vouch(&self, leader: MemberId) -> Option<Vouch> {
         let Some(shard) = self.shards.first() else {
             let asked = self
                 .context
@@ -182,7 +182,7 @@ impl<E: Env> Confirmation<E> {
     }
 
     /// Handles another member's question for the position, or its answer to one.
-    pub fn receive(self: &Rc<Self>, member: u64, message: PeerMessage) {
+    pub fn receive(self: &Rc<Self>, member: MemberId, message: PeerMessage) {
         match message {
             PeerMessage::ReadRevision { shard, token, term } => {
                 let vouch = term.map(|term| Vouch {
@@ -197,7 +197,13 @@ impl<E: Env> Confirmation<E> {
         }
     }
 
-    async fn answer(self: Rc<Self>, to: u64, shard: ShardId, token: u64, vouch: Option<Vouch>) {
+    async fn answer(
+        self: Rc<Self>,
+        to: MemberId,
+        shard: ShardId,
+        token: u64,
+        vouch: Option<Vouch>,
+    ) {
         let position = match self.context.status.reign() {
             Some(_) => self.confirm_relayed(vouch).await.ok(),
             None => None,
@@ -265,7 +271,7 @@ impl<E: Env> Confirmation<E> {
 
     fn has_leader(&self) -> bool {
         let (context, leader) = (&self.context, self.context.status.leader());
-        leader != 0 && (leader != context.member || context.order.is_open())
+        leader.is_some_and(|leader| leader != context.member || context.order.is_open())
     }
 
     async fn attempt(&self) -> Option<Position> {
@@ -274,8 +280,7 @@ impl<E: Env> Confirmation<E> {
             let relayed = context.mailbox.ask_core(self.deputy(), ConfirmLeader(None));
             return relayed.await.ok();
         };
-        match context.status.leader() {
-            0 => None,
+        match context.status.leader()? {
             leader if leader == context.member => {
                 let (position, group) = (self.position_if_leading()?, &shard.group);
                 let gather = |term| ReadQuorum::new(group, term).gather().map(Ok);
@@ -288,7 +293,7 @@ impl<E: Env> Confirmation<E> {
         }
     }
 
-    async fn ask(&self, leader: u64, shard: &Shard<E>) -> Option<Position> {
+    async fn ask(&self, leader: MemberId, shard: &Shard<E>) -> Option<Position> {
         let (context, group) = (&self.context, &shard.group);
         let question = |token| PeerMessage::ReadRevision {
             shard: shard.id,
@@ -297,7 +302,7 @@ impl<E: Env> Confirmation<E> {
         };
         let until_answered = (u32::MAX, context.timing.retry());
         let answer = pin!(self.questions.ask(leader, until_answered, question));
-        let is_another = || (context.status.leader() != leader).then_some(None);
+        let is_another = || (context.status.leader() != Some(leader)).then_some(None);
         let another = pin!(context.leader_changed.until(is_another));
         match select(answer, another).await.factor_first().0? {
             PeerMessage::Revision {

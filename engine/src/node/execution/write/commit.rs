@@ -2,7 +2,7 @@
 
 use crate::env::Env;
 use crate::error::Error;
-use crate::ids::{CoreId, ShardId};
+use crate::ids::{CoreId, Epoch, ShardId};
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::shared::writes::{Revoked, SentPart};
 use crate::node::execution::shards::Shards;
@@ -13,7 +13,7 @@ use crate::request::txn::program::{self, ShardPlan};
 /// Under which leadership and accounts a write began. Its plans are good under no others.
 #[derive(Clone, Copy)]
 pub(crate) struct Preconditions {
-    epoch: u64,
+    epoch: Epoch,
     stamp: u64,
 }
 

@@ -37,9 +37,9 @@ fn inflight_requests_are_bounded_by_count_and_bytes() {
     assert_eq!(refused, Error::TooManyRequests);
     drop(first);
     let third = load.hold(of(put(1000))).unwrap();
-    let fourth = load.hold(of(LeaseKeys(vec![1]))).unwrap();
+    let fourth = load.hold(Some(0)).unwrap();
     assert_eq!(load.requests(), 3);
-    assert!(load.hold(of(LeaseKeys(vec![1]))).is_err(), "three are held");
+    assert!(load.hold(Some(0)).is_err(), "three are held");
     drop((second, third, fourth));
     assert_eq!(load.requests(), 0);
     let alone = load.hold(of(put(9000))).unwrap();

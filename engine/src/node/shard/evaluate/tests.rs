@@ -298,7 +298,8 @@ fn sort_by_value_is_charged_for_all_values() {
             ..RangeRequest::all(all())
         };
         assert!(
-            ReadCost::of_range(&store, &request, 1).bytes() >= 100 * 10_000,
+            ReadCost::of_range(&store.index, store.mean_value_bytes(), &request, 1).bytes()
+                >= 100 * 10_000,
             "{request:?}"
         );
     }

@@ -11,6 +11,7 @@ use crate::format::checkpoint::IndexHead;
 use crate::format::manifest::{GroupImage, LogEnd, LogPosition, ShardImage};
 use crate::group::types::{LogId, Members};
 use crate::group::{Group, codec};
+use crate::ids::Epoch;
 use crate::mvcc::Saver;
 use crate::mvcc::checkpoint::{IndexWriter, suits_delta};
 use crate::node::cores::context::remote::Remote;
@@ -28,7 +29,7 @@ pub struct WriteCheckpoint {
     /// The settled revision to checkpoint.
     pub settled: i64,
     /// The epoch that the manifest will name.
-    pub epoch: u64,
+    pub epoch: Epoch,
     /// The length of the log from which it no longer gives way to clients.
     pub urgent_log_bytes: u64,
     /// The format version for the index files.

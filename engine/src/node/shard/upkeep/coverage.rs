@@ -5,12 +5,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
 use crate::group::types::LogId;
+use crate::ids::Epoch;
 use crate::wal::Lsn;
 
 #[derive(Default)]
 pub(crate) struct Coverage {
     /// Entries applied since the last checkpoint, the epoch then, and the last revision in each.
-    logged: RefCell<VecDeque<(LogId, u64, Option<i64>)>>,
+    logged: RefCell<VecDeque<(LogId, Epoch, Option<i64>)>>,
     /// The newest entry that a checkpoint may cover.
     covered: Cell<Option<LogId>>,
     /// The highest level ([`crate::level`]) of any applied batch, and the last entry with that
@@ -35,7 +36,7 @@ impl Coverage {
     }
 
     /// Records an entry that was applied in `epoch`, and its highest revision `last`.
-    pub fn logged(&self, log_id: LogId, epoch: u64, last: Option<i64>) {
+    pub fn logged(&self, log_id: LogId, epoch: Epoch, last: Option<i64>) {
         let mut logged = self.logged.borrow_mut();
         let before = logged.back().map(|it| it.0).or(self.covered());
         assert!(
@@ -71,7 +72,7 @@ impl Coverage {
     /// Returns the end of the longest log prefix with no revision above `settled` and no entry
     /// after `epoch`. A new epoch may start while a checkpoint is written. Its fence has to stay in
     /// every log, or the other shards would wait for this one forever after a restart.
-    pub fn advance(&self, settled: i64, epoch: u64) -> Option<LogId> {
+    pub fn advance(&self, settled: i64, epoch: Epoch) -> Option<LogId> {
         let mut logged = self.logged.borrow_mut();
         while let Some((log_id, applied_in, last)) = logged.front().copied()
             && last.is_none_or(|last| last <= settled)
@@ -93,5 +94,42 @@ impl Coverage {
             purged = Some(covered);
         }
         purged
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(index: u64) -> LogId {
+        LogId { term: 1, index }
+    }
+
+    #[test]
+    fn checkpoint_covers_no_later_revision_and_no_later_fence() {
+        let coverage = Coverage::new(Some(entry(0)));
+        coverage.logged(entry(1), Epoch(1), Some(5));
+        coverage.logged(entry(2), Epoch(1), None);
+        coverage.logged(entry(3), Epoch(2), None);
+        assert_eq!(coverage.advance(4, Epoch(1)), Some(entry(0)));
+        assert_eq!(coverage.advance(5, Epoch(1)), Some(entry(2)));
+        assert_eq!(coverage.advance(5, Epoch(2)), Some(entry(3)));
+    }
+
+    #[test]
+    fn void_revision_holds_no_entry_back() {
+        let coverage = Coverage::new(None);
+        coverage.logged(entry(0), Epoch(1), Some(9));
+        coverage.clamp(5);
+        assert_eq!(coverage.advance(5, Epoch(1)), Some(entry(0)));
+    }
+
+    #[test]
+    fn covered_entries_stay_until_their_checkpoint_is_far_behind() {
+        let coverage = Coverage::new(Some(entry(0)));
+        assert_eq!(coverage.to_purge(Lsn(10), |_| false), None);
+        coverage.logged(entry(1), Epoch(1), None);
+        coverage.advance(1, Epoch(1));
+        assert_eq!(coverage.to_purge(Lsn(20), |at| at.0 < 15), Some(entry(0)));
     }
 }

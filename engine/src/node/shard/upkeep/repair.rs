@@ -18,7 +18,7 @@ use super::garbage::Collector;
 use crate::env::Env;
 use crate::env::raft_runtime::within;
 use crate::error::Error;
-use crate::ids::CoreId;
+use crate::ids::{CoreId, MemberId};
 use crate::limits::{REQUEST_BYTES_MAX, STEP_KEYS, WRITE_BYTES};
 use crate::mvcc::by_page::ByPage;
 use crate::mvcc::pages::{Scan, SealRecord};
@@ -41,7 +41,7 @@ type Moving = (Key, Version, PageSlot);
 pub(crate) struct Repairer<E: Env> {
     data: Rc<ShardData<E>>,
     /// The unanswered requests, by member and token.
-    asked: RefCell<BTreeMap<(u64, u64), oneshot::Sender<Values>>>,
+    asked: RefCell<BTreeMap<(MemberId, u64), oneshot::Sender<Values>>>,
 }
 
 impl<E: Env> Repairer<E> {
@@ -171,7 +171,7 @@ impl<E: Env> Repairer<E> {
         let name = |(key, version, _): &Moving| (Bytes::copy_from_slice(key), version.revision);
         let bytes = lost.iter().map(|(.., slot)| u64::from(slot.len)).sum();
         let token = context.entropy.next_u64();
-        let ask = |member: &u64| {
+        let ask = |member: &MemberId| {
             let (sender, reply) = oneshot::channel();
             let mut asked = self.asked.borrow_mut();
             asked.insert((*member, token), sender);
@@ -187,7 +187,7 @@ impl<E: Env> Repairer<E> {
         replies.into_iter().flatten().flatten().collect()
     }
 
-    pub fn receive(self: &Rc<Self>, from: u64, token: u64, message: RepairMessage) {
+    pub fn receive(self: &Rc<Self>, from: MemberId, token: u64, message: RepairMessage) {
         match message {
             RepairMessage::Ask(names) => E::spawn(self.clone().send_values(from, token, names)),
             RepairMessage::Reply(values) => {
@@ -197,7 +197,7 @@ impl<E: Env> Repairer<E> {
         }
     }
 
-    async fn send_values(self: Rc<Self>, to: u64, token: u64, names: Vec<VersionName>) {
+    async fn send_values(self: Rc<Self>, to: MemberId, token: u64, names: Vec<VersionName>) {
         let mut scan = Scan::default();
         let (mut values, mut bytes) = (Vec::new(), 0);
         for (key, revision) in names {

@@ -27,7 +27,7 @@ use crate::format::{document, v1};
 use crate::group::codec::{self, position};
 use crate::group::recovered::GroupLog;
 use crate::group::types::{Members, Peer};
-use crate::ids::{Revision, ShardId};
+use crate::ids::{MemberId, Revision, ShardId};
 use crate::limits::SEAL_BYTES;
 use crate::mvcc::checkpoint;
 use crate::mvcc::pages::PageOptions;
@@ -125,7 +125,7 @@ async fn write_checkpoint<D: Disk>(
         node: 0,
         index: indexes.fold(1, u64::max),
     };
-    let peers = BTreeMap::from([(superblock.member, own.clone())]);
+    let peers = BTreeMap::from([(MemberId(superblock.member), own.clone())]);
     let group = GroupImage {
         last: Some(covered),
         membership: codec::put_members(&Members::first(peers, &BTreeSet::new())).into(),

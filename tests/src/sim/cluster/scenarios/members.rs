@@ -111,7 +111,7 @@ fn late_joiner_keeps_peers_across_restart() {
             cluster.wait(5);
             cluster.crash(third, true);
             // As with the real flags, from which the ID of an added member cannot be derived.
-            third.named.replace(Some(vec![99]));
+            third.named.replace(Some(vec![MemberId(99)]));
         });
     }
 }

@@ -56,7 +56,7 @@ impl LeaderCall for Forwarded {
         Err(Error::NoLeader)
     }
 
-    async fn send(&self, _: u64) -> Option<Result<(), Error>> {
+    async fn send(&self, _: MemberId) -> Option<Result<(), Error>> {
         tasks::sleep(Duration::from_millis(1)).await;
         Some(Ok(()))
     }

@@ -79,7 +79,7 @@ fn change_voters(founders: u64, adds: bool) {
     let victims = 3.min(founders as usize + usize::from(adds));
     at_every_step(founders, victims, |cluster, step, victim| {
         let [leader] = cluster.started();
-        let other = |but: u64| {
+        let other = |but: MemberId| {
             cluster
                 .members()
                 .find(|it| ![leader.id, but].contains(&it.id))
@@ -87,7 +87,7 @@ fn change_voters(founders: u64, adds: bool) {
         let changed = if adds {
             cluster.add_learner()
         } else {
-            other(0).unwrap()
+            other(MemberId(0)).unwrap()
         };
         let victim = [Some(leader), Some(changed), other(changed.id)][victim].unwrap();
         assert!(cluster.put(0).is_some() && cluster.put(1).is_some());

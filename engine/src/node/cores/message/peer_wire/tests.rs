@@ -9,7 +9,7 @@ use crate::group::raft::Ballot;
 use crate::group::types::{Entry, Payload, Peer};
 use crate::group::wire::PIECE_BYTES;
 use crate::ids::Revision;
-use crate::node::cores::message::{Digest, DigestMessage, DigestShard, RepairMessage};
+use crate::node::cores::message::{Digest, DigestMessage, DigestShard, MemberId, RepairMessage};
 
 const AT: LogId = LogId { term: 6, index: 39 };
 
@@ -34,9 +34,9 @@ fn append(head: Head, entries: &[(u64, Payload)]) -> LogMessage {
 
 #[rustfmt::skip]
 fn log_samples() -> Vec<LogMessage> {
-    let members = Members::first([(5, Peer::default())].into(), &[].into());
+    let members = Members::first([(MemberId(5), Peer::default())].into(), &[].into());
     let (token, number, term, last) = (1, 2, 7, Some(AT));
-    let (ballot, members) = (Ballot::new_committed(8, 5), std::sync::Arc::new(members));
+    let (ballot, members) = (Ballot::new_committed(8, MemberId(5)), std::sync::Arc::new(members));
     let entries = [
         (6, Payload::Blank),
         (7, Payload::Batch(vec![1; 3 * PIECE_BYTES].into())),

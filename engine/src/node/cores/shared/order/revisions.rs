@@ -11,7 +11,7 @@
 
 use super::atomic::Ordering::SeqCst;
 use super::atomic::{AtomicI64, AtomicU64};
-use crate::node::cores::shared::order::Padded;
+use crate::memory::Padded;
 
 const PART_BITS: u32 = 20;
 
