@@ -4,7 +4,8 @@
 //! 1. The page cache gets what leaves an eighth of the limit free, and so gives way first.
 //! 2. A queue may hold a fraction of what is left, as in a switch with shared buffers. Its own
 //!    bytes lower that, so any number of queues together never take it all.
-//! 3. Large work reserves its bytes. It waits for them, and is then refused (`node/resources/memory_pressure.rs`).
+//! 3. Large work reserves its bytes. It waits for them, and is then refused
+//!    (`node/resources/memory_pressure.rs`).
 
 mod padded;
 

@@ -31,7 +31,8 @@ impl Commits {
         self.apply_loop.apply();
     }
 
-    /// The same ahead of the state machine, if the log has `last`. Returns whether that was done.
+    /// Applies the log through `last` ahead of the state machine, if the log has `last`. Returns
+    /// whether that was done.
     fn commit_early(&self, last: LogId) -> bool {
         let is_plain = self.replica.machine.committed().is_some_and(|known| {
             let entries = self.replica.log.entries();

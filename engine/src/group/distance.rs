@@ -33,7 +33,7 @@ pub struct Distance {
 /// The least of the recent samples, which leaves out the time in queues.
 #[derive(Debug, Default)]
 pub struct RoundTrip {
-    /// Of the current window and the one before.
+    /// The shortest round trip of the current window and the one before.
     least: [Option<Duration>; 2],
     samples: u32,
 }

@@ -14,7 +14,8 @@ thread_local! {
 }
 
 impl ConnectionId {
-    /// That of the request being polled. `None` for the node's own work and for forwarded calls.
+    /// The connection of the request being polled. `None` for the node's own work and for forwarded
+    /// calls.
     #[inline]
     pub fn current() -> Option<Self> {
         CURRENT.get()
@@ -29,7 +30,7 @@ impl ConnectionId {
         polled
     }
 
-    /// The same for all of `work`, but not for the tasks that it spawns.
+    /// Charges all of `work` to this connection, but not the tasks that it spawns.
     pub async fn scope<T>(self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         poll_fn(|cx| self.enter(|| work.as_mut().poll(cx))).await

@@ -1,4 +1,5 @@
 //! The engine's own requests and replies. The server converts etcd's messages to and from them.
+//! The submodules have what follows from a request alone: its checks, shard, cost, claims and plan.
 
 pub mod check;
 pub mod connection;

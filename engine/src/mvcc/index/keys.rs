@@ -111,7 +111,8 @@ impl Keys {
         };
         let (at, end, more) = (self.ends[place] as usize, self.bytes.len(), suffix.len());
         if end + more > self.bytes.capacity() {
-            self.bytes.reserve_exact(more + (end / 4).min(SPARE_BYTES_MAX));
+            self.bytes
+                .reserve_exact(more + (end / 4).min(SPARE_BYTES_MAX));
         }
         self.bytes.extend_from_slice(suffix);
         self.bytes.copy_within(at..end, at + more);

@@ -83,7 +83,7 @@ impl<E: Env> Shards<E> {
         }
     }
 
-    /// At least those shards.
+    /// A superset of the shards that may have keys in `range`.
     pub(crate) fn mask(&self, range: &KeyRange) -> ShardMask {
         match range {
             KeyRange::One(key) => ShardMask::of(shard_of(key, self.context.shards)),
@@ -95,7 +95,7 @@ impl<E: Env> Shards<E> {
     /// The holders for a read of revision `from` or later ones.
     ///
     /// # Errors
-    /// That is compacted. A shard that has swept its keys is no holder, and so could not say so.
+    /// `from` is compacted. A shard that has swept its keys is no holder, and so could not say so.
     pub(crate) fn holders_since(&self, range: &KeyRange, from: i64) -> Result<ShardList, Error> {
         let holders = self.holders(range);
         match from < self.context.order.compacted() {

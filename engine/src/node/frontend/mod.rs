@@ -1,5 +1,6 @@
-//! One core of the node. It owns some shards and dispatches the messages that reach it. Each kind
-//! of client request has a type of its own here. The server holds one `Core` on each executor.
+//! What takes a request. A [`Core`] owns some shards and dispatches the messages that reach it.
+//! Each kind of client request has a type of its own here. The server holds one `Core` on each
+//! executor.
 
 pub mod accounts;
 pub mod cluster;

@@ -42,7 +42,7 @@ impl<E: Env> Reads<E> {
     /// Reads keys.
     ///
     /// # Errors
-    /// The same as etcd; see [`Error`].
+    /// The errors of etcd; see [`Error`].
     pub async fn range(self: &Rc<Self>, request: &RangeRequest) -> Result<RangeReply, Error> {
         check::range(request)?;
         counts::add(&self.context.counts.ranges, 1);

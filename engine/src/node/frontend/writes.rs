@@ -61,7 +61,7 @@ impl<E: Env> Writes<E> {
     /// Checks and plans a transaction, with the limit of the member that took the request.
     ///
     /// # Errors
-    /// The same as etcd, with the same precedence.
+    /// The errors of etcd, with the same precedence.
     pub fn plan(&self, request: TxnRequest, ops_max: usize) -> Result<TxnPlan, Invalid> {
         TxnPlan::new(request, ops_max, self.context.shards)
     }
@@ -86,7 +86,7 @@ impl<E: Env> Writes<E> {
     /// Sets a key.
     ///
     /// # Errors
-    /// The same as etcd; see [`Error`].
+    /// The errors of etcd; see [`Error`].
     pub async fn put(&self, request: &PutRequest) -> Result<PutReply, Error> {
         self.check_put(request).await?;
         let shard = shard_of(&request.key, self.context.shards);
@@ -97,7 +97,7 @@ impl<E: Env> Writes<E> {
     /// Deletes keys.
     ///
     /// # Errors
-    /// The same as etcd; see [`Error`].
+    /// The errors of etcd; see [`Error`].
     pub async fn delete(&self, request: DeleteRequest) -> Result<DeleteReply, Error> {
         check::delete(&request)?;
         self.context.alarms.check_writable()?;
@@ -130,7 +130,7 @@ impl<E: Env> Writes<E> {
     /// Runs a transaction. If it may write, `stamp` is checked as that of a [`PutRequest`].
     ///
     /// # Errors
-    /// The same as etcd; see [`Error`].
+    /// The errors of etcd; see [`Error`].
     pub async fn run(&self, plan: &Arc<TxnPlan>, stamp: u64) -> Result<TxnReply, Error> {
         counts::add(&self.context.counts.txns, 1);
         if !plan.may_write {

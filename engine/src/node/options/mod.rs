@@ -241,7 +241,7 @@ impl LoadMax {
     }
 }
 
-/// Those of a lone member with one core.
+/// The options of a lone member with one core.
 #[cfg(test)]
 pub(crate) fn for_tests() -> NodeOptions {
     NodeOptions {

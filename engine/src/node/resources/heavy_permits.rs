@@ -30,7 +30,7 @@ pub(crate) struct Permits {
     /// The bytes of each, by id.
     running: RefCell<BTreeMap<u64, u64>>,
     peak: Cell<usize>,
-    /// That of the last permit.
+    /// The round of the last permit.
     round: Cell<u64>,
     /// Sorted by round.
     waiting: RefCell<VecDeque<Waiter>>,

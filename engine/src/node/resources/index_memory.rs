@@ -1,5 +1,6 @@
 //! The memory that the indexes and leases take, and its limit. Nothing else grows with the store
-//! and cannot be evicted. `node/cluster/full_members.rs` decides what a full member means for the cluster.
+//! and cannot be evicted. `node/cluster/full_members.rs` decides what a full member means for the
+//! cluster.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,7 +10,7 @@ use crate::memory::Ledger;
 
 /// What the process takes without data.
 const OWN_BYTES: u64 = 32 << 20;
-/// Of the rest, the indexes may take this much with their spare bytes.
+/// Of the memory beyond that, the indexes may take this much with their spare bytes.
 const PERCENT_MAX: u64 = 70;
 /// They may always take this much.
 const PERCENT_MIN: u64 = 40;

@@ -90,7 +90,8 @@ impl Pressure {
         Err(memory.refuse(refusal))
     }
 
-    /// The same for bytes that the caller allocates at once, or under a permit.
+    /// Waits, without reserving them, for bytes that the caller allocates at once, or under a
+    /// permit.
     pub async fn wait_for_room<E: Env>(&self, bytes: u64, refusal: Error) -> Result<(), Error> {
         match self.memory.fits(bytes) {
             true => Ok(()),

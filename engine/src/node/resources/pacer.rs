@@ -45,7 +45,7 @@ impl Pacer<'_> {
         self.wait::<E>(wait).await;
     }
 
-    /// The same for work that has a rate of its own.
+    /// Ends a step and waits at least `time`, for work that has a rate of its own.
     pub async fn rest_at_least<E: Env>(&mut self, time: Duration) {
         self.wait::<E>(self.book().max(time)).await;
     }

@@ -1,5 +1,5 @@
-//! A shard's keys and files, and what follows from their size. This is all of a shard that reads and
-//! background work see: it has no way to the Raft group or to uncommitted writes.
+//! A shard's keys and files, and what follows from their size. This is all of a shard that reads
+//! and background work see: it has no way to the Raft group or to uncommitted writes.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

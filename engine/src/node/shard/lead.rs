@@ -20,10 +20,10 @@ pub(crate) struct Lead {
     reign_changed: Signal,
     /// The term of this group in which it has applied its fence.
     term: Cell<Option<u64>>,
-    /// The same, until the epoch ends: entries of that term were staged here, and may commit after
-    /// the leadership has ended.
+    /// The fence's term, kept until the epoch ends: entries of that term were staged here, and may
+    /// commit after the leadership has ended.
     staged_in: Cell<Option<u64>>,
-    /// That of the entries which the shard applies now.
+    /// The epoch of the entries which the shard applies now.
     epoch: Cell<Epoch>,
 }
 

@@ -1,5 +1,5 @@
-//! What a shard is: the keys that hash to it, and the Raft group that replicates them. One core owns
-//! it. [`Shard`] queues the puts and gets, and holds the parts that do the work:
+//! What a shard is: the keys that hash to it, and the Raft group that replicates them. One core
+//! owns it. [`Shard`] queues the puts and gets, and holds the parts that do the work:
 //!
 //! - `data` has the `store` of index and pages, which `read`, `history` and `hash` only read
 //! - `writer` stages a write that has passed `admission`, and adds it to the `head`
@@ -183,7 +183,7 @@ impl<E: Env> Shard<E> {
         self.submit_with(None, request, responder);
     }
 
-    /// The same, and keeps the page that an earlier attempt lacked.
+    /// Handles a request, and keeps the page that an earlier attempt lacked.
     fn submit_with(
         self: &Rc<Self>,
         page: Option<Pinned>,

@@ -1,5 +1,5 @@
-//! Writes to a shard's Raft group as the leader: first the fence (protocol.md, rule 6), and then the
-//! batches of the head, one at a time.
+//! Writes to a shard's Raft group as the leader: first the fence (protocol.md, rule 6), and then
+//! the batches of the head, one at a time.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -99,8 +99,8 @@ impl<E: Env> Proposer<E> {
         }
     }
 
-    /// Makes this node the leader of the group, and commits its fence. Returns `None` once the shard
-    /// has applied that, or the member whose entries did not come in time.
+    /// Makes this node the leader of the group, and commits its fence. Returns `None` once the
+    /// shard has applied that, or the member whose entries did not come in time.
     pub async fn take_lead(&self, lead: TakeLead) -> Result<Option<MemberId>, Error> {
         // This runs in a task of its own, so a later message may have overtaken it.
         if self.data.context.status.reign() != Some(lead.reign) {

@@ -71,7 +71,7 @@ pub(crate) fn lease_keys<E: Env>(shard: &ShardData<E>, leases: &[i64]) -> Result
     }
 }
 
-/// The same, once that memory is there.
+/// The keys of `leases`, once there is memory for them.
 pub(crate) async fn wait_for_lease_keys<E: Env>(
     shard: &ShardData<E>,
     leases: &[i64],

@@ -1,5 +1,5 @@
-//! A transaction as plain data: its checks, its plan, and the assembly of its response. Nothing here
-//! sees a store; `shard/evaluate.rs` runs the plan against one.
+//! A transaction as plain data: its checks, its plan, and the assembly of its response. Nothing
+//! here sees a store; `shard/evaluate.rs` runs the plan against one.
 
 pub(crate) mod deletes;
 mod duplicates;

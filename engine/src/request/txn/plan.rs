@@ -48,7 +48,7 @@ pub struct Invalid {
 
 impl TxnPlan {
     /// # Errors
-    /// The same as etcd, with the same precedence.
+    /// The errors of etcd, with the same precedence.
     pub(crate) fn new(request: TxnRequest, ops_max: usize, shards: u16) -> Result<Self, Invalid> {
         let mut planner = Planner::new(shards);
         let (root, quota_bytes) = planner.block(request, ops_max);

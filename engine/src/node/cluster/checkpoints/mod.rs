@@ -190,7 +190,7 @@ impl<E: Env> Checkpoints<E> {
         self.make_within(0).await
     }
 
-    /// The same, but gives way to clients until the log has grown to `log_bytes`.
+    /// Writes a checkpoint, but gives way to clients until the log has grown to `log_bytes`.
     async fn make_within(&self, log_bytes: u64) -> Result<(), Error> {
         let mut state = self.state.lock().await;
         state.urgent_log_bytes = log_bytes;
@@ -209,7 +209,7 @@ impl<E: Env> Checkpoints<E> {
         made
     }
 
-    /// The same, with new index files.
+    /// Writes a checkpoint with new index files.
     async fn make_whole(&self) -> Result<(), Error> {
         self.state.lock().await.allows_deltas = false;
         self.make().await

@@ -17,7 +17,8 @@ pub(super) struct Renewals {
     last_copy: Option<Outcome>,
     /// The compaction revision at the last renewal.
     fresh_at: i64,
-    /// The same at the last whole one, and the index's memory then. Its sweep may have gone on.
+    /// The compaction revision at the last whole checkpoint, and the index's memory then. Its sweep
+    /// may have gone on.
     whole_at: (i64, u64),
 }
 

@@ -69,13 +69,13 @@ impl<E: Env> Leadership<E> {
         self.reign.borrow().clone()
     }
 
-    /// The same, from the end of its takeover on.
+    /// This node's reign, from the end of its takeover on.
     pub fn serving_reign(&self) -> Result<Rc<Reign<E>>, Error> {
         let reign = self.reign().ok_or(Error::NoLeader)?;
         reign.term.check_serving().map(|()| reign)
     }
 
-    /// The same, while it assigns revisions.
+    /// This node's reign, while it assigns revisions.
     pub fn open_reign(&self) -> Result<Rc<Reign<E>>, Error> {
         let reign = self.reign().ok_or(Error::NoLeader)?;
         reign.term.check_open().map(|()| reign)

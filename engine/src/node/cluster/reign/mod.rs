@@ -150,8 +150,8 @@ impl<E: Env> Reign<E> {
         Remote::new(&context.mailbox, CoreId(0), Target::Reign)
     }
 
-    /// Compacts the history below `revision`, and returns the store's revision. If `physical`, waits
-    /// for the sweep.
+    /// Compacts the history below `revision`, and returns the store's revision. If `physical`,
+    /// waits for the sweep.
     pub async fn compact(&self, revision: i64, physical: bool) -> Result<i64, Error> {
         let order = &self.term.context.order;
         if revision <= order.oldest_readable() {

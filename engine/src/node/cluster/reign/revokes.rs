@@ -51,7 +51,7 @@ impl<E: Env> Revokes<E> {
         }
     }
 
-    /// See [`RevokeLease`].
+    /// Revokes a lease, and returns the revision that deletes its keys.
     pub async fn revoke(&self, revoke: RevokeLease) -> Result<i64, Error> {
         let id = revoke.id;
         match self

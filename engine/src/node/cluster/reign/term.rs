@@ -147,7 +147,7 @@ impl<E: Env> Term<E> {
         Ok(self.propose_after(self.context.order.settled(), meta))
     }
 
-    /// The same for an admitted change that takes effect with `revision`.
+    /// Proposes an admitted change that takes effect with `revision`.
     pub(super) fn propose_after(&self, revision: i64, meta: Meta) -> Proposal {
         assert!(!self.has_ended(), "only a leader proposes");
         let (done, applied) = oneshot::channel();

@@ -150,7 +150,7 @@ impl Mailbox {
         E::spawn(async move { mailbox.respond(responder, work.await.map(Reply::erase)) });
     }
 
-    /// The same, but begins `work` at once, and spawns it only if it has to wait.
+    /// Begins `work` at once and sends its result to `responder`. Spawns it only if it has to wait.
     pub fn respond_soon<E: Env, R: Reply>(
         self: &Rc<Self>,
         responder: Responder,

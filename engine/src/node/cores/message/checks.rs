@@ -19,9 +19,10 @@ pub struct DigestShard {
 /// them, or on how far its sweep has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Digest {
-    /// Of the keys at the revision.
+    /// The sum of the keys at the revision.
     pub keys: u64,
-    /// Of the keys at `since` and all changes up to the revision. `None` if some are compacted.
+    /// The sum of the keys at `since` and all changes up to the revision. `None` if some are
+    /// compacted.
     pub history: Option<u64>,
 }
 

@@ -1,4 +1,5 @@
-//! The bytes each request reserves against its core's in-flight limit (see `node/resources/in_flight.rs`).
+//! The bytes each request reserves against its core's in-flight limit (see
+//! `node/resources/in_flight.rs`).
 
 use super::{CoreRequest, ShardRequest};
 use crate::keys::KeyRange;
@@ -7,7 +8,8 @@ use crate::request::check;
 /// Reads and deletes up to this size reserve no bytes.
 const SHORT_BYTES: usize = 1024;
 
-/// The same threshold for requests waiting for a permit. Higher because there are fewer of them.
+/// Requests up to this size reserve no bytes while they wait for a permit. It is higher because
+/// there are fewer of them.
 const WAITING_SHORT_BYTES: usize = 16 << 10;
 
 impl CoreRequest {

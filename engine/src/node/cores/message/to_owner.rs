@@ -91,7 +91,7 @@ pub struct RunTxn {
     pub plan: Arc<TxnPlan>,
     /// The version of the accounts that authorized it, or 0.
     pub stamp: u64,
-    /// Those that may have its keys.
+    /// The shards that may have its keys.
     pub shards: ShardList,
     pub limits: WriteLimits,
 }

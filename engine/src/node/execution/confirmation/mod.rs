@@ -66,7 +66,7 @@ impl<E: Env> Confirmation<E> {
         Ok(self.join(Origin::Client).await?.revision)
     }
 
-    /// The same for a call that another member may have taken and vouched for.
+    /// Confirms the leader for a call that another member may have taken and vouched for.
     pub async fn confirm(self: &Rc<Self>, vouch: Option<Vouch>) -> Result<Position, Error> {
         match vouch.map(|it| self.context.layout.owner(it.shard)) {
             None => self.join(Origin::Client).await,

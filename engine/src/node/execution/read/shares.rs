@@ -48,7 +48,7 @@ struct Finder<'a, E: Env> {
     places: Vec<Place>,
     /// The keys examined so far. Each search of a shard counts as one.
     keys: usize,
-    /// Of the pairs and candidates so far.
+    /// The size of the pairs and candidates so far.
     bytes: u64,
 }
 

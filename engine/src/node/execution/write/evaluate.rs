@@ -31,7 +31,7 @@ pub(super) struct Evaluator<'a, E: Env> {
     ids: &'a [ShardId],
     /// Whether the keys that the write may put are in the directories already.
     is_listed: bool,
-    /// Of the shards that have lacked pages.
+    /// The earlier attempts of the shards that have lacked pages.
     attempts: BTreeMap<ShardId, Attempts>,
     missing: Vec<(ShardId, Vec<PageId>)>,
 }

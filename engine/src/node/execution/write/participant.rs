@@ -24,7 +24,7 @@ pub(crate) struct Participant<E: Env> {
     pub shards: Rc<Shards<E>>,
     /// By write.
     held: RefCell<BTreeMap<i64, Held>>,
-    /// Of the last write that this core began.
+    /// The number of the last write that this core began.
     last_number: Cell<i64>,
 }
 

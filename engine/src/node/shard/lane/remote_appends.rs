@@ -30,7 +30,7 @@ struct RemoteShard<D: Disk> {
 struct Answers {
     context: Rc<CoreContext>,
     shard: ShardId,
-    /// Of the frames that are in the lane and not yet durable, in order.
+    /// The places of the frames that are in the lane and not yet durable, in order.
     places: RefCell<VecDeque<Place>>,
     /// Why a frame failed. No later one may be written, or the log would have a gap.
     failed: RefCell<Option<WalError>>,

@@ -114,8 +114,8 @@ impl<E: Env> LaneWriter<E> {
         }
     }
 
-    /// Writes a group's vote and purge point again. Returns when they and all frames before them are
-    /// durable. It does not wait for space, because freeing any depends on it.
+    /// Writes a group's vote and purge point again. Returns when they and all frames before them
+    /// are durable. It does not wait for space, because freeing any depends on it.
     pub async fn restate(&self, frames: &[(FrameHead, Bytes)]) -> Result<(), WalError> {
         self.space.append_for_checkpoint(frames).await
     }

@@ -75,7 +75,7 @@ impl Revisions {
         self.open_slot(self.next.0.fetch_add(1, SeqCst), parts)
     }
 
-    /// The same, if `last` is still the last revision.
+    /// Takes the next revision, if `last` is still the last revision.
     pub fn take_after(&self, last: i64, parts: u32) -> Option<i64> {
         let taken = self
             .next
