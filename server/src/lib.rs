@@ -29,9 +29,6 @@ pub mod tls;
 pub mod whole_file;
 mod workers;
 
-// For `tests/fuzz/src/operator.rs`.
-pub use snapshot as backup;
-
 /// A core of the engine, by default on this server's runtime.
 pub type Core<E = runtime::NodeEnv> = engine::node::frontend::Core<E>;
 

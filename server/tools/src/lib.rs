@@ -9,6 +9,3 @@ mod migrate;
 mod remote;
 mod snapshot;
 mod subcommand;
-
-// For `tests/fuzz/src/operator.rs`.
-pub use backup as archive;

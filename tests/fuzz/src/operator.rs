@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::io::Read;
 
 use crc32c::crc32c;
-use server::backup::bbolt::{Cursor, Database};
-use tools::archive::directory::Entry;
-use tools::archive::segment::{Batch, Reader};
+use server::snapshot::bbolt::{Cursor, Database};
+use tools::backup::directory::Entry;
+use tools::backup::segment::{Batch, Reader};
 use tuning::Profile;
 
 pub fn database(bytes: &[u8]) {
