@@ -85,7 +85,10 @@ fn no_import_cycles() {
     let files: Vec<_> = files.filter(|(name, _)| !rules::is_test(name)).collect();
     let circles = imports::circles(&files);
     assert!(circles.is_empty(), "{circles:#?}");
-    for root in ["engine/src/node/", "server/src/", "server/tools/src/"] {
+    let parts = ["", "cluster/", "execution/", "cores/", "resources/"];
+    let parts = parts.map(|part| format!("engine/src/node/{part}"));
+    let others = ["engine/src/request/", "server/src/", "server/tools/src/"];
+    for root in parts.iter().map(String::as_str).chain(others) {
         let circles = imports::folder_circles(&files, root);
         assert!(circles.is_empty(), "{root}: {circles:#?}");
     }

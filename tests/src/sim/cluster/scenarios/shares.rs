@@ -45,6 +45,17 @@ fn one_connection_does_not_get_all_requests_in_flight() {
     });
 }
 
+#[test]
+fn a_leader_that_refuses_all_requests_hands_over_before_it_stops() {
+    let (requests, bytes) = (0, 0);
+    let cluster = without_observer(3, 0, |it| it.load_max = Some(LoadMax { requests, bytes }));
+    let [leader] = cluster.started();
+    cluster.call(leader, async |core| {
+        assert_eq!(core.leases.list().await, Err(Error::TooManyRequests));
+        assert_eq!(core.cluster.hand_over(None).await, Ok(()));
+    });
+}
+
 /// A call that the leader answers after a millisecond.
 struct Forwarded;
 
