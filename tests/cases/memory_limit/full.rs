@@ -3,7 +3,7 @@
 use testkit::client::{Client, pair, pb, put_op, range_op, run};
 
 use super::cluster::{At, Cluster};
-use super::keys::WIDE;
+use super::keys::{Keys, WIDE};
 use super::{SMALL_MIB, steps};
 
 #[test]
@@ -112,6 +112,23 @@ fn raised_limit_ends_refusals_without_a_restart() {
         steps::write(&cluster, WIDE, keys..keys + WIDE.count_in(16)).await;
         steps::until_healthy(&cluster, 0, "").await;
     });
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn long_keys_in_any_order_still_fit_after_a_restart() {
+    let (mut cluster, keys) = (Cluster::start(&[256]), Keys::new(b'k', 1000, 1));
+    let write = async |cluster: &Cluster, numbers| {
+        for batch in keys.batches(numbers) {
+            let request = keys.puts(batch.map(|n| n.pow(3) % 99_999_989));
+            let put = async |it: &Client| it.txn(&request).await;
+            cluster.must(At::Leader, "puts of long keys", put).await;
+        }
+    };
+    run(write(&cluster, 0..132_000));
+    cluster.restart(0);
+    run(write(&cluster, 132_000..133_000));
+    assert_eq!(run(steps::count(&cluster, At::Leader, keys)), 133_000);
 }
 
 async fn until_alarms(cluster: &Cluster, expected: &[pb::AlarmMember]) {

@@ -1,5 +1,6 @@
 //! The sorted keys of one tree node. The prefix that they share is stored once, and their suffixes
-//! follow it in the same buffer. Most comparisons need only a suffix's first bytes, its *head*.
+//! follow it in the same buffer unless they are long. Most comparisons need only a suffix's first
+//! bytes, its *head*.
 
 use std::cmp::Ordering;
 
@@ -8,17 +9,19 @@ use crate::mvcc::version::{Key, shared_len};
 /// Maximum number of keys in a node.
 pub(super) const CAP: usize = 64;
 
-/// The most room that a node keeps for further keys. With long keys, any fraction of their size
-/// would be that fraction of the whole index.
-const SPARE_BYTES_MAX: usize = 512;
+/// Suffixes that are longer on average get an allocation each. Buffers that hold many of them would
+/// grow through the allocator's size classes, and leave its pages of each class partly used.
+const LONG_BYTES: usize = 128;
 
 #[derive(Debug)]
 pub(super) struct Keys {
     bytes: Vec<u8>,
+    /// All suffixes if they are long, and otherwise none.
+    apart: Vec<Box<[u8]>>,
     len: usize,
     /// Unused ones are the greatest number.
     heads: [u32; CAP],
-    /// The end of the prefix in `bytes`, and then of each suffix.
+    /// The end of the prefix in `bytes`, and then of each suffix as if it followed there.
     ends: [u32; CAP + 1],
 }
 
@@ -29,18 +32,23 @@ impl Keys {
             None => &[],
         };
         let suffixes = keys.iter().map(|key| &key[prefix.len()..]);
-        let bytes = prefix.len() + suffixes.clone().map(<[u8]>::len).sum::<usize>();
+        let bytes: usize = suffixes.clone().map(<[u8]>::len).sum();
+        let are_long = bytes > LONG_BYTES * keys.len();
         let mut packed = Self {
-            bytes: Vec::with_capacity(bytes),
+            bytes: Vec::with_capacity(prefix.len() + if are_long { 0 } else { bytes }),
+            apart: Vec::new(),
             len: keys.len(),
             heads: [u32::MAX; CAP],
             ends: [prefix.len() as u32; CAP + 1],
         };
         packed.bytes.extend_from_slice(prefix);
         for (place, suffix) in suffixes.enumerate() {
-            packed.bytes.extend_from_slice(suffix);
+            match are_long {
+                true => packed.apart.push(suffix.into()),
+                false => packed.bytes.extend_from_slice(suffix),
+            }
             packed.heads[place] = head(suffix);
-            packed.ends[place + 1] = packed.bytes.len() as u32;
+            packed.ends[place + 1] = packed.ends[place] + suffix.len() as u32;
         }
         packed
     }
@@ -50,12 +58,13 @@ impl Keys {
     }
 
     pub fn heap_bytes(&self) -> usize {
-        self.bytes.capacity()
+        let apart = self.ends[self.len] as usize - self.bytes.len();
+        self.bytes.capacity() + apart + self.apart.capacity() * size_of::<Box<[u8]>>()
     }
 
     /// The size of the keys if they shared nothing.
     pub fn whole_bytes(&self) -> usize {
-        self.bytes.len() + self.len.saturating_sub(1) * self.prefix().len()
+        self.ends[self.len] as usize + self.len.saturating_sub(1) * self.prefix().len()
     }
 
     #[inline]
@@ -65,7 +74,11 @@ impl Keys {
 
     #[inline]
     pub fn suffix(&self, place: usize) -> &[u8] {
-        &self.bytes[self.ends[place] as usize..self.ends[place + 1] as usize]
+        // A suffix that is kept apart ends beyond the buffer.
+        let packed = self
+            .bytes
+            .get(self.ends[place] as usize..self.ends[place + 1] as usize);
+        packed.unwrap_or_else(|| &self.apart[place])
     }
 
     #[inline]
@@ -104,19 +117,27 @@ impl Keys {
 
     pub fn insert(&mut self, place: usize, key: &[u8]) {
         assert!(self.len < CAP, "a full node is split first");
-        let Some(suffix) = key.strip_prefix(self.prefix()).filter(|_| self.len > 0) else {
+        let packed = self.bytes.len() - self.prefix().len();
+        let suits = |suffix: &&[u8]| {
+            self.len > 0 && packed + suffix.len() <= LONG_BYTES * (self.len + 1)
+                || !self.apart.is_empty()
+        };
+        let Some(suffix) = key.strip_prefix(self.prefix()).filter(suits) else {
             let mut keys = self.to_vec();
             keys.insert(place, Key::from_slice(key));
             return *self = Self::of(&keys);
         };
         let (at, end, more) = (self.ends[place] as usize, self.bytes.len(), suffix.len());
-        if end + more > self.bytes.capacity() {
-            self.bytes
-                .reserve_exact(more + (end / 4).min(SPARE_BYTES_MAX));
+        if self.apart.is_empty() {
+            if end + more > self.bytes.capacity() {
+                self.bytes.reserve_exact(more + end / 4);
+            }
+            self.bytes.extend_from_slice(suffix);
+            self.bytes.copy_within(at..end, at + more);
+            self.bytes[at..at + more].copy_from_slice(suffix);
+        } else {
+            self.apart.insert(place, suffix.into());
         }
-        self.bytes.extend_from_slice(suffix);
-        self.bytes.copy_within(at..end, at + more);
-        self.bytes[at..at + more].copy_from_slice(suffix);
         self.heads.copy_within(place..self.len, place + 1);
         self.heads[place] = head(suffix);
         self.ends.copy_within(place..=self.len, place + 1);
@@ -128,7 +149,11 @@ impl Keys {
 
     pub fn remove(&mut self, place: usize) {
         let (from, to) = (self.ends[place], self.ends[place + 1]);
-        self.bytes.drain(from as usize..to as usize);
+        if self.apart.is_empty() {
+            self.bytes.drain(from as usize..to as usize);
+        } else {
+            self.apart.remove(place);
+        }
         if self.bytes.capacity() > 2 * self.bytes.len() {
             self.bytes.shrink_to_fit();
         }
@@ -162,4 +187,32 @@ fn head(suffix: &[u8]) -> u32 {
 /// The shortest key above `left` and not above `right`.
 pub(super) fn separator(left: &[u8], right: &[u8]) -> Key {
     Key::from_slice(&right[..=shared_len(left, right)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_keeps_its_keys_as_their_suffixes_become_long_and_short() {
+        let (mut keys, mut model) = (Keys::of(&[]), Vec::new());
+        for step in 0..2000_u32 {
+            let [name, size, ..] = crc32c::crc32c(&step.pow(2).to_le_bytes()).to_le_bytes();
+            let len = [0, 3, LONG_BYTES, 3 * LONG_BYTES][usize::from(size % 4)];
+            let key = joined([b"/", &vec![name % 2; len]]);
+            let found = model.binary_search(&key);
+            assert_eq!(keys.search(&key), found);
+            match found {
+                Ok(place) => {
+                    keys.remove(place);
+                    model.remove(place);
+                }
+                Err(place) => {
+                    keys.insert(place, &key);
+                    model.insert(place, key);
+                }
+            }
+            assert_eq!(keys.to_vec(), model);
+        }
+    }
 }
