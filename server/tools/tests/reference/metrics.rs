@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use engine::ids::MemberId;
 use runtime::local::Executor;
 use server::metrics::peer::LogState;
 use server::metrics::{Counters, Metrics, transfers};
@@ -78,7 +79,7 @@ fn heading(name: &str, help: &str) -> &'static str {
 
 /// Many series appear only once something has happened.
 fn member_with_every_series(data_dir: &Path) -> Metrics {
-    let (own, peer) = (1, 2);
+    let (own, peer) = (1, MemberId(2));
     let metrics = Metrics::new(1, own);
 
     let node = metrics.node();

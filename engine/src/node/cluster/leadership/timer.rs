@@ -5,7 +5,6 @@ use std::time::Duration;
 use crate::env::raft_runtime::Instant;
 use crate::group::Timing;
 use crate::group::raft::{Ballot, NOBODY};
-use crate::ids::MemberId;
 
 /// What restarts the timer when it changes.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -72,6 +71,7 @@ impl ElectionTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ids::MemberId;
 
     fn at(ms: u64) -> Instant {
         Instant::default() + Duration::from_millis(ms)
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn a_term_without_a_candidate_delays_no_campaign() {
         let (mut timer, mut seen) = following();
-        seen.ballot = Ballot::new(2, MemberId(0));
+        seen.ballot = Ballot::new(2, NOBODY);
         assert!(!timer.poll(seen, at(900), 0));
         assert!(timer.poll(seen, at(1000), 0));
     }
