@@ -24,6 +24,7 @@
 //! many of these bugs and was used to confirm that the tests can fail.
 #![allow(clippy::unwrap_used)]
 
+mod alarms;
 mod apart;
 mod behind;
 mod compacted;

@@ -68,7 +68,7 @@ impl<E: Env> Maintenance<E> {
     /// Returns this node's status.
     ///
     /// # Errors
-    /// The node is stopping.
+    /// Too many requests are in flight, or the node is stopping.
     pub async fn status(&self) -> Result<Status, Error> {
         let space = &self.context.space;
         let db_size_in_use = space.live_bytes() as i64;
@@ -119,7 +119,7 @@ impl<E: Env> Maintenance<E> {
     /// Returns the active alarms as `(member, etcd alarm type)`.
     ///
     /// # Errors
-    /// The node is stopping.
+    /// Too many requests are in flight, or the node is stopping.
     pub async fn alarms(&self) -> Result<Vec<(u64, u8)>, Error> {
         self.services().with(Services::alarms).await
     }
@@ -137,8 +137,7 @@ impl<E: Env> Maintenance<E> {
             .await
     }
 
-    /// Raises (`on`) or clears alarms and returns those affected. When clearing, a `member` or
-    /// `kind` of 0 matches all.
+    /// Raises (`on`) or clears one alarm, and returns it unless there was none to clear.
     ///
     /// # Errors
     /// This node is not the leader.
@@ -148,12 +147,11 @@ impl<E: Env> Maintenance<E> {
         member: u64,
         on: bool,
     ) -> Result<Vec<(u64, u8)>, Error> {
-        let (of, is) = ((member != 0).then_some(member), (kind != 0).then_some(kind));
         Reign::<E>::remote(&self.context)
             .limited(0)
             .call(async move |reign| match on {
                 true => reign.alarms.raise(member, kind).await,
-                false => reign.alarms.clear(of, is).await,
+                false => reign.alarms.clear(member, kind).await,
             })
             .await
     }
@@ -225,6 +223,7 @@ impl<E: Env> Maintenance<E> {
             .await
     }
 
+    /// Core 0's services, for a call that counts as a request in flight.
     fn services(&self) -> Remote<'_, Services<E>> {
         Services::remote(&self.context).limited(0)
     }

@@ -86,11 +86,10 @@ impl<E: Env> AlarmChanges<E> {
         self.set(raised, true).await
     }
 
-    /// Clears the alarms of a member and of a kind, and returns them. `None` matches any.
-    pub async fn clear(&self, member: Option<u64>, kind: Option<u8>) -> Result<Alarms, Error> {
+    /// Clears an alarm, and returns it if it was active.
+    pub async fn clear(&self, member: u64, kind: u8) -> Result<Alarms, Error> {
         let mut cleared = Alarms::from_iter(self.term.state.borrow().visible_alarms());
-        cleared.retain(|(of, _)| member.is_none_or(|member| member == *of));
-        cleared.retain(|(_, is)| kind.is_none_or(|kind| kind == *is));
+        cleared.retain(|alarm| *alarm == (member, kind));
         self.set(cleared, false).await
     }
 
