@@ -198,6 +198,7 @@ impl Cluster {
                 stalled: RefCell::default(),
                 round_trip: Cell::default(),
                 drops: RefCell::default(),
+                keeps_order: Cell::new(false),
                 is_traced: std::env::var_os("STOA_SIM_MESSAGES").is_some(),
                 loss: Cell::new([20, 200, 2000][fate.below(3) as usize]),
                 last: RefCell::default(),

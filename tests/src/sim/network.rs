@@ -145,6 +145,8 @@ pub struct Network {
     pub stalled: RefCell<BTreeMap<Connection, Vec<Held>>>,
     /// What the distance between any two members adds to a round trip.
     pub round_trip: Cell<Duration>,
+    /// No message overtakes another.
+    pub keeps_order: Cell<bool>,
     /// Further messages to drop, in a scripted run.
     pub drops: RefCell<Option<Filter>>,
     /// Print every message; set by `STOA_SIM_MESSAGES`.
@@ -270,7 +272,7 @@ impl Network {
         let now = executor::current().now_ns();
         let one_way_ns = self.round_trip.get().as_nanos() as u64 / 2;
         let mut at = now + one_way_ns + 1000 * random.between(30, most);
-        if !random.one_in(50) {
+        if !random.one_in(50) || self.keeps_order.get() {
             let mut last = self.last.borrow_mut();
             let last = last.entry((from, to)).or_default();
             at = at.max(*last + 1);

@@ -52,6 +52,8 @@ fn propose(cluster: &Cluster, leader: &Member, change: Change) {
 #[test]
 fn a_hundred_changes_and_their_refusals_take_at_most_three_round_trips() {
     scenario(3, |cluster| {
+        // Entries that overtake others are refused, which costs two more round trips.
+        cluster.net.keeps_order.set(true);
         let (leader, began_ns) = (secured(cluster), cluster.executor.now_ns());
         let answers = cluster.call(leader, async |core| {
             join_all((0..200).map(|it| add_role(&core, it / 2))).await

@@ -48,7 +48,7 @@ fn one_connection_does_not_get_all_requests_in_flight() {
 #[test]
 fn a_leader_that_refuses_all_requests_hands_over_before_it_stops() {
     let (requests, bytes) = (0, 0);
-    let cluster = without_observer(3, 0, |it| it.load_max = Some(LoadMax { requests, bytes }));
+    let cluster = scripted(3, 0, |it| it.load_max = Some(LoadMax { requests, bytes }));
     let [leader] = cluster.started();
     cluster.call(leader, async |core| {
         assert_eq!(core.leases.list().await, Err(Error::TooManyRequests));
