@@ -327,7 +327,7 @@ fn engine_imports_downward_only() {
         (
             "engine/src/wal/writer.rs",
             "use crate::node::Core;",
-            "wal (rank 2) uses node (rank 4)",
+            "wal (rank 2) uses node (rank 5)",
         ),
         (
             "engine/src/wal/mod.rs",

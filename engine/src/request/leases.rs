@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-/// Revokes a lease and deletes its keys. Replies with the revision of the deletion.
+/// Revokes a lease and deletes its keys.
 #[derive(Clone, Debug)]
 pub struct RevokeLease {
     pub id: i64,

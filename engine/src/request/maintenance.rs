@@ -3,7 +3,7 @@
 use crate::group::types::Peer;
 use crate::ids::MemberId;
 
-/// A membership change, validated by the leader. The reply is the resulting membership.
+/// A membership change, validated by the leader.
 #[derive(Clone, Debug)]
 pub enum ChangeMembers {
     /// Adds a member.

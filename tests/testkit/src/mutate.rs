@@ -8,7 +8,7 @@
 //! | the frames of a segment, a whole lane | `wal/recover/tests/mutated.rs` |
 //! | an index file's entries | `mvcc/checkpoint/entry/tests.rs` |
 //! | entry, vote and membership of a group | `group/codec/tests.rs` |
-//! | lease table, state of core 0 | `lease/tests.rs`, `node/state/tests.rs` |
+//! | lease table, state of core 0 | `lease/tests.rs`, `context/state/tests.rs` |
 //! | HTTP/1, gRPC frames and headers, messages, flags | `server` |
 //! | profiles | `tuning` |
 

@@ -93,7 +93,7 @@ impl<E: Env> HashChecks<E> {
         E::sleep(interval.min(FIRST_SCRUB)).await;
         loop {
             // One after the other, since the rate is the node's.
-            for shard in self.local.shards.all() {
+            for shard in self.local.shards.ids() {
                 checkpoints.scrub_index(shard, rate).await;
                 let shard = self.local.shards.at(shard);
                 let scrubbed = shard.call(async move |it| verify::scrub(&it, rate, None).await);
@@ -123,7 +123,7 @@ impl<E: Env> HashChecks<E> {
                 checked = compacted;
             }
             for member in differing {
-                let reign = Reign::<E>::remote(context).limited(0);
+                let reign = Reign::<E>::remote(context);
                 let raised =
                     reign.call(async move |it| it.alarms.raise(member.0, ALARM_CORRUPT).await);
                 if let Err(error) = raised.await {
@@ -224,7 +224,7 @@ impl<E: Env> HashChecks<E> {
         };
         within(PATIENCE * context.timing.election(), caught_up).await?;
         let mut sum = Digest::EMPTY;
-        for shard in self.local.shards.all() {
+        for shard in self.local.shards.ids() {
             let shard = self.local.shards.at(shard);
             let digest = shard.call(async move |shard| verify::digest(&shard, ask).await);
             sum = sum.and(digest.await.ok()?);

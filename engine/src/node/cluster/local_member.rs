@@ -69,7 +69,7 @@ impl<E: Env> LocalMember<E> {
     /// Returns `None` on a core other than 0.
     pub fn new(participant: Rc<Participant<E>>, about: About, limits: Limits) -> Option<Self> {
         let shards = participant.shards.clone();
-        let shard = shards.get(shards.all().next()?)?.clone();
+        let shard = shards.get(shards.ids().next()?)?.clone();
         let context = shard.context.clone();
         Some(Self {
             state: context.metas.as_ref()?.state.clone(),

@@ -56,7 +56,7 @@ impl<E: Env> Shards<E> {
     }
 
     /// All shards of the cluster.
-    pub fn all(&self) -> impl Iterator<Item = ShardId> + use<E> {
+    pub fn ids(&self) -> impl Iterator<Item = ShardId> + use<E> {
         (0..self.context.shards).map(ShardId)
     }
 
@@ -160,7 +160,7 @@ impl<E: Env> Shards<E> {
     }
 
     pub(crate) fn every(&self) -> Remotes<'_, Shard<E>> {
-        self.each(self.all())
+        self.each(self.ids())
     }
 
     /// The shards of each core. Those of this one are reached by mail too.
@@ -183,7 +183,8 @@ impl<E: Env> Shards<E> {
         Ok(keys)
     }
 
-    /// The keys of several leases in no order, with one visit to each shard.
+    /// The keys of several leases in no order, with one visit to each shard, or two if memory is
+    /// short.
     pub(crate) async fn keys_of_leases(&self, ids: &[i64]) -> Result<Vec<Bytes>, Error> {
         let (holders, sent) = (self.lease_holders(ids), Arc::<[i64]>::from(ids));
         let at_hand = holders.with(move |shard| read::lease_keys(shard, &sent));
@@ -266,12 +267,12 @@ impl<E: Env> Shards<E> {
             1..=STEP_KEYS => {
                 let holders: ShardMask = txn.spans().map(|range| self.mask(range)).collect();
                 let has_key = |shard| txn.key_shards.binary_search(&shard).is_ok();
-                self.all()
+                self.ids()
                     .filter(|it| holders.has(*it) || has_key(*it))
                     .collect()
             }
             // Its commit would look all of them up again while other cores wait.
-            _ => self.all().collect(),
+            _ => self.ids().collect(),
         }
     }
 }

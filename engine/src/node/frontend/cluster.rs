@@ -38,7 +38,7 @@ impl<E: Env> Cluster<E> {
     /// Returns the locally known members, including this one.
     ///
     /// # Errors
-    /// The node is stopping.
+    /// Too many requests are in flight, or the node is stopping.
     pub async fn members(&self) -> Result<Members, Error> {
         Services::<E>::remote(&self.context)
             .limited(0)

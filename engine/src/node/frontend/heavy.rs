@@ -57,6 +57,7 @@ pub(super) async fn with_permit<E: Env, T: 'static>(
         bytes: cost.bytes(),
     };
     let waiting = Wait::Permit.begin();
+    // No async closure: the request must be queued before the permit's end can arrive.
     Services::<E>::remote(context)
         .limited(size::waiting(request_bytes))
         .call(|it| it.permits.begin(begin))

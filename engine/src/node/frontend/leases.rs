@@ -150,7 +150,7 @@ impl<E: Env> Leases<E> {
     /// Returns the store's revision and all lease ids.
     ///
     /// # Errors
-    /// This node is not the leader.
+    /// Too many requests are in flight, or the node is stopping.
     pub async fn list(&self) -> Result<(i64, Vec<i64>), Error> {
         let ids = Services::<E>::remote(&self.context)
             .limited(0)

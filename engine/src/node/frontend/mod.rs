@@ -187,7 +187,7 @@ impl<E: Env> Core<E> {
     /// Makes every core publish its current metrics.
     ///
     /// # Errors
-    /// The node is stopping.
+    /// Too many requests are in flight, or the node is stopping.
     pub async fn report_all(&self) -> Result<(), Error> {
         let cores = Remotes::<Self>::on_all_cores(&self.context.mailbox, Target::Core);
         let reported = cores.limited(0).with(|core| {

@@ -166,7 +166,7 @@ impl<E: Env> Writes<E> {
         let (mut estimate, mut reserved) = (ReadCost::default(), None);
         for _ in 0..WRITE_ATTEMPTS_MAX {
             let shards: ShardList = match was_stale {
-                true => self.shards.all().collect(),
+                true => self.shards.ids().collect(),
                 false => self.shards.of_txn(plan),
             };
             let budget = cost.max(ReadCost::TURN);

@@ -1,5 +1,5 @@
-//! A shard's keys and files, and what follows from their size. This is all of a shard that reads
-//! and background work see: it has no way to the Raft group or to uncommitted writes.
+//! A shard's keys and files, and what follows from their size. Reads and most background work see
+//! only this, which has no way to the Raft group or to the head.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

@@ -308,7 +308,7 @@ impl<E: Env> Fetcher<E> {
         let is_kept = |path: &str| source.copied.borrow().contains_key(path);
         adopt::remove_parts(&self.local.disk, shards, is_kept).await?;
         let mut named = BTreeSet::new();
-        for shard in self.local.shards.all() {
+        for shard in self.local.shards.ids() {
             let image = &mut manifest.shards[usize::from(shard.0)];
             self.fetch_shard(source, shard, image, &mut named).await?;
         }

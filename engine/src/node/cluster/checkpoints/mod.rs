@@ -347,7 +347,7 @@ impl<E: Env> Checkpoints<E> {
         }
         // `None` is the least: entries from an earlier era are needed until the next checkpoint.
         let mut oldest: BTreeMap<LaneId, Option<Lsn>> = BTreeMap::new();
-        for (shard, need) in self.local.shards.all().zip(&needs) {
+        for (shard, need) in self.local.shards.ids().zip(&needs) {
             let least = oldest.entry(self.local.context.layout.lane(shard));
             let least = least.or_insert(need.oldest);
             *least = need.oldest.min(*least);
@@ -419,7 +419,7 @@ impl<E: Env> Checkpoints<E> {
         let _only = self.state.lock().await;
         self.release_reserve().await?;
         let mut all = Ok(());
-        for shard in self.local.shards.all() {
+        for shard in self.local.shards.ids() {
             let shard = self.local.shards.at(shard).limited(0);
             let rewritten = shard.call(async |shard| shard.reclaimer.defragment().await);
             all = all.and(rewritten.await);

@@ -78,7 +78,7 @@ impl<E: Env> Joining<E> {
             }
             tracing::info!("joining existing cluster; not voting until caught up");
             let barriers = self.ask_for_admission().await?;
-            let logs = self.local.shards.all().zip(barriers);
+            let logs = self.local.shards.ids().zip(barriers);
             let rejoin = |(id, at)| {
                 self.local.shards.at(id).call(move |shard| async move {
                     shard.group.inbound.rejoin(at).await;

@@ -74,12 +74,12 @@ impl<E: Env> AccountChanges<E> {
         )))
     }
 
-    pub async fn log_in(&self, user: String, password: Vec<u8>) -> Result<String, Error> {
+    pub async fn log_in(&self, user: String, hash: Vec<u8>) -> Result<String, Error> {
         // It would not keep the token.
         if !self.term.context.status.is_ready() {
             return Err(Error::NoLeader);
         }
-        let Some(revision) = self.revision_for(&user, &password) else {
+        let Some(revision) = self.revision_for(&user, &hash) else {
             self.term.wait_for_proposals().await?;
             return Err(AuthError::StalePermit.into());
         };
@@ -98,10 +98,10 @@ impl<E: Env> AccountChanges<E> {
     }
 
     /// The auth revision at the end of the log, if the user still has that password there.
-    fn revision_for(&self, user: &str, password: &[u8]) -> Option<u64> {
+    fn revision_for(&self, user: &str, hash: &[u8]) -> Option<u64> {
         let accounts = self.proposed();
         let user = accounts.users.get(user)?;
-        (accounts.is_enabled && user.password == password).then_some(accounts.revision)
+        (accounts.is_enabled && user.password == hash).then_some(accounts.revision)
     }
 
     /// The accounts with all proposed changes.

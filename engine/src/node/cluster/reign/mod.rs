@@ -1,4 +1,4 @@
-//! All that only a leader has. A [`Reign`] is made when this node wins group 0, and dropped when it
+//! All that only a leader has. A [`Reign`] is made when this node wins group 0, and ended when it
 //! steps down, with its queues, timers and tasks. Its parts only decide and propose; what has
 //! committed is applied by `context/metas.rs`, as on any member.
 //!
@@ -145,7 +145,7 @@ impl<E: Env> Reign<E> {
     /// is over.
     ///
     /// A call that may have proposed something must outlast the term, to learn the outcome. The
-    /// others, and those that can be repeated, run [`Term::during`] it.
+    /// others, and those that can be repeated, run inside [`Term::during`].
     pub fn remote(context: &CoreContext) -> Remote<'_, Self> {
         Remote::new(&context.mailbox, CoreId(0), Target::Reign)
     }

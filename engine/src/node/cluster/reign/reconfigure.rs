@@ -196,7 +196,7 @@ impl<E: Env> Reconfiguration<E> {
             let (shard, reign, goal) = (shards.at(id), term.number, goal.clone());
             shard.call(async move |shard| shard.proposer.set_group_members(reign, &goal).await)
         };
-        try_join_all(shards.all().skip(1).map(set)).await?;
+        try_join_all(shards.ids().skip(1).map(set)).await?;
         if members.is_joint() {
             return self.log_members(Members::clone(&goal)).await;
         }

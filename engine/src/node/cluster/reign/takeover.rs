@@ -35,7 +35,7 @@ pub(super) async fn take_groups<E: Env>(
         let (shard, lead) = (term.shards.at(id), lead.clone());
         shard.call(async move |shard| shard.proposer.take_lead(lead).await)
     };
-    let mut taken: FuturesUnordered<_> = term.shards.all().map(take).collect();
+    let mut taken: FuturesUnordered<_> = term.shards.ids().map(take).collect();
     while let Some(better) = taken.next().await {
         if let Some(better) = better? {
             return Ok(Some(better));

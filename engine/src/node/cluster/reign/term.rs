@@ -220,7 +220,7 @@ impl<E: Env> Term<E> {
         for id in self.lease_ids() {
             holders.grant(LeaseId(id));
         }
-        for (shard, ids) in self.shards.all().zip(attached) {
+        for (shard, ids) in self.shards.ids().zip(attached) {
             for id in ids {
                 holders.add(LeaseId(id), shard);
             }

@@ -1,9 +1,11 @@
-//! What cores and members send each other. Between cores, three kinds of message exist:
+//! What cores and members send each other. A new call between cores should be a closure
+//! (`context/remote.rs`). The exceptions are declared here:
 //!
-//! - Puts, reads and transactions, and the confirmations that they wait for, have a type each, with
-//!   the type of its reply ([`Request`]). They travel in the enums below, and allocate nothing.
-//! - A [`NodeEvent`] goes up the layers, from a part that cannot name its receiver.
-//! - All else is a closure (`context/remote.rs`). Use one for a new call.
+//! - The hot path allocates no boxes. Puts, reads, transactions and their confirmations have a type
+//!   each, with the type of its reply ([`Request`]). WAL appends, peers' messages and the news that
+//!   a revision has settled are variants of [`Message`].
+//! - A lower part cannot name a higher one. It sends a [`NodeEvent`], [`MakeCheckpoint`] or
+//!   [`Message::FreeMemory`].
 
 mod call;
 mod checks;
