@@ -7,7 +7,7 @@ use std::time::Duration;
 /// As in Go, the maximum is 2^63-1 nanoseconds (about 292 years) and only `0` may omit the unit.
 /// Negative durations are rejected because no flag needs them.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let bad = || format!("invalid duration: {text:?} is not a duration like 300ms, 10s or 1h30m");
+    let bad = || format!("invalid duration: {text:?} is not a duration like 500ms, 60s, 5m or 1h");
     let mut rest = text.strip_prefix(['+', '-']).unwrap_or(text);
     if rest == "0" {
         return Ok(Duration::ZERO);
