@@ -78,7 +78,7 @@ impl Lead {
 
     /// Records that the fence which this node wrote in `term` of the group is applied.
     pub(super) fn set_fenced(&self, term: u64) {
-        let own = self.reign().map(|reign| Epoch::of_term(reign));
+        let own = self.reign().map(Epoch::of_term);
         assert_eq!(own, Some(self.epoch()), "a leader writes in its own epoch");
         self.term.set(Some(term));
         self.staged_in.set(Some(term));
