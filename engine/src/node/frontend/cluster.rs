@@ -52,11 +52,8 @@ impl<E: Env> Cluster<E> {
     /// # Errors
     /// The node is stopping, there is no leader, or the leader did not respond.
     pub async fn linearizable_members(&self) -> Result<Members, Error> {
-        (self
-            .context
-            .mailbox
-            .ask_core(CoreId(0), ConfirmLeader(None)))
-        .await?;
+        let mailbox = &self.context.mailbox;
+        mailbox.ask_core(CoreId(0), ConfirmLeader(None)).await?;
         self.members().await
     }
 

@@ -3,8 +3,6 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use futures::future::try_join_all;
-
 use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::Meta;
@@ -75,37 +73,37 @@ impl<E: Env> AlarmChanges<E> {
             return Err(Error::NoSpace);
         }
         let alarm = (term.about.member.0, ALARM_NO_SPACE);
-        self.log(&[alarm], true).await.map(drop)
+        self.log(alarm, true).await.map(drop)
     }
 
     /// Raises an alarm, and returns it. Member 0 is stored as it is, as in etcd.
     pub async fn raise(&self, member: u64, kind: u8) -> Result<Alarms, Error> {
         // The log cannot encode other kinds, so they are ignored.
         let is_known = matches!(kind, ALARM_NO_SPACE | ALARM_CORRUPT);
-        let raised = Alarms::from_iter(is_known.then_some((member, kind)));
-        self.set(raised, true).await
+        self.set(is_known.then_some((member, kind)), true).await
     }
 
     /// Clears an alarm, and returns it if it was active.
     pub async fn clear(&self, member: u64, kind: u8) -> Result<Alarms, Error> {
-        let mut cleared = Alarms::from_iter(self.term.state.borrow().visible_alarms());
-        cleared.retain(|alarm| *alarm == (member, kind));
-        self.set(cleared, false).await
+        let mut active = Alarms::from_iter(self.term.state.borrow().visible_alarms()).into_iter();
+        self.set(active.find(|it| *it == (member, kind)), false)
+            .await
     }
 
-    async fn set(&self, alarms: Alarms, on: bool) -> Result<Alarms, Error> {
-        if !self.log(&alarms, on).await? {
-            self.term.confirm_proposed().await?;
+    async fn set(&self, alarm: Option<(u64, u8)>, on: bool) -> Result<Alarms, Error> {
+        match alarm {
+            Some(alarm) if self.log(alarm, on).await? => {}
+            _ => self.term.confirm_proposed().await?,
         }
-        Ok(alarms)
+        Ok(Alarms::from_iter(alarm))
     }
 
-    /// Returns whether any of them had to change.
-    async fn log(&self, alarms: &[(u64, u8)], on: bool) -> Result<bool, Error> {
-        let term = &self.term;
-        let differs = |alarm: &&(u64, u8)| term.state.borrow().alarms.contains(alarm) != on;
-        let log = |&(member, kind): &(u64, u8)| term.log(Meta::Alarm { member, kind, on });
-        let logged = try_join_all(alarms.iter().filter(differs).map(log)).await?;
-        Ok(!logged.is_empty())
+    /// Returns whether the alarm had to change.
+    async fn log(&self, (member, kind): (u64, u8), on: bool) -> Result<bool, Error> {
+        let differs = self.term.state.borrow().alarms.contains(&(member, kind)) != on;
+        if differs {
+            self.term.log(Meta::Alarm { member, kind, on }).await?;
+        }
+        Ok(differs)
     }
 }

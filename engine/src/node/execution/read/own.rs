@@ -221,7 +221,7 @@ impl<'a, E: Env> Encoder<'a, E> {
                 .copy_from_slice(value);
         };
         let fetch = async |(shard, fetch): (ShardId, Fetch<Blank>)| {
-            let pages = self.shards.own(shard).store.borrow().pages.clone();
+            let pages = self.shards.own(shard).pages();
             fetch.run(&pages, how, fill).await
         };
         for blank in try_join_all(lacking.into_iter().map(fetch))
