@@ -10,6 +10,8 @@ pub mod signal;
 #[cfg(any(test, feature = "testing"))]
 pub mod suite;
 pub(crate) mod task;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::future::Future;
 use std::time::Duration;

@@ -242,3 +242,6 @@ impl Group {
         self.inbound.ask_heartbeat_if_behind(leader);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -22,3 +22,6 @@ pub mod options;
 pub mod resources;
 pub mod shard;
 pub mod startup;
+
+#[cfg(test)]
+mod tests;

@@ -336,3 +336,6 @@ impl<E: Env> Shard<E> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,3 +10,6 @@ pub(crate) mod repair;
 pub(crate) mod sealing;
 pub(crate) mod verify;
 pub(crate) mod warm;
+
+#[cfg(test)]
+mod tests;
