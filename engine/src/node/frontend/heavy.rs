@@ -70,3 +70,6 @@ pub(super) async fn with_permit<E: Env, T: 'static>(
     });
     receiver.await.unwrap_or(Err(Error::Stopped))
 }
+
+#[cfg(test)]
+mod tests;
