@@ -12,6 +12,9 @@ use loadgen::session::{Called, Caller, DRAIN_TIMEOUT, Schedule, Session, Slot, S
 
 const CONNECTIONS: usize = 8;
 
+/// On a busy machine a shorter round can end before its first call. It is then made longer.
+const SHORT: Duration = Duration::from_secs(5);
+
 pub trait Call: AsyncFn(Channel) -> Result<(), Status> + Send + Sync + 'static {}
 
 impl<C: AsyncFn(Channel) -> Result<(), Status> + Send + Sync + 'static> Call for C {}
@@ -46,7 +49,7 @@ pub fn repeat(
     duration: Duration,
     call: impl Call,
 ) -> Result<Results, String> {
-    let when = When {
+    let mut when = When {
         schedule,
         clients,
         begin: None,
@@ -59,11 +62,16 @@ pub fn repeat(
     let progress = Progress::new("connecting", duration.as_millis() as u64);
     let outcome = crate::wait(async {
         let session = Session::open(&options, 1, CONNECTIONS, source).await?;
-        session
-            .hold(&when, "measuring", Stop::without_signals(), &progress)
-            .await
+        loop {
+            let held = session.hold(&when, "measuring", Stop::without_signals(), &progress);
+            let results = held.await?.results;
+            if results.operations() > 0 || !results.errors.is_empty() || when.duration >= SHORT {
+                return Ok(results);
+            }
+            when.duration = SHORT.min(2 * when.duration + Duration::from_millis(1));
+        }
     });
-    let results = outcome.map_err(|status| status.to_string())?.results;
+    let results = outcome.map_err(|status: Status| status.to_string())?;
     check(&results).map(|()| results)
 }
 
