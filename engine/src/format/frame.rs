@@ -24,7 +24,8 @@
 //! recycled file fail their checksums. The header has its own CRC, so a frame's length is known
 //! even if its payload is corrupt.
 
-use super::raw::{crc, put, u16_at, u32_at, u64_at};
+use super::checksum::crc;
+use super::raw::{put, u16_at, u32_at, u64_at};
 use super::sector::DATA_BYTES;
 use crate::ids::GroupId;
 

@@ -2,6 +2,7 @@
 //! `group`. Only `document`, its users and `stream` do I/O; the rest are pure functions.
 
 pub mod checkpoint;
+pub mod checksum;
 pub mod document;
 pub mod effects;
 pub mod fault;

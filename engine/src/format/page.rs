@@ -31,6 +31,7 @@ use rkyv::util::AlignedVec;
 use rkyv::with::InlineAsBox;
 use rkyv::{Archive, Serialize, rancor};
 
+use super::checksum;
 use super::fault::Fault;
 use super::identity::Identity;
 use super::raw::{put, u16_at, u32_at, u64_at};
@@ -162,7 +163,7 @@ impl PageDraft {
     pub fn finish(mut self, place: &PageLocation) -> Page {
         let blocks = self.blocks();
         let large = self.image.len() > PAGE_BYTES;
-        let crc = crc32c::crc32c(&self.image[HEAD_BYTES..]);
+        let crc = checksum::crc(0, &self.image[HEAD_BYTES..]);
         let head = &mut self.image[..HEAD_BYTES];
         put(head, 0, MAGIC);
         put(head, 8, VERSION.to_le_bytes());
@@ -176,7 +177,7 @@ impl PageDraft {
         put(head, 36, crc.to_le_bytes());
         put(head, 40, place.identity.cluster.0.to_le_bytes());
         put(head, 48, place.identity.member.0.to_le_bytes());
-        let head_crc = crc32c::crc32c(&head[..60]);
+        let head_crc = checksum::crc(0, &head[..60]);
         put(head, 60, head_crc.to_le_bytes());
         Page {
             image: Bytes::from_owner(self.image),
@@ -207,7 +208,7 @@ impl PageHead {
         if head[..8] != MAGIC {
             return Err(bad("bad page magic number"));
         }
-        if crc32c::crc32c(&head[..60]) != u32_at(head, 60) {
+        if checksum::crc(0, &head[..60]) != u32_at(head, 60) {
             return Err(bad("page header checksum mismatch"));
         }
         let version = u16_at(head, 8);
@@ -250,7 +251,7 @@ impl PageHead {
         place: &PageLocation,
         owner: Identity,
     ) -> Result<(), Fault> {
-        if crc32c::crc32c(&image[HEAD_BYTES..]) != self.crc {
+        if checksum::crc(0, &image[HEAD_BYTES..]) != self.crc {
             return Err(Fault::corrupt(
                 path,
                 place.offset(),
@@ -259,7 +260,7 @@ impl PageHead {
         }
         put(image, 40, owner.cluster.0.to_le_bytes());
         put(image, 48, owner.member.0.to_le_bytes());
-        let head_crc = crc32c::crc32c(&image[..60]);
+        let head_crc = checksum::crc(0, &image[..60]);
         put(image, 60, head_crc.to_le_bytes());
         Ok(())
     }
@@ -283,7 +284,7 @@ impl Page {
         if image.len() != head.bytes {
             return Err(bad("the file ends inside the page"));
         }
-        if crc32c::crc32c(&image[HEAD_BYTES..]) != head.crc {
+        if checksum::crc(0, &image[HEAD_BYTES..]) != head.crc {
             return Err(bad("page checksum mismatch"));
         }
         let image = aligned(image);

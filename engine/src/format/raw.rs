@@ -1,9 +1,4 @@
-//! CRC32C and fixed-offset little-endian fields, for hand-encoded headers.
-
-/// The CRC32C of `bytes` continued from `seed`, which is 0 or a CRC32C itself.
-pub fn crc(seed: u32, bytes: &[u8]) -> u32 {
-    crc32c::crc32c_append(seed, bytes)
-}
+//! Fixed-offset little-endian fields, for hand-encoded headers.
 
 /// The `N` bytes at `at`, or zeros if out of bounds, so that truncated input does not panic.
 pub fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {

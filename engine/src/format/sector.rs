@@ -10,7 +10,8 @@
 //!
 //! Logical offsets start at a sector boundary and count only data bytes, skipping the stamps.
 
-use super::raw::{crc, put, u32_at};
+use super::checksum::crc;
+use super::raw::{put, u32_at};
 
 /// The unit that a disk writes atomically.
 pub const SECTOR_BYTES: usize = 512;
@@ -111,11 +112,8 @@ pub fn written(sector: &[u8], segment: u64, offset: u64) -> Written {
 }
 
 fn encode_stamp(number: u32, offset: u64) -> [u8; 8] {
-    let mut stamp = [0; 8];
-    put(&mut stamp, 0, number.to_le_bytes());
-    let check = crc(crc(0, &stamp[..4]), &offset.to_le_bytes());
-    put(&mut stamp, 4, check.to_le_bytes());
-    stamp
+    let named = (u128::from(offset) << 32 | u128::from(number)).to_le_bytes();
+    (u64::from(crc(0, &named[..12])) << 32 | u64::from(number)).to_le_bytes()
 }
 
 #[cfg(test)]

@@ -23,8 +23,9 @@
 //! proves that all earlier frames were durable, and only the last segment can have a torn tail. The
 //! second copy tolerates one corrupt sector. A segment with a torn header has no frames.
 
+use super::checksum::crc;
 use super::identity::Identity;
-use super::raw::{bytes_at, crc, put, u16_at, u32_at, u64_at};
+use super::raw::{bytes_at, put, u16_at, u32_at, u64_at};
 use crate::ids::LaneId;
 use crate::limits::BLOCK_BYTES;
 

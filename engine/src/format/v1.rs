@@ -8,8 +8,9 @@
 //! The node state is the compaction revision, the alarms and the lease table, with no users or
 //! roles between the last two.
 
+use super::checksum::crc;
 use super::frame::{Frame, FrameHead, HEAD_BYTES, SEGMENT_AT};
-use super::raw::{crc, u16_at, u32_at, u64_at};
+use super::raw::{u16_at, u32_at, u64_at};
 use super::segment::{HEADER_BYTES, Header};
 use crate::ids::GroupId;
 use crate::limits::BLOCK_BYTES;

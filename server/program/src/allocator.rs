@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::sync::atomic::AtomicIsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use libmimalloc_sys::{mi_malloc, mi_realloc, mi_zalloc};
 use mimalloc::MiMalloc;
 
 /// How far a thread's count may be from what it has reported.
@@ -52,23 +53,40 @@ fn report(bytes: isize) {
     TOTAL.0.fetch_add(owed.wrapping_add(bytes), Relaxed);
 }
 
+/// Whether any `malloc` gives this alignment. If mimalloc is asked for it, it takes a slow path and
+/// a larger block whenever it has none of the size at hand.
+#[inline]
+fn is_natural(align: usize, size: usize) -> bool {
+    align <= size_of::<usize>() || align == 2 * size_of::<usize>() && size >= align
+}
+
 /// An allocation that fails counts too, but ends the process.
 pub struct Counting;
 
-// SAFETY: every call goes to mimalloc unchanged, and counting neither allocates nor panics.
+// SAFETY: every call goes to mimalloc, and counting neither allocates nor panics.
 unsafe impl GlobalAlloc for Counting {
     // SAFETY: as in the trait.
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
         // SAFETY: the caller's duties are the same.
-        unsafe { MiMalloc.alloc(layout) }
+        unsafe {
+            match is_natural(layout.align(), layout.size()) {
+                true => mi_malloc(layout.size()).cast(),
+                false => MiMalloc.alloc(layout),
+            }
+        }
     }
 
     // SAFETY: as in the trait.
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
         // SAFETY: the caller's duties are the same.
-        unsafe { MiMalloc.alloc_zeroed(layout) }
+        unsafe {
+            match is_natural(layout.align(), layout.size()) {
+                true => mi_zalloc(layout.size()).cast(),
+                false => MiMalloc.alloc_zeroed(layout),
+            }
+        }
     }
 
     // SAFETY: as in the trait.
@@ -82,7 +100,12 @@ unsafe impl GlobalAlloc for Counting {
     unsafe fn realloc(&self, start: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size as isize - layout.size() as isize);
         // SAFETY: the caller's duties are the same.
-        unsafe { MiMalloc.realloc(start, layout, size) }
+        unsafe {
+            match is_natural(layout.align(), size) {
+                true => mi_realloc(start.cast(), size).cast(),
+                false => MiMalloc.realloc(start, layout, size),
+            }
+        }
     }
 }
 

@@ -1,12 +1,6 @@
 //! Tests of incremental CRC32C and out-of-bounds fields.
 
-use super::{bytes_at, crc, u32_at};
-
-#[test]
-fn crc32c_check_value_and_continuation() {
-    assert_eq!(crc(0, b"123456789"), 0xe306_9283);
-    assert_eq!(crc(crc(0, b"1234"), b"56789"), 0xe306_9283);
-}
+use super::{bytes_at, u32_at};
 
 #[test]
 fn out_of_bounds_reads_return_zero() {
