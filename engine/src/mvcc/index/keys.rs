@@ -9,6 +9,9 @@ use crate::mvcc::version::{Key, shared_len};
 /// Maximum number of keys in a node.
 pub(super) const CAP: usize = 64;
 
+/// A search finds one row of this many heads, and then the place in it.
+const ROW: usize = 8;
+
 /// Suffixes that are longer on average get an allocation each. Buffers that hold many of them would
 /// grow through the allocator's size classes, and leave its pages of each class partly used.
 const LONG_BYTES: usize = 128;
@@ -95,15 +98,13 @@ impl Keys {
         let Some(suffix) = key.strip_prefix(self.prefix()) else {
             return Err(if key < self.prefix() { 0 } else { self.len });
         };
-        // The node is usually not in the CPU cache, and these loads are independent, unlike those
-        // of a binary search.
         let wanted = head(suffix);
-        let (mut below, mut above) = (0_u32, 0_u32);
-        for head in &self.heads {
-            below += u32::from(*head < wanted);
-            above += u32::from(*head > wanted);
+        let mut low = self.count_heads(|head| head < wanted);
+        let mut high = match self.heads.get(low + 1) == Some(&wanted) {
+            true => self.count_heads(|head| head <= wanted),
+            false => low + usize::from(self.heads.get(low) == Some(&wanted)),
         }
-        let (mut low, mut high) = (below as usize, self.len.min(CAP - above as usize));
+        .min(self.len);
         while low < high {
             let middle = low.midpoint(high);
             match self.suffix(middle).cmp(suffix) {
@@ -113,6 +114,14 @@ impl Keys {
             }
         }
         Err(low)
+    }
+
+    /// The number of leading heads that are `low`. The node is usually not in the CPU cache, and the
+    /// loads of each step are independent, unlike those of a binary search.
+    fn count_heads(&self, is_low: impl Fn(u32) -> bool) -> usize {
+        let (rows, _) = self.heads.as_chunks::<ROW>();
+        let row = rows[1..].iter().filter(|row| is_low(row[0])).count();
+        row * ROW + rows[row].iter().filter(|head| is_low(**head)).count()
     }
 
     pub fn insert(&mut self, place: usize, key: &[u8]) {
