@@ -47,6 +47,9 @@ pub(super) struct Held {
 impl Held {
     /// Changes one call's share from `before` to `after` bytes.
     pub fn change(&self, before: usize, after: usize) {
+        if before == after {
+            return;
+        }
         let bytes = self.bytes.get() - before + after;
         self.bytes.set(bytes);
         self.shared.holders.set(self.number, &self.rank, bytes);
@@ -98,7 +101,7 @@ impl Receiving {
             is_page: false,
             head: 0,
             gzip,
-            messages: VecDeque::new(),
+            messages: VecDeque::with_capacity(1),
             queued: 0,
             plain: 0,
             owed: 0,
@@ -310,9 +313,17 @@ type Admitted = Result<(Method, Metadata), Refusal>;
 fn admit(fields: Fields<'_>, now_ns: u64) -> Result<Admitted, H2Code> {
     // The HTTP/2 layer has checked that `:method` and `:path` appear exactly once. Like Go, accept
     // any `:authority`: etcd's 3.4 client sends whole URLs.
-    let get = |name: &[u8]| fields.get(name).ok_or(H2Code::PROTOCOL_ERROR);
-    let (name, path) = (get(b":method")?, get(b":path")?);
-    if fields.get(b":authority").or(fields.get(b"host")).is_none() {
+    let (mut name, mut path, mut has_host) = (None, None, false);
+    for field in fields.iter() {
+        match field.name {
+            b":method" => name = Some(field.value),
+            b":path" => path = Some(field.value),
+            b":authority" | b"host" => has_host = true,
+            _ => {}
+        }
+    }
+    let (name, path) = name.zip(path).ok_or(H2Code::PROTOCOL_ERROR)?;
+    if !has_host {
         let text = "no host or :authority header present";
         return Ok(Err(Refusal::new(400, Code::Internal, text)));
     }
@@ -325,10 +336,10 @@ fn admit(fields: Fields<'_>, now_ns: u64) -> Result<Admitted, H2Code> {
         Ok(meta) => meta,
         Err(refusal) => return Ok(Err(refusal)),
     };
-    let path = path.split(|b| *b == b'?').next().unwrap_or(path);
-    let known = std::str::from_utf8(path).ok().and_then(Method::from_path);
+    let without_query = || path.split(|b| *b == b'?').next().unwrap_or(path);
+    let known = Method::from_path(path).or_else(|| Method::from_path(without_query()));
     Ok(known.map(|method| (method, meta)).ok_or_else(|| {
-        let unknown = Method::unknown(&String::from_utf8_lossy(path));
+        let unknown = Method::unknown(&String::from_utf8_lossy(without_query()));
         Refusal::new(200, Code::Unimplemented, unknown)
     }))
 }

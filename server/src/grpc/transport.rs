@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use http2::{Code as H2Code, Connection, Pieces, Role};
+use http2::{Code as H2Code, Connection, Encoded, Pieces, Role};
 
 use super::budgets::{BudgetUser, Shared};
 use super::fairness::Turn;
@@ -53,6 +53,8 @@ pub(super) struct Transport {
     /// Bytes compressed or decompressed in this turn.
     pub coded: Cell<usize>,
     pub turn: Turn,
+    /// The headers with which every response begins.
+    head: RefCell<Encoded>,
     /// True while the connection's task is being polled. At other times, writing output must wake
     /// it.
     pub in_turn: Cell<bool>,
@@ -141,6 +143,7 @@ impl Transport {
             sent_bytes: Cell::new(0),
             coded: Cell::new(0),
             turn: Turn::default(),
+            head: RefCell::default(),
             in_turn: Cell::new(false),
             waker: RefCell::new(None),
         });
@@ -212,8 +215,10 @@ impl Transport {
             self.received_bytes.set(self.received_bytes.get() + bytes);
             if call.messages.is_empty() {
                 let owed = std::mem::take(&mut call.owed);
-                h2.release(id, owed);
-                self.touch();
+                if !call.ended {
+                    h2.release(id, owed);
+                    self.touch();
+                }
             }
             return Poll::Ready(message.map(Some));
         }
@@ -312,8 +317,10 @@ impl Transport {
         let mut h2 = self.h2.borrow_mut();
         let gzip = h2.stream(id).is_some_and(|call| call.gzip);
         h2.headers_out(id, false, |block| {
-            block.common(b":status", b"200");
-            block.common(b"content-type", b"application/grpc");
+            block.repeated(&mut self.head.borrow_mut(), |block| {
+                block.common(b":status", b"200");
+                block.common(b"content-type", b"application/grpc");
+            });
             if gzip {
                 block.common(b"grpc-encoding", b"gzip");
             }

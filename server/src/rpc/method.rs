@@ -30,11 +30,11 @@ macro_rules! methods {
         impl Method {
             pub const ALL: &'static [Method] = &[$(Method::$variant,)*];
 
-            pub fn from_path(path: &str) -> Option<Self> {
-                match path {
-                    $(concat!("/", $service, "/", $name) => Some(Self::$variant),)*
-                    _ => None,
-                }
+            pub fn from_path(path: impl AsRef<[u8]>) -> Option<Self> {
+                $(if path.as_ref() == concat!("/", $service, "/", $name).as_bytes() {
+                    return Some(Self::$variant);
+                })*
+                None
             }
 
             pub fn service(self) -> &'static str {

@@ -114,6 +114,9 @@ impl<S> Connection<S> {
             }
         }
         let waits = body.len();
+        if waits == 0 && !end {
+            return Ok(0);
+        }
         self.queued += waits;
         stream.waiting.append(body);
         if end {
@@ -361,7 +364,7 @@ impl<S> Connection<S> {
     }
 
     /// Removes a stream and releases its share of the queued bytes.
-    pub(super) fn take_out(&mut self, id: u32) -> Option<Stream<S>> {
+    pub(super) fn take_out(&mut self, id: u32) -> Option<Box<Stream<S>>> {
         let stream = self.streams.remove(id)?;
         self.sending.remove(id, &stream, &self.streams);
         self.queued -= stream.waiting.len();

@@ -112,7 +112,8 @@ impl Hasher for IdHasher {
 
 #[derive(Debug)]
 pub(super) struct Streams<S> {
-    by_id: HashMap<u32, Stream<S>, BuildHasherDefault<IdHasher>>,
+    /// Boxed, since the table would move each several times.
+    by_id: HashMap<u32, Box<Stream<S>>, BuildHasherDefault<IdHasher>>,
     #[cfg(test)]
     pub looks: std::cell::Cell<usize>,
 }
@@ -146,12 +147,12 @@ impl<S> Streams<S> {
 
     pub fn get(&self, id: u32) -> Option<&Stream<S>> {
         self.looked(1);
-        self.by_id.get(&id)
+        self.by_id.get(&id).map(Box::as_ref)
     }
 
     pub fn get_mut(&mut self, id: u32) -> Option<&mut Stream<S>> {
         self.looked(1);
-        self.by_id.get_mut(&id)
+        self.by_id.get_mut(&id).map(Box::as_mut)
     }
 
     pub fn sendable(&mut self, id: u32) -> Result<&mut Stream<S>, Closed> {
@@ -164,21 +165,23 @@ impl<S> Streams<S> {
 
     pub fn insert(&mut self, id: u32, stream: Stream<S>) {
         self.looked(1);
-        self.by_id.insert(id, stream);
+        self.by_id.insert(id, Box::new(stream));
     }
 
-    pub fn remove(&mut self, id: u32) -> Option<Stream<S>> {
+    pub fn remove(&mut self, id: u32) -> Option<Box<Stream<S>>> {
         self.looked(1);
         self.by_id.remove(&id)
     }
 
     pub fn all(&mut self) -> impl Iterator<Item = (u32, &mut Stream<S>)> {
         self.looked(self.by_id.len());
-        self.by_id.iter_mut().map(|(id, stream)| (*id, stream))
+        self.by_id
+            .iter_mut()
+            .map(|(id, stream)| (*id, &mut **stream))
     }
 
     pub fn drain(&mut self) -> impl Iterator<Item = Stream<S>> {
         self.looked(self.by_id.len());
-        self.by_id.drain().map(|(_, stream)| stream)
+        self.by_id.drain().map(|(_, stream)| *stream)
     }
 }

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use super::fields::List;
+use super::fields::{List, Validity};
 use super::integer::Stop;
 use super::table::Table;
-use super::{Malformed, TABLE_BYTES_DEFAULT, huffman, integer};
+use super::{Field, Malformed, TABLE_BYTES_DEFAULT, huffman, integer};
 
 /// A string with this many encoded bytes always decodes to more than the dynamic table can hold.
 const LONG_BYTES: usize = TABLE_BYTES_DEFAULT * 4;
@@ -88,7 +88,7 @@ impl Decoder {
         if last && (!input.is_empty() || self.skip.is_some()) {
             return Err(Malformed);
         }
-        self.rest = input.to_vec();
+        self.rest.extend_from_slice(input);
         Ok(())
     }
 
@@ -146,8 +146,8 @@ impl Decoder {
         match block.first().ok_or(Malformed)? {
             0x80.. => {
                 let index = integer::read(block, 7)?;
-                let field = self.table.get(index).ok_or(Malformed)?;
-                self.work += list.add(field);
+                let (field, validity) = self.table.get(index).ok_or(Malformed)?;
+                self.work += list.add(field, validity);
             }
             0x20..0x40 if self.begun => return Err(Malformed),
             0x20..0x40 => {
@@ -174,23 +174,32 @@ impl Decoder {
     ) -> Result<(), Malformed> {
         let start = list.bytes.len();
         let index = integer::read(block, bits)?;
-        let name_len = match index {
-            0 => text(block, &mut list.bytes)?,
-            _ => list.put_name(self.table.get(index).ok_or(Malformed)?.name),
+        let known = match index {
+            0 => None,
+            _ => Some(self.table.get(index).ok_or(Malformed)?),
+        };
+        let name_len = match known {
+            None => text(block, &mut list.bytes)?,
+            Some((field, _)) => list.put_name(field.name),
         };
         let value_start = list.bytes.len();
         text(block, &mut list.bytes)?;
         self.work += list.bytes.len() - start;
+        let name = known.map_or(&list.bytes[start..value_start], |it| it.0.name);
+        let value = &list.bytes[value_start..];
+        let validity = Validity {
+            name: known.map_or_else(|| Validity::of_name(name), |it| it.1.name),
+            value: Validity::of_value(Field { name, value }),
+        };
         if keep {
-            let value = &list.bytes[value_start..];
-            let name = match index {
-                0 => Bytes::copy_from_slice(&list.bytes[start..value_start]),
-                _ => self.table.name(index).ok_or(Malformed)?,
-            };
+            let name = self
+                .table
+                .name(index)
+                .unwrap_or_else(|| Bytes::copy_from_slice(name));
             self.work += value.len();
-            self.table.insert(name, value);
+            self.table.insert(name, value, validity);
         }
-        list.end_field(start, value_start, name_len);
+        list.end_field(start, value_start, name_len, validity);
         Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::fields::Validity;
 use super::table::Table;
 use super::{Field, TABLE_BYTES_DEFAULT, huffman, integer};
 
@@ -58,7 +59,7 @@ impl Encoder {
                 self.literal(0x40, 6, name, field, out);
                 let name = name.and_then(|index| self.table.name(index));
                 let name = name.unwrap_or_else(|| Bytes::copy_from_slice(field.name));
-                self.table.insert(name, field.value);
+                self.table.insert(name, field.value, Validity::WHOLE);
                 self.changes += 1;
             }
         }

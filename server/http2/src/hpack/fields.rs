@@ -49,38 +49,45 @@ impl<'a> Fields<'a> {
     /// connection-specific fields.
     #[must_use]
     pub fn is_well_formed(self) -> bool {
-        let mut regular = false;
-        self.iter().all(|field| {
-            let name = match field.name.split_first() {
-                None => return false,
-                Some((b':', rest)) if !regular => rest,
-                Some((b':', _)) => return false,
-                Some(_) => {
-                    regular = true;
-                    field.name
-                }
-            };
-            // Without an early exit, this loop has no branch for each byte.
-            let all = |bytes: &[u8], table: &[bool; 256]| {
-                bytes
-                    .iter()
-                    .fold(true, |so_far, b| so_far & table[usize::from(*b)])
-            };
-            all(name, &IS_NAME_BYTE)
-                && all(field.value, &IS_VALUE_BYTE)
-                && !belongs_to_connection(field)
-        })
+        !self.0.is_malformed
     }
 }
 
-fn belongs_to_connection(field: Field<'_>) -> bool {
-    match field.name {
-        b"connection" | b"keep-alive" | b"proxy-connection" | b"transfer-encoding" | b"upgrade" => {
-            true
-        }
-        b"te" => field.value != b"trailers",
-        _ => false,
+/// Which parts of a field HTTP/2 allows. The table keeps this, so that each is checked only once.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Validity {
+    pub name: bool,
+    pub value: bool,
+}
+
+impl Validity {
+    pub const WHOLE: Self = Self {
+        name: true,
+        value: true,
+    };
+
+    pub fn of_name(name: &[u8]) -> bool {
+        let letters = name.strip_prefix(b":").unwrap_or(name);
+        !name.is_empty() && are_all(letters, &IS_NAME_BYTE) && !belongs_to_connection(name)
     }
+
+    pub fn of_value(field: Field<'_>) -> bool {
+        are_all(field.value, &IS_VALUE_BYTE) && (field.name != b"te" || field.value == b"trailers")
+    }
+}
+
+/// Without an early exit, this has no branch for each byte.
+fn are_all(bytes: &[u8], allowed: &[bool; 256]) -> bool {
+    bytes
+        .iter()
+        .fold(true, |so_far, b| so_far & allowed[usize::from(*b)])
+}
+
+pub(super) fn belongs_to_connection(name: &[u8]) -> bool {
+    matches!(
+        name,
+        b"connection" | b"keep-alive" | b"proxy-connection" | b"transfer-encoding" | b"upgrade"
+    )
 }
 
 const IS_VALUE_BYTE: [bool; 256] = {
@@ -114,6 +121,9 @@ pub struct List {
     size: usize,
     max: usize,
     too_large: bool,
+    /// Whether a field other than a pseudo-header has come.
+    has_regular: bool,
+    is_malformed: bool,
 }
 
 /// Maximum capacity that each of a list's two buffers retains after use.
@@ -133,6 +143,7 @@ impl List {
         }
         self.bytes.clear();
         self.spans.clear();
+        (self.has_regular, self.is_malformed) = (false, false);
     }
 
     /// Marks the list as too large and drops the fields decoded so far.
@@ -154,7 +165,7 @@ impl List {
     }
 
     /// Appends an indexed field if it fits. Returns the number of bytes copied.
-    pub(super) fn add(&mut self, field: Field<'_>) -> usize {
+    pub(super) fn add(&mut self, field: Field<'_>, validity: Validity) -> usize {
         let len = field.name.len() + field.value.len();
         if len + super::FIELD_OVERHEAD_BYTES > self.room() {
             self.too_large = true;
@@ -164,7 +175,7 @@ impl List {
         self.bytes.extend_from_slice(field.name);
         let value_start = self.bytes.len();
         self.bytes.extend_from_slice(field.value);
-        self.end_field(start, value_start, field.name.len());
+        self.record(start, value_start, validity);
         len
     }
 
@@ -179,7 +190,13 @@ impl List {
 
     /// Records the tail of `bytes` as a field: a name of `name_len` bytes at `start`, and a value
     /// at `value_start`. Drops the field if it does not fit.
-    pub(super) fn end_field(&mut self, start: usize, value_start: usize, name_len: usize) {
+    pub(super) fn end_field(
+        &mut self,
+        start: usize,
+        value_start: usize,
+        name_len: usize,
+        validity: Validity,
+    ) {
         let end = self.bytes.len();
         let len = name_len + (end - value_start) + super::FIELD_OVERHEAD_BYTES;
         if len > self.room() {
@@ -187,7 +204,15 @@ impl List {
             self.bytes.truncate(start);
             return;
         }
-        self.size += len;
+        self.record(start, value_start, validity);
+    }
+
+    #[inline]
+    fn record(&mut self, start: usize, value_start: usize, validity: Validity) {
+        let (end, is_pseudo) = (self.bytes.len(), self.bytes.get(start) == Some(&b':'));
+        self.is_malformed |= !(validity.name && validity.value) || is_pseudo && self.has_regular;
+        self.has_regular |= !is_pseudo;
+        self.size += end - start + super::FIELD_OVERHEAD_BYTES;
         let [start, split, end] = [start, value_start, end].map(|at| at as u32);
         self.spans.push((start..split, split..end));
     }

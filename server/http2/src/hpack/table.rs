@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use super::fields::{Validity, belongs_to_connection};
 use super::{FIELD_OVERHEAD_BYTES, Field};
 
 /// RFC 7541, appendix A; the first has index 1.
@@ -76,7 +77,8 @@ pub(super) static STATIC: [(&[u8], &[u8]); 61] = [
 #[derive(Debug)]
 struct Entry {
     name: Bytes,
-    value: Bytes,
+    value: Box<[u8]>,
+    validity: Validity,
 }
 
 impl Entry {
@@ -116,12 +118,17 @@ impl Table {
         self.evict(0);
     }
 
-    pub fn get(&self, index: usize) -> Option<Field<'_>> {
+    pub fn get(&self, index: usize) -> Option<(Field<'_>, Validity)> {
         let at = index.checked_sub(1)?;
-        match STATIC.get(at) {
-            Some((name, value)) => Some(Field { name, value }),
-            None => self.entries.get(at - STATIC.len()).map(Entry::field),
-        }
+        let Some((name, value)) = STATIC.get(at) else {
+            let entry = self.entries.get(at - STATIC.len())?;
+            return Some((entry.field(), entry.validity));
+        };
+        let validity = Validity {
+            name: !belongs_to_connection(name),
+            value: true,
+        };
+        Some((Field { name, value }, validity))
     }
 
     /// Returns a shared handle to the name at `index`, for use in a new entry.
@@ -134,14 +141,18 @@ impl Table {
     }
 
     /// Inserts a field. A field larger than the table empties it instead.
-    pub fn insert(&mut self, name: Bytes, value: &[u8]) {
+    pub fn insert(&mut self, name: Bytes, value: &[u8], validity: Validity) {
         let size = name.len() + value.len() + FIELD_OVERHEAD_BYTES;
         self.evict(size);
         if size > self.max {
             return;
         }
-        let value = Bytes::copy_from_slice(value);
-        self.entries.push_front(Entry { name, value });
+        let value = value.into();
+        self.entries.push_front(Entry {
+            name,
+            value,
+            validity,
+        });
         self.size += size;
     }
 

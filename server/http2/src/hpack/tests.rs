@@ -325,3 +325,26 @@ fn oversized_list_work_is_linear_in_input() {
     let bound = (1 << 16) + 2 * out.len() + name.len() * 2;
     assert!(decoder.work() <= bound, "{} of {bound}", decoder.work());
 }
+
+#[test]
+fn a_forbidden_field_stays_forbidden_when_it_comes_from_the_table() {
+    let (mut decoder, mut list) = (Decoder::default(), List::default());
+    let mut is_well_formed = |block: &[u8]| {
+        decoder.begin(&mut list, 1000);
+        decoder.read(block, true, &mut list).unwrap();
+        list.fields().is_well_formed()
+    };
+    let (newest, with_its_name) = (b"\xbe", b"\x7e\x08trailers");
+    for (stored, is_name_allowed) in [
+        (&b"\x40\x01A\x01v"[..], false),
+        (b"\x40\x07upgrade\x01v", false),
+        // The static table's `transfer-encoding`.
+        (b"\x79\x01v", false),
+        (b"\x40\x01a\x01\n", true),
+        (b"\x40\x02te\x01v", true),
+    ] {
+        assert!(!is_well_formed(stored) && !is_well_formed(newest));
+        assert_eq!(is_well_formed(with_its_name), is_name_allowed);
+        assert_eq!(is_well_formed(newest), is_name_allowed);
+    }
+}
