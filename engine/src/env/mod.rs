@@ -9,7 +9,7 @@ pub mod raft_runtime;
 pub mod signal;
 #[cfg(any(test, feature = "testing"))]
 pub mod suite;
-pub(crate) mod task;
+pub mod task;
 #[cfg(test)]
 pub(crate) mod tests;
 

@@ -22,11 +22,22 @@ struct Waiting<'a> {
 }
 
 impl Waiting<'_> {
+    fn place_in(&self, waiting: &VecDeque<(u64, Waker)>) -> Option<usize> {
+        // Unless an entry has left out of turn, the ids are consecutive.
+        let guess = self.entry.checked_sub(waiting.front()?.0)? as usize;
+        match waiting.get(guess) {
+            Some((entry, _)) if *entry == self.entry => Some(guess),
+            _ => waiting
+                .binary_search_by_key(&self.entry, |(entry, _)| *entry)
+                .ok(),
+        }
+    }
+
     fn wake_with(&mut self, waker: &Waker) {
         let mut waiting = self.signal.waiting.borrow_mut();
-        match waiting.binary_search_by_key(&self.entry, |(entry, _)| *entry) {
-            Ok(at) => waiting[at].1.clone_from(waker),
-            Err(_) => {
+        match self.place_in(&waiting) {
+            Some(at) => waiting[at].1.clone_from(waker),
+            None => {
                 self.entry = self.signal.last_entry.get() + 1;
                 self.signal.last_entry.set(self.entry);
                 waiting.push_back((self.entry, waker.clone()));
@@ -38,8 +49,7 @@ impl Waiting<'_> {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let mut waiting = self.signal.waiting.borrow_mut();
-        let at = waiting.binary_search_by_key(&self.entry, |(entry, _)| *entry);
-        let waker = at.map(|at| waiting.remove(at));
+        let waker = self.place_in(&waiting).map(|at| waiting.remove(at));
         // Release the borrow first: dropping a waker may drop a task that owns other waiters.
         drop(waiting);
         drop(waker);

@@ -1,6 +1,8 @@
 //! The parts of a range read: picking pairs from the indexes, and runs of encoded pairs, whose
 //! bytes are sent verbatim as `RangeResponse.kvs`.
 
+use smallvec::SmallVec;
+
 use super::Version;
 use crate::format::kv_wire::KvFields;
 
@@ -21,7 +23,7 @@ pub struct Run {
     /// The concatenated entries.
     pub bytes: Vec<u8>,
     /// The end offset of each entry.
-    pub ends: Vec<usize>,
+    pub ends: SmallVec<[usize; 2]>,
 }
 
 impl Run {
@@ -29,14 +31,14 @@ impl Run {
         let bytes = places.iter().map(|it| it.bytes as usize + ENTRY_BYTES);
         Self {
             bytes: Vec::with_capacity(bytes.sum()),
-            ends: Vec::with_capacity(places.len()),
+            ends: SmallVec::with_capacity(places.len()),
         }
     }
 
     pub fn of_entries(entries: &[&[u8]]) -> Self {
         let mut run = Self {
             bytes: Vec::with_capacity(entries.iter().map(|it| it.len()).sum()),
-            ends: Vec::with_capacity(entries.len()),
+            ends: SmallVec::with_capacity(entries.len()),
         };
         entries.iter().for_each(|entry| run.push_entry(entry));
         run

@@ -17,7 +17,8 @@ use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
@@ -166,9 +167,10 @@ impl Local {
         &self.helper
     }
 
+    /// The future's type is erased, since a task type for each would be a tenth of the server's code.
     pub(super) fn spawn<T: 'static>(
         self: &Rc<Self>,
-        future: impl Future<Output = T> + 'static,
+        future: Pin<Box<dyn Future<Output = T>>>,
     ) -> FallibleTask<T> {
         let mut tasks = self.tasks.borrow_mut();
         let entry = tasks.vacant_entry();
@@ -176,12 +178,10 @@ impl Local {
             local: self.clone(),
             key: entry.key(),
         };
-        // Erase the future's type. Monomorphizing tasks per future made up 10% of the server's
-        // code.
-        let future: Pin<Box<dyn Future<Output = T>>> = Box::pin(async move {
+        let future = async move {
             let _listed = listed;
             future.await
-        });
+        };
         let gate = self.gate.clone();
         let (runnable, task) = async_task::spawn_local(future, move |run| gate.schedule(run));
         entry.insert(runnable.waker());

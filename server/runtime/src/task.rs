@@ -48,7 +48,7 @@ impl<T> std::fmt::Debug for Handle<T> {
 /// this call, and keeps running if the handle is dropped.
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Handle<T> {
     Handle(match local::try_current() {
-        Some(local) => Some(Task::Local(local.spawn(future))),
+        Some(local) => Some(Task::Local(local.spawn(Box::pin(future)))),
         None => on_glommio::current().spawn(future).map(Task::Glommio),
     })
 }

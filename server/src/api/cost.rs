@@ -191,27 +191,34 @@ impl Field<'_> {
 
 /// Iterates over a message's fields, stopping at the first that it cannot parse.
 fn fields(mut rest: &[u8]) -> impl Iterator<Item = Field<'_>> {
-    std::iter::from_fn(move || {
-        let tag = varint::take(&mut rest)?;
-        let (mut value, mut bytes): (u64, &[u8]) = (0, &[]);
-        match tag & 7 {
-            0 => value = varint::take(&mut rest)?,
-            2 => {
-                let len = usize::try_from(varint::take(&mut rest)?).ok()?;
-                (bytes, rest) = rest.split_at_checked(len)?;
+    std::iter::from_fn(
+        #[inline(always)]
+        move || {
+            let tag = varint::take(&mut rest)?;
+            let (mut value, mut bytes): (u64, &[u8]) = (0, &[]);
+            match tag & 7 {
+                0 => value = varint::take(&mut rest)?,
+                2 => {
+                    let len = usize::try_from(varint::take(&mut rest)?).ok()?;
+                    (bytes, rest) = rest.split_at_checked(len)?;
+                }
+                _ => rest = skip(tag, rest)?,
             }
-            // The decoder's own routine, so that it accepts nothing that stops this scan.
-            other => {
-                let (wire_type, number) = (other.try_into().ok()?, (tag >> 3).try_into().ok()?);
+
+            /// By the decoder's own routine, so that it accepts nothing that stops a scan.
+            #[cold]
+            fn skip(tag: u64, mut rest: &[u8]) -> Option<&[u8]> {
+                let (wire_type, number) = ((tag & 7).try_into().ok()?, (tag >> 3).try_into().ok()?);
                 skip_field(wire_type, number, &mut rest, DecodeContext::default()).ok()?;
+                Some(rest)
             }
-        }
-        Some(Field {
-            number: tag >> 3,
-            value,
-            bytes,
-        })
-    })
+            Some(Field {
+                number: tag >> 3,
+                value,
+                bytes,
+            })
+        },
+    )
 }
 
 #[cfg(test)]

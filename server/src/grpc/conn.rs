@@ -8,9 +8,9 @@ use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
+use engine::env::task::boxed;
 use futures::stream::{FuturesUnordered, StreamExt};
-use http2::poll_send;
-use http2::{Code as H2Code, ConnectionError};
+use http2::{Code as H2Code, ConnectionError, poll_send};
 use runtime::seam::{Time, ns};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -66,7 +66,7 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
         client,
         pages,
     });
-    let begin = |id, head| call::run(context.clone(), id, head);
+    let begin = |id, head| boxed(|| call::run(context.clone(), id, head));
     let mut pace = Pace::new(&context.node.kept);
     pace.keep(begun);
     let mut driver = Driver {

@@ -101,18 +101,19 @@ impl Activity {
     pub fn count(&self, key: &[u8], load: Load) {
         let prefix = prefix(key);
         self.this_minute(|Minute { prefixes, .. }| {
+            if let Some((rank, known)) = prefixes.get_mut(prefix) {
+                *rank += load.requests();
+                return known.add(load);
+            }
             let mut rank = 0;
             if prefixes.len() == PREFIXES_MAX
-                && !prefixes.contains_key(prefix)
                 && let Some((least, (its_rank, _))) = prefixes.iter().min_by_key(|(_, it)| it.0)
             {
                 let least = least.clone();
                 rank = *its_rank;
                 prefixes.remove(&least);
             }
-            let entry = prefixes.entry(prefix.to_vec()).or_default();
-            entry.0 += rank + load.requests();
-            entry.1.add(load);
+            prefixes.insert(prefix.to_vec(), (rank + load.requests(), load));
         });
     }
 

@@ -173,7 +173,7 @@ impl<E: Env> Applier<E> {
             return Ok(false);
         }
         let mut last = None;
-        let (mut events, mut parts) = (Vec::new(), Vec::new());
+        let (mut events, mut parts) = (Vec::new(), Vec::with_capacity(records.len()));
         for record in records {
             let (revision, count, changes) = match record {
                 Record::Changes {

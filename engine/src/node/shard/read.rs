@@ -48,8 +48,7 @@ pub(crate) fn get<E: Env>(
                     .ok_or_else(|| Stop::Missing(vec![slot.page]))?,
             ),
         };
-        run.bytes
-            .reserve_exact(ENTRY_BYTES + key.len() + value.map_or(0, <[u8]>::len));
+        run.bytes = Vec::with_capacity(ENTRY_BYTES + key.len() + value.map_or(0, <[u8]>::len));
         run.push([key, &[]], version, value);
     }
     let count = i64::from(version.is_some());

@@ -94,11 +94,9 @@ impl<D: Disk> Store<D> {
         keys.take_while(fits).collect()
     }
 
-    /// Stages one change in the index and, if `event` is set, returns its watch event. The previous
-    /// pair is [`Previous::Unknown`] if its page is not in memory.
-    pub fn stage(&mut self, main: i64, change: &Change, event: Option<Wanted>) -> Option<Event> {
+    /// Stages one change in the index.
+    pub fn stage(&mut self, main: i64, change: &Change) {
         let revision = Revision::new(main, i64::from(change.sub));
-        let event = event.map(|wanted| self.event(revision, change, wanted));
         let version = match &change.put {
             Some(put) => Version {
                 revision,
@@ -110,10 +108,12 @@ impl<D: Disk> Store<D> {
             None => Version::tombstone(revision),
         };
         self.index.stage(&change.key, version);
-        event
     }
 
-    fn event(&self, revision: Revision, change: &Change, wanted: Wanted) -> Event {
+    /// The watch event of a change that is about to be staged. The previous pair is
+    /// [`Previous::Unknown`] if its page is not in memory.
+    pub fn event(&self, main: i64, change: &Change, wanted: Wanted) -> Event {
+        let revision = Revision::new(main, i64::from(change.sub));
         // As in etcd, use the state before the whole revision, ignoring earlier writes to the key
         // in the same transaction.
         let newest = (wanted == Wanted::Previous)

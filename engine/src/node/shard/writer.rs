@@ -180,10 +180,11 @@ pub(super) fn add_to_store<E: Env>(
         shard.context.settler.leave_to_history(revision);
         wanted = None;
     }
-    let events: Vec<_> = changes
-        .iter()
-        .filter_map(|change| store.stage(revision, change, wanted))
-        .collect();
+    let mut events = Vec::with_capacity(wanted.map_or(0, |_| changes.len()));
+    for change in changes {
+        events.extend(wanted.map(|wanted| store.event(revision, change, wanted)));
+        store.stage(revision, change);
+    }
     (!events.is_empty()).then(|| EventBatch::new(events).into())
 }
 
