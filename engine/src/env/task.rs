@@ -20,8 +20,8 @@ pub fn boxed<F: Future>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
 }
 
 /// Begins `task` at once, and spawns it only if it has to wait.
-pub(crate) fn start<E: Env>(task: impl Future<Output = ()> + 'static) {
-    let mut task = Box::pin(task);
+pub(crate) fn start<E: Env, F: Future<Output = ()> + 'static>(task: impl FnOnce() -> F) {
+    let mut task = boxed(task);
     if task.as_mut().now_or_never().is_none() {
         E::spawn(task);
     }

@@ -47,6 +47,14 @@ impl Pieces {
         std::iter::once(&self.first).chain(&self.rest)
     }
 
+    /// The same, as a list.
+    #[must_use]
+    pub fn into_vec(self) -> Vec<Bytes> {
+        let mut all = vec![self.first];
+        all.extend(self.rest);
+        all
+    }
+
     pub(crate) fn append(&mut self, other: Pieces) {
         if self.is_empty() {
             *self = other;

@@ -11,7 +11,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::future::poll_fn;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::pin::{Pin, pin};
@@ -112,7 +111,7 @@ pub(super) struct Local {
     pub(super) driver: Rc<Driver>,
     pub(super) timers: TimerQueue,
     ready: RefCell<VecDeque<Runnable>>,
-    /// The tasks in [`lull`].
+    /// See [`wake_at_lull`].
     lulled: RefCell<Vec<Waker>>,
     /// Wakers of all unfinished tasks, so that shutdown can drop them.
     tasks: RefCell<Slab<Waker>>,
@@ -139,21 +138,13 @@ pub(super) fn try_current() -> Option<Rc<Local>> {
         .flatten()
 }
 
-/// Yields until the executor is about to enter the kernel, so that one send can carry what all
-/// ready tasks have to say. glommio has no such moment, and there this yields once.
-pub async fn lull() {
-    let mut has_waited = false;
-    poll_fn(|cx| {
-        if std::mem::replace(&mut has_waited, true) {
-            return Poll::Ready(());
-        }
-        match try_current() {
-            Some(local) => local.lulled.borrow_mut().push(cx.waker().clone()),
-            None => cx.waker().wake_by_ref(),
-        }
-        Poll::Pending
-    })
-    .await;
+/// Wakes a task when the executor is about to enter the kernel, so that one send can carry what all
+/// ready tasks have to say. glommio has no such moment, and there it is woken at once.
+pub fn wake_at_lull(task: Waker) {
+    match try_current() {
+        Some(local) => local.lulled.borrow_mut().push(task),
+        None => task.wake(),
+    }
 }
 
 impl Local {
@@ -226,7 +217,9 @@ impl Local {
 
     /// Runs each currently runnable task once.
     fn turn(&self) {
-        while let Some(runnable) = self.gate.woken.pop() {
+        while !self.gate.woken.is_empty()
+            && let Some(runnable) = self.gate.woken.pop()
+        {
             self.ready.borrow_mut().push_back(runnable);
         }
         let count = self.ready.borrow().len();

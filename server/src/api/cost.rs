@@ -19,6 +19,8 @@ const COMPARE_RANGE_END: u64 = 64;
 const OP_RANGE: u64 = 1;
 const OP_TXN: u64 = 4;
 const TTL_KEYS: u64 = 2;
+const HEADER: u64 = 1;
+const HEADER_REVISION: u64 = 3;
 
 /// Maximum nesting depth to scan. Deeper transactions count as `Cost::Large`.
 const DEPTH_MAX: usize = 8;
@@ -34,6 +36,13 @@ pub(super) fn of(method: Method, message: &[u8]) -> Cost {
         Method::ElectionLeader => Cost::Value,
         _ => Cost::Small,
     }
+}
+
+/// The revision in the header with which a response begins, or 0.
+pub(super) fn revision(response: &[u8]) -> i64 {
+    let header = fields(response).next().filter(|it| it.is(HEADER));
+    let revision = header.and_then(|it| fields(it.bytes).find(|it| it.is(HEADER_REVISION)));
+    revision.map_or(0, |it| it.value as i64)
 }
 
 /// Whether a read-only call reads keys linearizably.

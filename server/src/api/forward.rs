@@ -5,33 +5,20 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use engine::env::Env;
+use engine::env::task::boxed;
 use engine::error::{AuthError, Error};
 use engine::ids::MemberId;
 use engine::node::cores::message::Position;
 use engine::node::cores::shared::alarms::ALARM_NO_SPACE;
 use engine::node::frontend::leader::LeaderCall;
 use futures::future::{Either, select};
-use prost::Message;
-use prost::encoding::{decode_key, decode_varint};
 use proto::etcdserverpb as pb;
 
-use super::{Api, cluster, decode};
+use super::{Api, cluster, cost, decode};
 use crate::grpc::{Code, Metadata, Method, Reply, Status};
 use crate::peer::call_head::CallHead;
 use crate::peer::connection::Answer;
 use crate::peer::dial::Paths;
-
-/// A response header is four varint fields of at most 11 bytes each, plus its tag and length.
-const HEADER_BYTES_MAX: usize = 48;
-
-/// Decodes only the header at the start of a response, whose remainder may be large.
-fn header_of(reply: &Reply) -> Option<pb::ResponseHeader> {
-    let mut start = reply.start(HEADER_BYTES_MAX);
-    let (field, _) = decode_key(&mut start).ok()?;
-    let len = decode_varint(&mut start).ok()? as usize;
-    let header = start.get(..len).filter(|_| field == 1)?;
-    pb::ResponseHeader::decode(header).ok()
-}
 
 /// As in etcd, a learner serves only Status and serializable reads.
 fn is_for_learners(method: Method, message: &Bytes) -> Result<bool, Status> {
@@ -119,7 +106,7 @@ impl<E: Env> LeaderCall for Forwarded<'_, E> {
 
     async fn run_here(&self) -> Answer {
         let answer = (self.api).answer_leading(self.method, self.message.clone(), self.meta);
-        Ok((answer.await?, None))
+        Ok((Box::pin(answer).await?, None))
     }
 
     async fn send(&self, leader: MemberId) -> Option<Answer> {
@@ -152,9 +139,9 @@ impl<E: Env> LeaderCall for Forwarded<'_, E> {
         }
         if position.is_none() && changes_node_state(self.method) {
             // The leader speaks peer protocol 6. The response is valid even if it is gone by now.
-            let _ = leader.catch_up().await;
+            let _ = Box::pin(leader.catch_up()).await;
         }
-        let revision = header_of(reply).unwrap_or_default().revision;
+        let revision = cost::revision(reply.start());
         let position = position.unwrap_or(Position { revision, index: 0 });
         leader.wait_write_visible(position).await;
     }
@@ -179,51 +166,35 @@ impl<E: Env> Api<E> {
         self.core.leader.decide(answer, rests_on_state).await
     }
 
-    /// Serves a call locally if this node is the leader, and otherwise forwards it if necessary.
-    pub(super) async fn ask_cluster(
-        &self,
-        links: &dyn Paths,
-        method: Method,
-        message: Bytes,
-        meta: &Metadata,
-    ) -> Result<Reply, Status> {
-        let own = match self.core.context().order.is_open() {
-            true => self.answer_leading(method, message.clone(), meta).await,
-            false => Err(Error::NoLeader.into()),
-        };
-        match own {
-            // This node is not the leader and executed nothing, so a retry is safe.
-            Err(status) if status == Error::NoLeader.into() => {
-                Box::pin(self.ask_leader(links, method, message, meta)).await
-            }
-            own => own,
+    pub(super) fn check_learner(&self, method: Method, message: &Bytes) -> Result<(), Status> {
+        match self.is_learner() && !is_for_learners(method, message)? {
+            true => Err(cluster::not_for_learners()),
+            false => Ok(()),
         }
     }
 
     /// Handles a call on a follower or learner, forwarding it if it needs the leader.
-    async fn ask_leader(
+    pub(super) async fn ask_leader(
         &self,
         links: &dyn Paths,
         method: Method,
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        if self.is_learner() && !is_for_learners(method, &message)? {
-            return Err(cluster::not_for_learners());
-        }
+        self.check_learner(method, &message)?;
         if !self.is_for_leader(method, &message)? {
-            return self.answer(method, message, meta).await;
+            return boxed(|| self.answer(method, message, meta)).await;
         }
         let message = match method {
             // Fails here, with the error that etcd finds first.
             Method::KvPut | Method::KvDeleteRange | Method::KvTxn if self.is_large(&message) => {
-                return self.answer(method, message, meta).await;
+                return Box::pin(self.answer(method, message, meta)).await;
             }
             Method::UserAdd => self.with_cost::<pb::AuthUserAddRequest>(message)?,
             Method::UserChangePassword => {
                 self.with_cost::<pb::AuthUserChangePasswordRequest>(message)?
             }
-            Method::Authenticate => self.verify_before_forwarding(message).await?,
+            Method::Authenticate => Box::pin(self.verify_before_forwarding(message)).await?,
             _ => message,
         };
         let own_alarm = self.own_alarm(method, &message);
@@ -325,10 +296,12 @@ impl<E: Env> Api<E> {
 
 #[cfg(test)]
 mod tests {
+    use prost::Message;
+
     use super::*;
 
     #[test]
-    fn response_header_is_extracted_without_panic() {
+    fn revision_of_a_response_is_extracted_without_panic() {
         let header = Some(pb::ResponseHeader {
             cluster_id: u64::MAX,
             member_id: u64::MAX,
@@ -339,8 +312,9 @@ mod tests {
             header,
             prev_kv: None,
         };
-        let of = |bytes: &[u8]| header_of(&Reply::from_pieces([Bytes::copy_from_slice(bytes)]));
-        assert_eq!(of(&good.encode_to_vec()), header);
+        let of = |bytes: &[u8]| cost::revision(Reply::from(Bytes::copy_from_slice(bytes)).start());
+        assert_eq!(of(&good.encode_to_vec()), -1);
+        assert_eq!(of(&[good.encode_to_vec(), vec![0; 5000]].concat()), -1);
         testkit::mutate::feed(3, 10_000, &[&good.encode_to_vec()], |bytes| {
             let _ = of(bytes);
         });

@@ -1,19 +1,19 @@
 //! Runs the client calls that a peer forwards.
 
-use std::collections::BTreeMap;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use engine::env::Env;
+use engine::env::task::boxed;
 use futures::channel::oneshot;
 use futures::future::{Either, select};
+use rustc_hash::FxHashMap;
 
 use crate::Core;
 use crate::api::Api;
-use crate::api::forward::changes_node_state;
+use crate::api::forward::{changes_node_state, proposal_lost};
 use crate::auth::Authenticator;
-use crate::grpc::service::Service;
 use crate::grpc::{Code, Metadata, Status};
 use crate::peer::admission::Admission;
 use crate::peer::call_head::CallHead;
@@ -35,7 +35,7 @@ pub fn server<E: Env>(
         let mut calls = Calls {
             api: Rc::new(api),
             outbox,
-            running: BTreeMap::new(),
+            running: FxHashMap::default(),
             prune_at: PRUNE_AT_MIN,
             admission: Admission::default(),
         };
@@ -50,7 +50,7 @@ pub fn server<E: Env>(
 struct Calls<E: Env> {
     api: Rc<Api<E>>,
     outbox: Rc<Outbox>,
-    running: BTreeMap<u64, oneshot::Sender<()>>,
+    running: FxHashMap<u64, oneshot::Sender<()>>,
     /// The finished calls are removed once `running` has this many.
     prune_at: usize,
     admission: Admission,
@@ -58,8 +58,7 @@ struct Calls<E: Env> {
 
 impl<E: Env> Calls<E> {
     fn reject(&self, token: u64, why: &Status) {
-        let frame = frame::encode(Kind::Refusal, token, refuse(why));
-        self.outbox.answer(frame);
+        self.outbox.answer(Kind::Refusal, token, &refuse(why));
     }
 
     fn begin(&mut self, frame: Frame, is_member: bool) {
@@ -82,24 +81,25 @@ impl<E: Env> Calls<E> {
         let (sender, canceled) = oneshot::channel();
         self.running.insert(token, sender);
         let (api, outbox) = (self.api.clone(), self.outbox.clone());
-        E::spawn(async move {
+        E::spawn(boxed(|| async move {
             let _reservation = reservation;
             let (method, meta) = (
                 head.method,
                 Metadata::of(head.credentials).vouched(head.vouch),
             );
-            let answer = api.unary(method, payload, &meta);
-            let answered = match select(pin!(answer), canceled).await {
-                Either::Left((answered, _)) => answered,
+            let answer = pin!(api.answer_leading(method, payload, &meta));
+            let answered = match select(answer, canceled).await {
+                Either::Left((answered, _)) => answered.map_err(|it| proposal_lost(method, it)),
                 Either::Right(_) => return,
             };
             if token & frame::TAKES_POSITION != 0 && changes_node_state(method) {
-                outbox.answer(frame::encode_position(token, api.core.leader.position()));
+                let position = frame::encode_position(api.core.leader.position());
+                outbox.answer(Kind::Position, token, &[position]);
             }
             match answered {
                 Ok(reply) => outbox.reply(token, reply.into_message()),
-                Err(status) => outbox.answer(frame::encode(Kind::Refusal, token, refuse(&status))),
+                Err(status) => outbox.answer(Kind::Refusal, token, &refuse(&status)),
             }
-        });
+        }));
     }
 }

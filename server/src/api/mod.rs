@@ -34,6 +34,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::env::Env;
+use engine::env::task::boxed;
 use engine::error::Error;
 use engine::ids::MemberId;
 use engine::node::resources::in_flight::Load;
@@ -157,19 +158,19 @@ impl<E: Env> Api<E> {
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        // Every call's future is as large as the largest unboxed branch, and is moved whole.
+        // Every call's future is as large as the largest unboxed branch.
         match method {
-            Method::KvRange => self.range(message, meta).await,
             Method::KvPut => self.put(message, meta).await,
-            Method::KvTxn => Box::pin(self.txn(message, meta)).await,
-            Method::KvDeleteRange => Box::pin(self.delete(message, meta)).await,
-            _ => Box::pin(self.rare(method, message, meta)).await,
+            Method::KvTxn => boxed(|| self.txn(message, meta)).await,
+            Method::KvDeleteRange => boxed(|| self.delete(message, meta)).await,
+            _ => boxed(|| self.rare(method, message, meta)).await,
         }
     }
 
     /// Dispatches infrequent calls. Separate so that the future of a hot call stays small.
     async fn rare(&self, method: Method, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         match method {
+            Method::KvRange => self.range(message, meta).await,
             Method::KvCompact => self.compact(message, meta).await,
             Method::LeaseGrant => self.lease_grant(message, meta).await,
             Method::LeaseRevoke => self.lease_revoke(message, meta).await,
@@ -307,15 +308,30 @@ impl<E: Env> Api<E> {
     /// Serves a call locally or forwards it to the leader.
     async fn ask(&self, method: Method, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         self.check_leader(method, meta)?;
-        let answer = match &self.links {
-            Some(links) if !self.is_alone() => {
-                Box::pin(self.ask_cluster(&**links, method, message, meta)).await
-            }
-            _ if method == Method::KvRange => self.range(message, meta).await,
+        if method == Method::KvRange {
+            self.check_learner(method, &message)?;
+            return self.range(message, meta).await;
+        }
+        let lost = |status| forward::proposal_lost(method, status);
+        let links = match &self.links {
+            Some(links) if !self.is_alone() => links,
             // A sole member, or one that the sender of a forwarded call considers the leader.
-            _ => Box::pin(self.answer_leading(method, message, meta)).await,
+            _ => {
+                return boxed(|| self.answer_leading(method, message, meta))
+                    .await
+                    .map_err(lost);
+            }
         };
-        answer.map_err(|status| forward::proposal_lost(method, status))
+        if self.core.context().order.is_open() {
+            match boxed(|| self.answer_leading(method, message.clone(), meta)).await {
+                // This node is not the leader and executed nothing, so a retry is safe.
+                Err(status) if status == Error::NoLeader.into() => {}
+                answer => return answer.map_err(lost),
+            }
+        }
+        boxed(|| self.ask_leader(&**links, method, message, meta))
+            .await
+            .map_err(lost)
     }
 
     /// Rejects a `hasleader` call if no leader is known.
@@ -368,7 +384,7 @@ mod tests {
     use super::Api;
     use crate::grpc::call_bytes;
 
-    /// Every call moves this whole future. At 3.3 KB, gets used 13 to 29% more CPU.
+    /// Every open call holds one.
     #[test]
     fn call_future_is_small() {
         let bytes = call_bytes::<Api<runtime::NodeEnv>, LocalTime>();

@@ -24,6 +24,9 @@ pub const PREFIX_BYTES: usize = 5;
 
 const COMPRESSED: u8 = 1;
 
+/// A shorter message is cheaper to copy behind its prefix than to keep in two pieces.
+const COPIED_BYTES_MAX: usize = 1 << 10;
+
 /// One framed message. A large one consists of several pieces, which reference the stored data
 /// instead of copying it.
 #[derive(Debug, Default)]
@@ -72,22 +75,20 @@ impl Reply {
 
     /// The message in pieces, without its prefix.
     pub fn into_message(self) -> Vec<Bytes> {
-        let mut pieces: Vec<Bytes> = self.0.iter().cloned().collect();
+        let mut pieces = self.0.into_vec();
         if let Some(first) = pieces.first_mut() {
             first.advance(PREFIX_BYTES.min(first.len()));
         }
         pieces
     }
 
-    /// The first bytes of the message, at most `most`.
-    pub fn start(&self, most: usize) -> Bytes {
-        let most = PREFIX_BYTES + most;
-        let mut buf = BytesMut::with_capacity(most);
-        for piece in self.0.iter() {
-            buf.put_slice(&piece[..piece.len().min(most - buf.len())]);
+    /// The first piece of the message.
+    pub fn start(&self) -> &[u8] {
+        let mut pieces = self.0.iter();
+        match pieces.next().and_then(|first| first.get(PREFIX_BYTES..)) {
+            None | Some([]) => pieces.next().map_or(&[], |second| second),
+            Some(start) => start,
         }
-        buf.advance(PREFIX_BYTES.min(buf.len()));
-        buf.freeze()
     }
 
     #[cfg(test)]
@@ -97,6 +98,18 @@ impl Reply {
 
     pub(super) fn into_pieces(self) -> Pieces {
         self.0
+    }
+}
+
+impl From<Bytes> for Reply {
+    fn from(message: Bytes) -> Self {
+        if message.len() > COPIED_BYTES_MAX {
+            return Self::from_pieces([message]);
+        }
+        let mut framed = Vec::with_capacity(PREFIX_BYTES + message.len());
+        put_prefix(&mut framed, message.len());
+        framed.extend_from_slice(&message);
+        Self(Bytes::from(framed).into())
     }
 }
 

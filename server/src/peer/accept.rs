@@ -23,7 +23,7 @@ use super::callers::Caller;
 use super::connection::Connection;
 use super::dial::Links;
 use super::founders::Founder;
-use super::frame::{self, Kind};
+use super::frame::Kind;
 use super::greeting::{Greeting, Wire, greet, reject_connection};
 use super::hello::{self, Hello, Lane, Welcome};
 use super::link::{Link, Local};
@@ -209,7 +209,7 @@ async fn reject_peer(
     error
 }
 
-async fn serve_one(link: &Link, mut io: Stream, hello: &Hello, version: u16) -> io::Error {
+async fn serve_one(link: &Rc<Link>, mut io: Stream, hello: &Hello, version: u16) -> io::Error {
     if link.is_duplicate(hello.run).await {
         return reject_connection(&mut io, &duplicate_member(hello.from, &link.peer())).await;
     }
@@ -230,8 +230,9 @@ async fn serve_one(link: &Link, mut io: Stream, hello: &Hello, version: u16) -> 
         version,
     };
     let connection = Connection::new(hello, hello.run, false, link.counters.clone());
-    let welcome = frame::encode(Kind::Answer, 0, vec![welcome.encode()]);
-    connection.outbox.answer(welcome);
+    connection
+        .outbox
+        .answer(Kind::Answer, 0, &[welcome.encode()]);
     link.run(connection, io, BytesMut::new()).await
 }
 

@@ -107,10 +107,7 @@ fn send_to(
     let (lane, hello) = (Lane::Backup, other.hello);
     io.write_all(&Hello { lane, ..hello }.encode())?;
     let beat = peer_wire::encode(&PeerMessage::heartbeat(pulse.0));
-    let beat: Vec<u8> = frame::encode(Kind::Engine, 0, beat)
-        .into_iter()
-        .flatten()
-        .collect();
+    let beat = frame::encode(Kind::Engine, 0, &beat);
     for _ in 0..SENT_MAX {
         if status.pulse() != pulse {
             break;

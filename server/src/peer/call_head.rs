@@ -1,6 +1,6 @@
 //! The header of a forwarded call: the method, the caller's credentials and the sender's vouch.
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
 use engine::ids::{MemberId, ShardId};
 use engine::node::cores::message::Vouch;
 
@@ -21,14 +21,14 @@ pub struct CallHead {
 impl CallHead {
     /// One byte for the method, any vouch, and the credentials.
     pub fn encode(&self) -> Bytes {
-        let mut head = BytesMut::new();
+        let mut head = Vec::with_capacity(2);
         head.put_u8(self.method as u8 | self.vouch.map_or(0, |_| HAS_VOUCH));
         if let Some(vouch) = self.vouch {
             head.put_u16_le(vouch.shard.0);
             head.put_u64_le(vouch.term);
         }
         put_credentials(&mut head, &self.credentials);
-        head.freeze()
+        head.into_boxed_slice().into()
     }
 
     /// Consumes the header of a call from `member`. `None` if it is malformed.
@@ -52,7 +52,7 @@ impl CallHead {
 
 /// One byte for their type comes first. Strings have a two-byte length prefix; a session puts its
 /// revision before them.
-fn put_credentials(head: &mut BytesMut, credentials: &Credentials) {
+fn put_credentials(head: &mut Vec<u8>, credentials: &Credentials) {
     match credentials {
         Credentials::None => head.put_u8(0),
         Credentials::Token(token) => {
@@ -76,7 +76,7 @@ fn put_credentials(head: &mut BytesMut, credentials: &Credentials) {
     }
 }
 
-fn put_text(head: &mut BytesMut, text: &str) {
+fn put_text(head: &mut Vec<u8>, text: &str) {
     // Longer credentials have already been discarded.
     let len = u16::try_from(text.len()).unwrap_or(0);
     head.put_u16_le(len);

@@ -2,7 +2,6 @@
 //! response on it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -11,6 +10,7 @@ use engine::error::{Error, check_response_size};
 use engine::memory::{Charge, Ledger, Purpose};
 use engine::node::cores::message::{PeerMessage, Position, peer_wire};
 use futures::channel::oneshot;
+use rustc_hash::FxHashMap;
 
 use super::call_head::CallHead;
 use super::frame::{self, Frame, Kind};
@@ -59,7 +59,7 @@ pub struct Connection {
     /// Whether the other end's protocol version has vouches.
     takes_vouches: bool,
     /// Calls awaiting a response, by token.
-    calls: RefCell<BTreeMap<u64, Awaited>>,
+    calls: RefCell<FxHashMap<u64, Awaited>>,
     last_token: Cell<u64>,
 }
 
@@ -87,17 +87,13 @@ impl Connection {
         self.closed.get().is_none()
     }
 
-    /// Queues a frame. Returns false if the queue is full.
-    pub fn send(&self, kind: Kind, token: u64, payload: Vec<Bytes>) -> bool {
-        self.outbox.push(frame::encode(kind, token, payload))
-    }
-
     /// Queues an engine message, or drops it if the queue is full.
     pub fn send_message(&self, mut message: PeerMessage) {
         if let PeerMessage::ReadRevision { term, .. } = &mut message {
             term.take_if(|_| !self.takes_vouches);
         }
-        self.send(Kind::Engine, 0, peer_wire::encode(&message));
+        self.outbox
+            .push(Kind::Engine, 0, &peer_wire::encode(&message));
     }
 
     /// Forwards a call. `None` if it was not sent. Dropping the future cancels the remote call.
@@ -105,7 +101,10 @@ impl Connection {
         let token = self.last_token.get() + 1;
         self.last_token.set(token);
         head.vouch.take_if(|_| !self.takes_vouches);
-        if !self.send(Kind::Call, token, vec![head.encode(), message]) {
+        if !self
+            .outbox
+            .push(Kind::Call, token, &[head.encode(), message])
+        {
             return None;
         }
         self.outbox.awaits_answers.set(true);
@@ -150,6 +149,7 @@ impl Connection {
                 call.position = frame::decode_position(frame.payload);
                 return drop(self.calls.borrow_mut().insert(frame.token, call));
             }
+            (Kind::Answer, _) if call.parts.is_empty() => Ok((frame.payload.into(), call.position)),
             (Kind::Answer, _) => {
                 let pieces = call.parts.into_iter().chain([frame.payload]);
                 Ok((Reply::from_pieces(pieces), call.position))
@@ -176,7 +176,7 @@ struct CallGuard<'a>(&'a Connection, u64);
 impl Drop for CallGuard<'_> {
     fn drop(&mut self) {
         if self.0.calls.borrow_mut().remove(&self.1).is_some() {
-            self.0.send(Kind::Cancel, self.1, Vec::new());
+            self.0.outbox.push(Kind::Cancel, self.1, &[]);
         }
     }
 }

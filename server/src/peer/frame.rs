@@ -19,15 +19,16 @@
 //! | 8 | the next part of a call's response, whose last part is of kind 3; see [`TAKES_PARTS`] |
 //! | 9 | ahead of a response, the leader's revision i64 and index u64; see [`TAKES_POSITION`] |
 
-use std::collections::VecDeque;
 use std::io;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
+use engine::format::checksum::crc;
 use engine::limits::{BATCH_BYTES_MAX, REQUEST_BYTES_MAX, RESPONSE_BYTES_MAX};
 use engine::node::cores::message::Position;
 use runtime::tcp::READ_BYTES;
 
 pub const HEAD_BYTES: usize = 16;
+const CHECKED_FROM: usize = 8;
 
 /// Payload limit for all but responses. Covers the largest request and the largest log entry.
 const PAYLOAD_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
@@ -82,28 +83,28 @@ pub struct Frame {
     pub payload: Bytes,
 }
 
-/// Prepends the header to `payload` without copying it.
-pub fn encode(kind: Kind, token: u64, payload: Vec<Bytes>) -> VecDeque<Bytes> {
+/// The header for a payload in pieces.
+pub fn head(kind: Kind, token: u64, payload: &[Bytes]) -> [u8; HEAD_BYTES] {
     debug_assert!(token <= TOKEN_MAX, "a token has 56 bits");
     let len = payload.iter().map(Bytes::len).sum::<usize>() as u32;
-    let named = (u64::from(kind as u8) | (token << 8)).to_le_bytes();
-    let sum = |sum, piece: &Bytes| crc32c::crc32c_append(sum, piece);
-    let crc = payload.iter().fold(crc32c::crc32c(&named), sum);
-    let mut head = BytesMut::with_capacity(HEAD_BYTES);
-    head.put_u32_le(len);
-    head.put_u32_le(crc);
-    head.put_slice(&named);
-    let mut pieces = VecDeque::from(payload);
-    pieces.push_front(head.freeze());
-    pieces
+    let named = u64::from(kind as u8) | (token << 8);
+    let sum = payload
+        .iter()
+        .fold(crc(0, &named.to_le_bytes()), |sum, piece| crc(sum, piece));
+    (u128::from(named) << 64 | u128::from(sum) << 32 | u128::from(len)).to_le_bytes()
 }
 
-pub fn encode_position(token: u64, position: Position) -> VecDeque<Bytes> {
+/// A whole frame, for a connection that has no outbox.
+pub fn encode(kind: Kind, token: u64, payload: &[Bytes]) -> Vec<u8> {
+    [&head(kind, token, payload)[..], &payload.concat()].concat()
+}
+
+pub fn encode_position(position: Position) -> Bytes {
     let payload = [
         position.revision.to_le_bytes(),
         position.index.to_le_bytes(),
     ];
-    encode(Kind::Position, token, vec![payload.concat().into()])
+    payload.concat().into()
 }
 
 pub fn decode_position(mut payload: Bytes) -> Option<Position> {
@@ -123,9 +124,8 @@ pub fn take(received: &mut BytesMut, awaits_answers: bool) -> io::Result<Option<
     let Some(mut head) = received.get(..HEAD_BYTES) else {
         return Ok(None);
     };
-    let (len, crc) = (head.get_u32_le() as usize, head.get_u32_le());
-    let named = head;
-    let number = u64::from_le_bytes(named.try_into().unwrap_or_default());
+    let (len, sum) = (head.get_u32_le() as usize, head.get_u32_le());
+    let number = head.get_u64_le();
     let Some(kind) = Kind::ALL
         .into_iter()
         .find(|kind| *kind as u8 == number as u8)
@@ -146,19 +146,17 @@ pub fn take(received: &mut BytesMut, awaits_answers: bool) -> io::Result<Option<
         }
         return Ok(None);
     }
-    let sum = crc32c::crc32c(named);
-    received.advance(HEAD_BYTES);
-    let payload = match len < COPIED_BYTES_MAX {
-        true => {
-            let payload = Bytes::copy_from_slice(&received[..len]);
-            received.advance(len);
-            payload
-        }
-        false => received.split_to(len).freeze(),
-    };
-    if crc32c::crc32c_append(sum, &payload) != crc {
+    let end = HEAD_BYTES + len;
+    if crc(0, &received[CHECKED_FROM..end]) != sum {
         return bad("peer frame checksum mismatch");
     }
+    let payload = if len < COPIED_BYTES_MAX {
+        let payload = Bytes::copy_from_slice(&received[HEAD_BYTES..end]);
+        received.advance(end);
+        payload
+    } else {
+        received.split_to(end).freeze().slice(HEAD_BYTES..)
+    };
     Ok(Some(Frame {
         kind,
         token: number >> 8,
@@ -168,13 +166,14 @@ pub fn take(received: &mut BytesMut, awaits_answers: bool) -> io::Result<Option<
 
 #[cfg(test)]
 mod tests {
+    use bytes::BufMut;
+
     use super::*;
 
     fn sent(frames: &[(Kind, u64, Vec<Bytes>)]) -> BytesMut {
         let mut all = BytesMut::new();
         for (kind, token, payload) in frames {
-            let pieces = encode(*kind, *token, payload.clone());
-            pieces.iter().for_each(|piece| all.put_slice(piece));
+            all.put_slice(&encode(*kind, *token, payload));
         }
         all
     }

@@ -13,8 +13,7 @@ use super::hello::{HELLO_BYTES, Hello, MAGIC};
 use super::refusal::{refuse, should_log};
 use super::upgrade::{self, Request};
 use crate::grpc::{Code, Status};
-use crate::net::HANDSHAKE;
-use crate::net::rejected;
+use crate::net::{HANDSHAKE, rejected};
 use crate::tls::Tls;
 
 /// Protocol 5 sends this and two more bytes before TLS. They are skipped, so that such a member can
@@ -116,10 +115,10 @@ async fn reject_request(io: &mut dyn Duplex, why: &str) -> io::Error {
 /// Sends the reason for rejecting a hello. The connection stays open for an introduction, since a
 /// proxy may end both directions when one is closed.
 pub(super) async fn reject_connection(io: &mut dyn Duplex, why: &Status) -> io::Error {
-    for piece in frame::encode(Kind::Refusal, 0, refuse(why)) {
-        // The peer may already have disconnected.
-        let _ = io.write_all(&piece).await;
-    }
+    // The peer may already have disconnected.
+    let _ = io
+        .write_all(&frame::encode(Kind::Refusal, 0, &refuse(why)))
+        .await;
     let _ = io.flush().await;
     io::Error::other(why.message.clone())
 }

@@ -46,9 +46,8 @@ pub async fn send(core: &Core, token: u64, io: &mut Stream) -> io::Result<()> {
         }
     }
     let payload = peer_wire::encode(&PeerMessage::Members(members));
-    for piece in frame::encode(Kind::Engine, token, payload) {
-        io.write_all(&piece).await?;
-    }
+    io.write_all(&frame::encode(Kind::Engine, token, &payload))
+        .await?;
     io.shutdown().await
 }
 

@@ -18,12 +18,14 @@ use engine::env::signal::{Notify, Signal};
 use engine::group::types::Peer;
 use engine::ids::MemberId;
 use engine::node::cores::message::{PeerMessage, peer_wire};
+use futures::FutureExt;
 use futures::future::{Either, select};
+use runtime::executor::spawn_scheduled;
 use runtime::timer::Sleep;
 
 use super::connection::Connection;
 use super::founders::Founder;
-use super::frame::{self, Frame, Kind};
+use super::frame::{Frame, Kind};
 use super::hello::{self, Hello, Lane};
 use super::home::Home;
 use super::outbox::{self, Outbox};
@@ -215,7 +217,7 @@ impl Link {
 
     /// Serves a connection until it ends. `received` is what followed the handshake.
     pub async fn run(
-        &self,
+        self: &Rc<Self>,
         connection: Rc<Connection>,
         io: Stream,
         received: BytesMut,
@@ -233,7 +235,7 @@ impl Link {
     }
 
     async fn serve(
-        &self,
+        self: &Rc<Self>,
         connection: &Rc<Connection>,
         io: Stream,
         received: BytesMut,
@@ -244,9 +246,14 @@ impl Link {
         self.connections.borrow_mut().push(connection.clone());
         let _listed = Listed(self, connection);
         self.choose();
-        let mut calls = None;
-        let receive = |frame| self.receive(connection, frame, &mut calls);
-        let running = pin!(outbox::run(io, received, &connection.outbox, receive));
+        // In a task of its own, so that a frame does not poll all that watches over the link.
+        let (link, open, mut calls) = (self.clone(), connection.clone(), None);
+        let (task, running) = async move {
+            let receive = |frame| link.receive(&open, frame, &mut calls);
+            outbox::run(io, received, &open.outbox, receive).await
+        }
+        .remote_handle();
+        drop(spawn_scheduled(task));
         let closed = pin!(self.changed.until(|| connection.closed.get()));
         match select(running, select(closed, pin!(self.watch(connection)))).await {
             Either::Left((error, _)) => error,
@@ -289,8 +296,7 @@ impl Link {
                 }
             }
             Kind::Ping => {
-                let pong = frame::encode(Kind::Pong, frame.token, Vec::new());
-                connection.outbox.answer(pong);
+                connection.outbox.answer(Kind::Pong, frame.token, &[]);
                 connection.home.set(frame.payload.try_get_u64_le().ok());
                 self.choose();
             }
@@ -334,8 +340,9 @@ impl Link {
     fn ping(&self, connection: &Connection) {
         let home = self.local.home.id();
         let home = home.map(|id| Bytes::copy_from_slice(&id.to_le_bytes()));
-        let ping = frame::encode(Kind::Ping, self.micros() + 1, Vec::from_iter(home));
-        connection.outbox.answer(ping);
+        connection
+            .outbox
+            .answer(Kind::Ping, self.micros() + 1, home.as_slice());
     }
 
     /// Accepts a credible caller if no process that counts is connected, and finds a path for each

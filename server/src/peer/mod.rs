@@ -11,6 +11,7 @@ pub mod connection;
 pub mod dial;
 pub mod founders;
 pub mod frame;
+mod frame_queue;
 mod greeting;
 pub mod hello;
 pub mod home;

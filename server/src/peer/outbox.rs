@@ -2,18 +2,20 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Bytes, BytesMut};
-use engine::env::signal::Notify;
-use futures::future::{Either, select};
-use runtime::local::lull;
-use runtime::tcp::{GATHER_BYTES, READ_BYTES};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use runtime::local::wake_at_lull;
+use runtime::tcp::READ_BYTES;
+use tokio::io::{AsyncReadExt, AsyncWrite};
 
 use super::frame::{self, Frame, Kind};
+use super::frame_queue::FrameQueue;
 use super::stream::Stream;
 use crate::grpc::limits::NODE_CALLS;
 use crate::metrics::peer::LinkCounters;
@@ -29,6 +31,9 @@ const QUEUED_ANSWERS_MAX: usize = 3 * NODE_CALLS;
 /// A longer response is sent in parts of this size, and all else passes between them.
 const PART_BYTES: usize = 128 << 10;
 
+/// The most pieces in one write.
+const SLICES_MAX: usize = 64;
+
 /// A connection's send queue.
 pub struct Outbox {
     pub counters: Arc<LinkCounters>,
@@ -36,14 +41,16 @@ pub struct Outbox {
     pub awaits_answers: Cell<bool>,
     /// Set whenever bytes arrive.
     pub is_heard: Cell<bool>,
-    frames: RefCell<VecDeque<VecDeque<Bytes>>>,
-    bytes: Cell<usize>,
+    queue: RefCell<FrameQueue>,
     /// The rest of the long responses, by token and in turn, and their size.
     long: RefCell<VecDeque<(u64, VecDeque<Bytes>)>>,
     long_bytes: Cell<usize>,
+    /// The bytes that are sent before the next part is queued.
+    before_part: Cell<usize>,
     /// More than [`QUEUED_ANSWERS_MAX`] responses were queued, which ends the connection.
     is_overrun: Cell<bool>,
-    wanted: Notify,
+    /// The connection's task, while it has nothing to send.
+    idle: Cell<Option<Waker>>,
 }
 
 impl Outbox {
@@ -52,55 +59,55 @@ impl Outbox {
             counters,
             awaits_answers: Cell::new(false),
             is_heard: Cell::new(false),
-            frames: RefCell::default(),
-            bytes: Cell::new(0),
+            queue: RefCell::default(),
             long: RefCell::default(),
             long_bytes: Cell::new(0),
+            before_part: Cell::new(0),
             is_overrun: Cell::new(false),
-            wanted: Notify::default(),
+            idle: Cell::new(None),
         }
     }
 
     /// Bytes that a frame queued now would wait for.
     pub fn bytes(&self) -> usize {
-        self.bytes.get()
+        self.queue.borrow().bytes()
     }
 
     /// All bytes that are still to be sent.
     pub fn unsent(&self) -> usize {
-        self.bytes.get() + self.long_bytes.get()
+        self.bytes() + self.long_bytes.get()
     }
 
     /// Queues a frame. Returns false if the queue is full.
-    pub fn push(&self, frame: VecDeque<Bytes>) -> bool {
-        let bytes = frame.iter().map(Bytes::len).sum::<usize>();
-        let all = self.bytes.get() + bytes;
-        if all > QUEUED_BYTES_MAX && self.bytes.get() > 0 {
+    pub fn push(&self, kind: Kind, token: u64, payload: &[Bytes]) -> bool {
+        let bytes = payload.iter().map(Bytes::len).sum::<usize>();
+        if self.bytes() > 0 && self.bytes() + bytes > QUEUED_BYTES_MAX {
             self.counters.sent_failures.inc();
             return false;
         }
-        self.add(frame, all);
+        self.queue.borrow_mut().push(kind, token, payload);
+        self.wake();
         true
     }
 
     /// Queues a response, ignoring the queue limit because responses are never retransmitted.
-    pub fn answer(&self, frame: VecDeque<Bytes>) {
-        let bytes = frame.iter().map(Bytes::len).sum::<usize>();
-        self.add(frame, self.bytes.get() + bytes);
-        if self.frames.borrow().len() > QUEUED_ANSWERS_MAX {
+    pub fn answer(&self, kind: Kind, token: u64, payload: &[Bytes]) {
+        self.queue.borrow_mut().push(kind, token, payload);
+        if self.queue.borrow().frames() > QUEUED_ANSWERS_MAX {
             self.is_overrun.set(true);
         }
+        self.wake();
     }
 
     /// Queues the response to a call, to be sent in parts if it is long.
     pub fn reply(&self, token: u64, message: Vec<Bytes>) {
         let bytes = message.iter().map(Bytes::len).sum::<usize>();
         if bytes <= PART_BYTES || token & frame::TAKES_PARTS == 0 {
-            return self.answer(frame::encode(Kind::Answer, token, message));
+            return self.answer(Kind::Answer, token, &message);
         }
         self.long.borrow_mut().push_back((token, message.into()));
         self.long_bytes.set(self.long_bytes.get() + bytes);
-        self.wanted.notify();
+        self.wake();
     }
 
     /// Queues the next part of the long response whose turn it is.
@@ -117,114 +124,87 @@ impl Outbox {
         }
         self.long_bytes.set(self.long_bytes.get() - bytes);
         if rest.is_empty() {
-            return self.answer(frame::encode(Kind::Answer, token, part));
+            return self.answer(Kind::Answer, token, &part);
         }
-        self.answer(frame::encode(Kind::Part, token, part));
+        self.answer(Kind::Part, token, &part);
         self.long.borrow_mut().push_back((token, rest));
-    }
-
-    fn add(&self, frame: VecDeque<Bytes>, all: usize) {
-        self.bytes.set(all);
-        self.frames.borrow_mut().push_back(frame);
-        self.wanted.notify();
     }
 
     /// Discards unsent frames after a disconnect.
     pub fn clear(&self) {
-        let frames = self.frames.take().len();
+        let frames = self.queue.take().frames();
         self.counters.sent_failures.add(frames as u64);
-        self.bytes.set(0);
+
         self.long.take();
         self.long_bytes.set(0);
     }
 
-    fn next(&self) -> Option<VecDeque<Bytes>> {
-        self.frames.borrow_mut().pop_front()
+    fn wake(&self) {
+        if let Some(task) = self.idle.take() {
+            wake_at_lull(task);
+        }
+    }
+
+    /// Sends what the socket takes. Ready only if that fails.
+    fn poll_send(&self, io: &mut Stream, cx: &mut Context<'_>) -> Poll<io::Result<Infallible>> {
+        if let Some(mut task) = self.idle.take() {
+            task.clone_from(cx.waker());
+            self.idle.set(Some(task));
+            return Poll::Pending;
+        }
+        while self.unsent() > 0 {
+            if self.before_part.get() == 0 {
+                self.queue_part();
+                self.before_part.set(self.bytes());
+            }
+            let queue = &mut *self.queue.borrow_mut();
+            let slices = Vec::from_iter(queue.slices().take(SLICES_MAX));
+            let bytes = ready!(Pin::new(&mut *io).poll_write_vectored(cx, &slices))?;
+            if bytes == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            queue.advance(bytes);
+            self.before_part.update(|left| left.saturating_sub(bytes));
+            self.counters.sent_bytes.add(bytes as u64);
+        }
+        ready!(Pin::new(io).poll_flush(cx))?;
+        self.idle.set(Some(cx.waker().clone()));
+        Poll::Pending
     }
 }
 
 /// Sends queued frames and passes incoming ones to `receive` until the connection fails.
 pub async fn run(
-    io: Stream,
-    received: BytesMut,
-    outbox: &Outbox,
-    receive: impl FnMut(Frame),
-) -> io::Error {
-    let (reader, writer) = tokio::io::split(io);
-    let reading = pin!(read(reader, received, outbox, receive));
-    let writing = pin!(write(writer, outbox));
-    match select(reading, writing).await {
-        Either::Left((error, _)) | Either::Right((error, _)) => error,
-    }
-}
-
-async fn write(mut io: WriteHalf<Stream>, outbox: &Outbox) -> io::Error {
-    loop {
-        if let Err(error) = write_queued(&mut io, outbox).await {
-            return error;
-        }
-        outbox.wanted.notified().await;
-        lull().await;
-    }
-}
-
-/// Joins small pieces, because TLS makes a record of each write.
-async fn write_queued(io: &mut WriteHalf<Stream>, outbox: &Outbox) -> io::Result<()> {
-    let mut joined = Vec::with_capacity(outbox.bytes().min(GATHER_BYTES));
-    loop {
-        outbox.queue_part();
-        let frames = outbox.frames.borrow().len();
-        if frames == 0 {
-            io.write_all(&joined).await?;
-            return io.flush().await;
-        }
-        for frame in std::iter::from_fn(|| outbox.next()).take(frames) {
-            let bytes = frame.iter().map(Bytes::len).sum::<usize>();
-            for piece in frame {
-                if joined.len() + piece.len() > GATHER_BYTES {
-                    io.write_all(&joined).await?;
-                    joined.clear();
-                }
-                match piece.len() > GATHER_BYTES {
-                    true => io.write_all(&piece).await?,
-                    false => joined.extend_from_slice(&piece),
-                }
-            }
-            outbox.bytes.set(outbox.bytes.get().saturating_sub(bytes));
-            outbox.counters.sent_bytes.add(bytes as u64);
-        }
-    }
-}
-
-async fn read(
-    mut io: ReadHalf<Stream>,
+    mut io: Stream,
     mut received: BytesMut,
     outbox: &Outbox,
     mut receive: impl FnMut(Frame),
 ) -> io::Error {
-    let counters = &outbox.counters;
-    loop {
+    let Err(error) = poll_fn(|cx| {
+        // Even if sending fails, the peer's last words are read.
+        let sent = outbox.poll_send(&mut io, cx);
         loop {
-            match frame::take(&mut received, outbox.awaits_answers.get()) {
-                Ok(Some(frame)) => receive(frame),
-                Ok(None) => break,
-                Err(error) => {
-                    counters.received_failures.inc();
-                    return error;
-                }
+            let count = |_: &io::Error| outbox.counters.received_failures.inc();
+            while let Some(frame) =
+                frame::take(&mut received, outbox.awaits_answers.get()).inspect_err(count)?
+            {
+                receive(frame);
             }
+            if outbox.is_overrun.get() {
+                let why = "peer sends requests but does not read the responses";
+                return Poll::Ready(Err(io::Error::other(why)));
+            }
+            received.reserve(READ_BYTES);
+            match pin!(io.read_buf(&mut received)).poll(cx)? {
+                Poll::Pending => return sent,
+                Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
+                Poll::Ready(bytes) => outbox.counters.received_bytes.add(bytes as u64),
+            }
+            outbox.is_heard.set(true);
         }
-        if outbox.is_overrun.get() {
-            return io::Error::other("peer sends requests but does not read the responses");
-        }
-        received.reserve(READ_BYTES);
-        match io.read_buf(&mut received).await {
-            Ok(0) => return io::ErrorKind::UnexpectedEof.into(),
-            Ok(bytes) => counters.received_bytes.add(bytes as u64),
-            Err(error) => return error,
-        }
-        outbox.is_heard.set(true);
-    }
+    })
+    .await;
+    error
 }
 
 #[cfg(test)]
@@ -235,20 +215,19 @@ mod tests {
     fn full_outbox_drops_raft_messages_but_keeps_responses() {
         let outbox = Outbox::new(Arc::default());
         let large = Bytes::from(vec![0; QUEUED_BYTES_MAX]);
-        let frame = |bytes: &Bytes| VecDeque::from([bytes.clone()]);
-        assert!(outbox.push(frame(&large)));
-        assert!(!outbox.push(frame(&Bytes::from_static(b"heartbeat"))));
-        outbox.answer(frame(&Bytes::from_static(b"done")));
-        assert_eq!(outbox.frames.borrow().len(), 2);
-        assert_eq!(outbox.next().unwrap()[0], large);
+        assert!(outbox.push(Kind::Engine, 0, std::slice::from_ref(&large)));
+        assert!(!outbox.push(Kind::Engine, 0, &["heartbeat".into()]));
+        outbox.answer(Kind::Answer, 1, &["done".into()]);
+        assert_eq!(outbox.queue.borrow().frames(), 2);
+        assert_eq!(*outbox.queue.borrow().slices().nth(1).unwrap(), large);
     }
 
     #[tokio::test]
     async fn a_peer_that_calls_without_reading_is_disconnected() {
         let outbox = Outbox::new(Arc::default());
-        let call = Vec::from(frame::encode(frame::Kind::Call, 1, Vec::new())).concat();
+        let call = frame::encode(Kind::Call, 1, &[]);
         let calls = BytesMut::from(&call.repeat(QUEUED_ANSWERS_MAX + 1)[..]);
-        let refuse = |_| outbox.answer(VecDeque::from([Bytes::from_static(b"no")]));
+        let refuse = |_| outbox.answer(Kind::Refusal, 1, &["no".into()]);
         let ended = run(Box::new(tokio::io::empty()), calls, &outbox, refuse).await;
         assert!(ended.to_string().contains("does not read"), "{ended}");
     }

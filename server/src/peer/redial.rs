@@ -56,7 +56,7 @@ pub(super) async fn run(link: Rc<Link>) {
 }
 
 struct Dialer<'a> {
-    link: &'a Link,
+    link: &'a Rc<Link>,
     patience: Cell<Duration>,
     /// When the peer began rejecting this process as a duplicate or as outdated.
     refused_since: Cell<Option<Instant>>,

@@ -157,7 +157,7 @@ impl Mailbox {
         work: impl Future<Output = Result<R, Error>> + 'static,
     ) {
         let mailbox = self.clone();
-        start::<E>(async move { mailbox.respond(responder, work.await.map(Reply::erase)) });
+        start::<E, _>(|| async move { mailbox.respond(responder, work.await.map(Reply::erase)) });
     }
 
     /// Tells core 0 of `event`. This is never refused.

@@ -102,7 +102,9 @@ impl Settler {
 
     /// Waits until `revision` is settled or the node stops, across leader changes.
     pub async fn wait_settled(&self, revision: i64) {
-        while self.settled(revision).await == Err(Error::LeaderChanged) {}
+        while revision > self.order.settled()
+            && self.settled(revision).await == Err(Error::LeaderChanged)
+        {}
     }
 
     /// Fails all waiters on unsettled revisions. The outcome of their writes is unknown.

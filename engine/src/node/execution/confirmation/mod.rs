@@ -190,7 +190,7 @@ impl<E: Env> Confirmation<E> {
                     shard,
                     term,
                 });
-                start::<E>(self.clone().answer(member, shard, token, vouch));
+                start::<E, _>(|| self.clone().answer(member, shard, token, vouch));
             }
             PeerMessage::Revision { token, .. } => self.questions.answer(token, message),
             _ => {}

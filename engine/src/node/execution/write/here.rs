@@ -18,7 +18,7 @@ use crate::request::txn::job::Halt;
 const UNCLAIMED_LOADS_MAX: usize = 16;
 
 pub(crate) fn serve<E: Env>(shards: Rc<Shards<E>>, txn: RunTxn, responder: Responder) {
-    start::<E>(async move {
+    start::<E, _>(|| async move {
         let ended = run(&shards, &txn).await;
         respond(&shards, responder, ended);
     });
