@@ -3,7 +3,8 @@
 
 use std::collections::VecDeque;
 
-use super::{Done, FrameHead, FrameLocation, LaneOptions, Lsn, WalError};
+use super::bypass::End;
+use super::{Done, FailedWrite, FrameHead, FrameLocation, LaneOptions, Lsn, WalError};
 use crate::env::DiskFile;
 use crate::format::frame::{self, CLOSING, FramePosition, HEAD_BYTES};
 use crate::format::identity::Identity;
@@ -70,6 +71,16 @@ pub(super) struct RoundEnd {
     pub(super) frames: u64,
 }
 
+/// What the lane knows of its bypass.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Passing {
+    Closed,
+    /// The end of the lane may have moved.
+    Open,
+    /// Closed, while another core still writes the frame after the last durable one.
+    Awaited,
+}
+
 pub(super) struct State<F: DiskFile> {
     pub(super) identity: Identity,
     pub(super) lane: LaneId,
@@ -109,6 +120,7 @@ pub(super) struct State<F: DiskFile> {
     pub(super) marks: VecDeque<(u64, u64)>,
     position: u64,
     buffer_bytes: usize,
+    pub(super) passing: Passing,
 }
 
 impl<F: DiskFile> Chunk<F> {
@@ -152,6 +164,7 @@ impl<F: DiskFile> State<F> {
             marks: VecDeque::new(),
             position: 0,
             buffer_bytes: WAL_BUFFER_BYTES,
+            passing: Passing::Closed,
         }
     }
 
@@ -284,6 +297,7 @@ impl<F: DiskFile> State<F> {
         payload: &[&[u8]],
         done: Option<Done>,
     ) -> Result<(Lsn, FrameLocation), WalError> {
+        assert!(self.passing != Passing::Open, "the end has one owner");
         let len: usize = payload.iter().map(|piece| piece.len()).sum();
         let size = frame::size(len);
         self.make_room(buffers, size)?;
@@ -316,15 +330,8 @@ impl<F: DiskFile> State<F> {
         self.next_lsn += 1;
         chunk.bytes += size;
         self.queued_bytes += size;
-        if self
-            .marks
-            .back()
-            .is_none_or(|mark| self.position >= mark.1 + MARK_BYTES)
-        {
-            self.marks.push_back((lsn, self.position));
-        }
-        self.position += size as u64;
         let (segment, offset, len) = (segment.number, offset as u32, len as u32);
+        self.move_position(lsn, self.position + size as u64);
         Ok((
             Lsn(lsn),
             FrameLocation {
@@ -335,6 +342,63 @@ impl<F: DiskFile> State<F> {
                 len,
             },
         ))
+    }
+
+    /// Counts the bytes of the frames from `lsn` on.
+    fn move_position(&mut self, lsn: u64, position: u64) {
+        let last = self.marks.back();
+        if last.is_none_or(|mark| self.position >= mark.1 + MARK_BYTES) {
+            self.marks.push_back((lsn, self.position));
+        }
+        self.position = position;
+    }
+
+    /// Gives up the end for the bypass, unless there is work or trouble. Call it between rounds.
+    pub(super) fn lend_end(&mut self) -> Option<End> {
+        let is_idle = self.queue.is_empty() && !self.stopping && !self.starved;
+        let segment = self.segments.back().filter(|_| is_idle)?;
+        assert_eq!(self.durable + 1, self.next_lsn, "all frames are durable");
+        self.passing = Passing::Open;
+        let next = FramePosition {
+            lsn: self.next_lsn,
+            chain: self.chain,
+            segment: segment.number,
+            seed: segment.seed,
+        };
+        Some(End {
+            next,
+            offset: self.cursor,
+            position: self.position,
+        })
+    }
+
+    /// Moves past the frames of the bypass, and returns their number and their bytes on the disk.
+    pub(super) fn follow(&mut self, end: End, is_writing: bool) -> (u64, u64) {
+        let passed = (end.next.lsn - self.next_lsn, end.offset - self.cursor);
+        self.move_position(self.next_lsn, end.position);
+        (self.next_lsn, self.chain, self.cursor) = (end.next.lsn, end.next.chain, end.offset);
+        self.durable = self.next_lsn - 1 - u64::from(is_writing);
+        passed
+    }
+
+    /// Queues a write that failed in the bypass, ahead of all others.
+    pub(super) fn repeat(&mut self, buffers: &F, write: FailedWrite, done: Done) {
+        let mut buf = buffers.alloc(write.blocks.len());
+        buf.as_mut().copy_from_slice(&write.blocks);
+        self.queue.push_front(Work::Frames(Chunk {
+            segment: write.segment,
+            offset: write.offset,
+            buf,
+            // No frame joins it, since some of its sectors may be on the disk.
+            used: sector::data_before(write.blocks.len()),
+            bytes: 0,
+            last_lsn: self.durable + 1,
+            frames: 0,
+            dones: vec![done],
+        }));
+        if !write.error.is_no_space() {
+            self.failed = Some(write.error);
+        }
     }
 
     /// Ensures that the last queued item is a chunk with space for `size` bytes. The caller has
@@ -371,6 +435,9 @@ impl<F: DiskFile> State<F> {
     pub(super) fn take(&mut self, buffers: &F) -> Option<Round<F>> {
         if self.failed.is_some() {
             return Some(Round::Stop);
+        }
+        if self.passing != Passing::Closed {
+            return None;
         }
         if self.queue.is_empty() && self.stopping && !self.close(buffers) {
             return Some(Round::Stop);

@@ -15,7 +15,7 @@ use crate::ids::LaneId;
 impl<D: Disk> Lane<D> {
     /// Where the lane's durable part ends now.
     pub fn end(&self) -> LogEnd {
-        let state = self.0.state.borrow();
+        let state = self.current();
         let holds = |first_lsn: u64| first_lsn <= state.durable;
         let mut segments = state.segments.iter().rev();
         let last = segments.find(|segment| holds(segment.first_lsn));

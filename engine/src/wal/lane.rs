@@ -1,7 +1,7 @@
 //! The public handle of a lane: append, wait for durability, release. Used by `group` and by
 //! node startup. The owner must spawn [`Lane::run`].
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use bytes::Bytes;
 
 use self::pace::Timer;
 use self::stall::Stalls;
-use super::batch::{Segment, State};
+use super::batch::{Passing, Segment, State};
 use super::error::IoContext;
 use super::{
-    Done, FrameHead, FrameLocation, Identity, LaneOptions, LaneTail, Lsn, Room, WalError, names,
-    segment_files,
+    Done, FailedWrite, FrameHead, FrameLocation, Identity, LaneOptions, LaneTail, Lsn, Room,
+    WalError, names, segment_files,
 };
 use crate::env::signal::Signal;
 use crate::env::{Disk, DiskFile, OpenMode};
@@ -90,6 +90,8 @@ pub(super) struct Inner<D: Disk> {
     /// Without one, spare segments are filled at full speed.
     pub(super) timer: Cell<Option<Timer>>,
     pub(super) room: RefCell<Arc<Room>>,
+    /// Whether other cores use the lane.
+    has_bypass: Cell<bool>,
 }
 
 impl<D: Disk> Lane<D> {
@@ -155,6 +157,7 @@ impl<D: Disk> Lane<D> {
             stalls: Stalls::default(),
             timer: Cell::new(None),
             room: RefCell::default(),
+            has_bypass: Cell::new(false),
         }));
         lane.write_queued_header().await?;
         Ok(lane)
@@ -172,6 +175,7 @@ impl<D: Disk> Lane<D> {
         payload: &[&[u8]],
         done: Option<Done>,
     ) -> Result<(Lsn, FrameLocation), WalError> {
+        self.close_bypass();
         let mut state = self.0.state.borrow_mut();
         let segment = state.segments.back().map(|segment| segment.number);
         let result = state.append(&self.0.buffers, head, payload, done);
@@ -233,6 +237,7 @@ impl<D: Disk> Lane<D> {
     /// # Errors
     /// The error that stopped the lane first, or `NoSpace` if frames are waiting for disk space.
     pub async fn flush(&self) -> Result<(), WalError> {
+        self.close_bypass();
         let target = self.0.state.borrow().next_lsn - 1;
         self.0
             .progress
@@ -290,6 +295,7 @@ impl<D: Disk> Lane<D> {
     /// Rejects further appends. [`Lane::run`] returns once the queued frames and a closing frame
     /// are durable.
     pub fn stop(&self) {
+        self.close_bypass();
         self.0.state.borrow_mut().stopping = true;
         self.0.work.notify();
         self.0.progress.notify();
@@ -303,17 +309,17 @@ impl<D: Disk> Lane<D> {
 
     /// The LSN up to which all frames are durable.
     pub fn durable(&self) -> Lsn {
-        Lsn(self.0.state.borrow().durable)
+        Lsn(self.current().durable)
     }
 
     /// The LSN that the next frame will get.
     pub fn next(&self) -> Lsn {
-        Lsn(self.0.state.borrow().next_lsn)
+        Lsn(self.current().next_lsn)
     }
 
     /// Bytes in the lane from `lsn` to the end, to within 64 KiB.
     pub fn bytes_since(&self, lsn: Lsn) -> u64 {
-        self.0.state.borrow().bytes_since(lsn.0)
+        self.current().bytes_since(lsn.0)
     }
 
     /// The lowest LSN that fewer than `bytes` follow.
@@ -340,7 +346,7 @@ impl<D: Disk> Lane<D> {
     }
 
     pub fn stats(&self) -> LaneStats {
-        let state = self.0.state.borrow();
+        let state = self.current();
         LaneStats {
             segments: state.segments.len(),
             ready: state.ready.len(),
@@ -382,6 +388,78 @@ impl<D: Disk> Lane<D> {
     /// Calls `observer` at the start and end of each round, for measuring latency.
     pub fn observe(&self, observer: Observer) {
         *self.0.observer.borrow_mut() = Some(observer);
+    }
+
+    /// From now on, opens the bypass in the [`Room`] whenever the lane is idle.
+    pub fn allow_bypass(&self) {
+        self.0.has_bypass.set(true);
+    }
+
+    pub(super) fn open_bypass(&self) {
+        if self.0.has_bypass.get()
+            && let Some(end) = self.0.state.borrow_mut().lend_end()
+        {
+            self.0.room.borrow().bypass.open(end);
+        }
+    }
+
+    pub(super) fn close_bypass(&self) {
+        self.follow_bypass(true);
+    }
+
+    /// The state, with the frames that have taken the bypass.
+    pub(super) fn current(&self) -> Ref<'_, State<D::File>> {
+        self.follow_bypass(false);
+        self.0.state.borrow()
+    }
+
+    fn follow_bypass(&self, closes: bool) {
+        if self.0.state.borrow().passing != Passing::Open {
+            return;
+        }
+        let (end, is_writing) = self.0.room.borrow().bypass.look(closes);
+        let mut state = self.0.state.borrow_mut();
+        let (frames, bytes) = state.follow(end, is_writing);
+        state.passing = match (closes, is_writing) {
+            (false, _) => Passing::Open,
+            (true, true) => Passing::Awaited,
+            (true, false) => Passing::Closed,
+        };
+        self.count(|counts| {
+            counts.rounds += frames;
+            counts.writes += frames;
+            counts.frames += frames;
+            counts.bytes += bytes;
+        });
+    }
+
+    /// Goes on after the write in the bypass that it has waited for.
+    pub fn resume(&self) {
+        self.end_wait();
+        self.0.state.borrow_mut().durable += 1;
+    }
+
+    /// Treats a write that failed in the bypass as its own: waits for space and repeats it, or
+    /// fails. `done` is as for [`Lane::append`].
+    pub fn take_over(&self, write: FailedWrite, done: Done) {
+        self.close_bypass();
+        self.end_wait();
+        let failed = self.0.state.borrow().failed.clone();
+        match failed {
+            Some(error) => done(Err(error)),
+            None => self
+                .0
+                .state
+                .borrow_mut()
+                .repeat(&self.0.buffers, write, done),
+        }
+    }
+
+    fn end_wait(&self) {
+        let before = std::mem::replace(&mut self.0.state.borrow_mut().passing, Passing::Closed);
+        assert_eq!(before, Passing::Awaited, "a write was in the bypass");
+        self.0.work.notify();
+        self.0.progress.notify();
     }
 
     pub(super) fn count(&self, change: impl FnOnce(&mut LaneStats)) {

@@ -1,6 +1,6 @@
 //! The write-ahead log. Each lane is an append-only sequence of frames in segment files, with one
-//! writer. `group` appends and reads frames. The node recovers all lanes at startup and releases
-//! the frames that a checkpoint covers.
+//! writer at a time. `group` appends and reads frames. The node recovers all lanes at startup and
+//! releases the frames that a checkpoint covers.
 //!
 //! Segments are zero-filled once and then recycled by renaming, so a sync never has to write
 //! metadata. A lane's directory contains:
@@ -16,6 +16,8 @@
 //! header is written only once all earlier frames are durable ([`crate::format::segment`]).
 
 mod batch;
+mod bypass;
+mod bypass_writer;
 mod ends;
 mod error;
 mod frame_reader;
@@ -28,11 +30,8 @@ mod segment_files;
 mod segments;
 mod writer;
 
-use crate::ids::LaneId;
-use crate::limits::{WAL_QUEUE_BYTES, WAL_SEGMENT_BYTES};
-
-pub use crate::format::frame::FrameHead;
-pub use crate::format::identity::Identity;
+pub use bypass::FailedWrite;
+pub use bypass_writer::{BypassWriter, Bypassed};
 pub use ends::{check_begins, check_ends};
 pub use error::WalError;
 pub use frame_reader::FrameReader;
@@ -42,6 +41,11 @@ pub use recover::{
     remove_lane, sync_lane,
 };
 pub use room::Room;
+
+pub use crate::format::frame::FrameHead;
+pub use crate::format::identity::Identity;
+use crate::ids::LaneId;
+use crate::limits::{WAL_QUEUE_BYTES, WAL_SEGMENT_BYTES};
 
 /// A frame's sequence number in its lane. Consecutive from 1; 0 means before the first frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -1,16 +1,20 @@
-//! How much a lane can still take, for the cores that admit writes to it.
+//! What a lane shares with other cores: how much it can still take, and its bypass.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use super::bypass::Bypass;
 
 /// Stands for a lane that can grow.
 const UNLIMITED: u64 = u64::MAX;
 
-/// Written by the lane's core, and only while the disk is full. Read by any core.
+/// Only the lane's core writes the two numbers, and only while the disk is full.
 #[derive(Debug)]
 #[repr(align(128))]
 pub struct Room {
     left_bytes: AtomicU64,
     is_stalled: AtomicBool,
+    pub(super) bypass: Bypass,
 }
 
 impl Default for Room {
@@ -18,6 +22,7 @@ impl Default for Room {
         Self {
             left_bytes: AtomicU64::new(UNLIMITED),
             is_stalled: AtomicBool::new(false),
+            bypass: Bypass::default(),
         }
     }
 }

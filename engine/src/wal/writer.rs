@@ -1,15 +1,20 @@
 //! A lane's single writer: writes the queued frames in rounds, makes each round durable and wakes
 //! its waiters. The lane's owner drives it through [`Lane::run`].
 
-use futures::future::{Either, join_all, poll_immediate, select};
 use std::io;
 use std::pin::pin;
+
+use futures::future::{Either, join_all, poll_immediate, select};
 
 use super::batch::Round;
 use super::error::IoContext;
 use super::lane::stall::Task;
 use super::{Done, Lane, Stage, WalError, names};
 use crate::env::{Disk, DiskFile};
+
+/// After a larger round the bypass stays closed. The next frames will probably come together too,
+/// and should share a write.
+const QUIET_FRAMES_MAX: u64 = 2;
 
 impl<D: Disk> Lane<D> {
     /// Writes appended frames and maintains spare segments until [`Lane::stop`] or the first error.
@@ -27,6 +32,7 @@ impl<D: Disk> Lane<D> {
             Either::Left((result, _)) => result,
             Either::Right((error, _)) => Err(error),
         };
+        self.close_bypass();
         let error = result.clone().err().unwrap_or(WalError::Stopped);
         let dones = self.0.state.borrow_mut().fail(&error);
         run_callbacks(dones, &Err(error));
@@ -38,7 +44,7 @@ impl<D: Disk> Lane<D> {
         loop {
             let look = || self.0.state.borrow_mut().take(&self.0.buffers);
             match self.0.work.until(look).await {
-                Round::Stop => return Ok(()),
+                Round::Stop => return self.0.state.borrow().failed.clone().map_or(Ok(()), Err),
                 round => self.write_round(round).await?,
             }
         }
@@ -63,6 +69,7 @@ impl<D: Disk> Lane<D> {
             } => {
                 self.write_durably(number, &file, vec![(0, block)]).await?;
                 self.0.state.borrow_mut().begun(number);
+                self.0.room.borrow().bypass.set_segment(number);
                 self.0.upkeep.notify();
             }
             Round::Frames { file, writes, end } => {
@@ -87,6 +94,9 @@ impl<D: Disk> Lane<D> {
                 });
                 let dones = self.0.state.borrow_mut().complete(end);
                 run_callbacks(dones, &Ok(()));
+                if end.frames <= QUIET_FRAMES_MAX {
+                    self.open_bypass();
+                }
                 self.0.progress.notify();
             }
         }

@@ -8,7 +8,7 @@ use crate::fatal::Exit;
 use crate::listen::accept::CORE_CONNECTIONS_MAX;
 use crate::net::slots::PAGES_MAX;
 
-/// Descriptors per core: ring, waker, listeners and those of its helper thread.
+/// Descriptors per core: ring, waker, listeners, a WAL segment and those of its helper thread.
 const OF_CORE: u64 = 8;
 
 /// Descriptors per lane besides its segments: files being filled or removed, and the directory.

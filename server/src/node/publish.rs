@@ -66,15 +66,14 @@ pub fn take_samples(core: &Core, metrics: &Metrics) {
     core.context().counts.observe(Box::new(observer));
 }
 
-/// Records the duration of each write round of the core's lane in its WAL histograms.
+/// Records the duration of each of the core's write rounds in its WAL histograms.
 pub fn time_log(core: &Core, metrics: &Metrics) {
     let Some(block) = metrics.core(core.context().core.0).cloned() else {
         return;
     };
     let began = Cell::new(Instant::now());
     let written = Cell::new(Duration::ZERO);
-    let Some(lane) = core.lane() else { return };
-    lane.observe(Rc::new(move |stage| match stage {
+    core.observe_log(Rc::new(move |stage| match stage {
         Stage::RoundBegins => began.set(Instant::now()),
         Stage::Written => written.set(began.get().elapsed()),
         Stage::RoundEnds { .. } => {

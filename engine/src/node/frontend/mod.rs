@@ -30,6 +30,7 @@ use self::reads::Reads;
 use self::watches::Watches;
 use self::writes::Writes;
 use crate::env::Env;
+use crate::env::raft_runtime::within;
 use crate::error::Error;
 use crate::group::DeliveryWatch;
 use crate::ids::{MemberId, ShardId};
@@ -46,8 +47,9 @@ use crate::node::execution::write::here;
 use crate::node::execution::write::participant::Participant;
 use crate::node::options::{About, Limits};
 use crate::node::shard::Shard;
-use crate::node::shard::lane::writer::LaneWriter;
-use crate::wal::Lane;
+use crate::node::shard::lane::CoreLane;
+use crate::node::shard::lane::writer::{CLOSE_MAX, LaneWriter};
+use crate::wal::{BypassWriter, Lane, Observer};
 use crate::watch::Hub;
 
 pub(crate) struct CoreParts<E: Env> {
@@ -55,7 +57,7 @@ pub(crate) struct CoreParts<E: Env> {
     pub about: About,
     pub shards: Rc<Shards<E>>,
     pub participant: Rc<Participant<E>>,
-    pub lane: Option<Lane<E::Disk>>,
+    pub lane: CoreLane<E::Disk>,
     pub disk: E::Disk,
     pub services: Option<Services<E>>,
 }
@@ -75,6 +77,8 @@ pub struct Core<E: Env> {
     shards: Rc<Shards<E>>,
     /// `None` if the core writes no lane.
     log: Option<Rc<LaneWriter<E>>>,
+    /// `None` if it does.
+    bypass: Option<Rc<BypassWriter<E::Disk>>>,
     /// On core 0 only.
     services: Option<Rc<Services<E>>>,
     participant: Rc<Participant<E>>,
@@ -86,14 +90,19 @@ impl<E: Env> Core<E> {
         let (shards, limits, disk) = (parts.shards, parts.limits, parts.disk);
         let (context, services) = (shards.context.clone(), parts.services.map(Rc::new));
         let reads = Rc::new(Reads::new(&shards));
-        let log = |lane| LaneWriter::new(&context, lane, disk.clone(), &limits);
+        let writer = |lane| LaneWriter::new(&context, lane, disk.clone(), &limits);
+        let (log, bypass) = match parts.lane {
+            CoreLane::Own(lane) => (Some(Rc::new(writer(lane))), None),
+            CoreLane::Remote(bypass) => (None, Some(bypass)),
+        };
         Self {
             writes: Writes::new(&parts.participant, reads.clone(), limits.txn_ops_max),
             reads,
             leases: Leases::new(&shards),
             watches: Rc::new(Watches::new(&shards)),
             maintenance: Maintenance::new(&shards),
-            log: parts.lane.map(log).map(Rc::new),
+            log,
+            bypass,
             cluster: Cluster::new(context.clone(), disk, services.clone()),
             leader: Leader::new(&shards),
             accounts: AccountRequests::new(&shards),
@@ -125,6 +134,9 @@ impl<E: Env> Core<E> {
         self.owned().for_each(|shard| shard.stop());
         if let Some(log) = &self.log {
             log.close().await;
+        }
+        if let Some(bypass) = &self.bypass {
+            within(CLOSE_MAX, bypass.idle()).await;
         }
     }
 
@@ -167,6 +179,12 @@ impl<E: Env> Core<E> {
     /// The lane that this core writes, if any. For metrics.
     pub fn lane(&self) -> Option<&Lane<E::Disk>> {
         self.log.as_ref().map(|log| &log.lane)
+    }
+
+    /// Calls `observer` at the start and end of each write that this core makes to the WAL.
+    pub fn observe_log(&self, observer: Observer) {
+        self.lane().inspect(|lane| lane.observe(observer.clone()));
+        self.bypass.as_ref().inspect(|it| it.observe(observer));
     }
 
     /// State shared by this core and its shards.
@@ -238,6 +256,7 @@ impl<E: Env> Core<E> {
                 return;
             }
             is_log_waiting = self.log.as_ref().is_some_and(|log| log.poll());
+            self.bypass.iter().for_each(|it| it.close_former());
             self.owned().for_each(|shard| shard.retry_upkeep());
             self.services.iter().for_each(|it| it.poll_memory());
             self.free_memory();

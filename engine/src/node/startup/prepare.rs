@@ -31,11 +31,11 @@ use crate::node::resources::space::capacity::DiskCapacity;
 use crate::node::shard::Shard;
 use crate::node::shard::base::Base;
 use crate::node::shard::data::ShardData;
-use crate::node::shard::lane::ShardLane;
+use crate::node::shard::lane::{CoreLane, ShardLane};
 use crate::node::shard::store::Store;
 use crate::node::startup::cluster::Cluster;
 use crate::node::startup::{BootError, CoreEnv, CoreImage, NodeOptions, stored_index};
-use crate::wal::{FrameReader, Lane, LaneTail, sync_lane};
+use crate::wal::{BypassWriter, FrameReader, Lane, LaneTail, sync_lane};
 
 /// Opens this core's lane, if it has one, and its shards with their groups.
 ///
@@ -64,9 +64,12 @@ pub async fn prepare<E: Env>(
     for unused in &foreign {
         sync_lane(&outside.disk, WAL_DIR, *unused).await?;
     }
-    let lane = match options.layout(superblock.shards).written_by(core) {
-        Some(id) => Some(lane(&outside, id, era, identity, tail, capacity, options).await?),
-        None => None,
+    let layout = options.layout(superblock.shards);
+    let lane = match layout.written_by(core) {
+        Some(id) => {
+            CoreLane::Own(lane(&outside, id, era, identity, tail, capacity, options).await?)
+        }
+        None => bypass(&outside, layout.lane(ShardId(core.0)), options),
     };
     let manifest = manifest.as_deref();
     let context = context(core, &superblock, manifest, &cluster, &outside, options)?;
@@ -83,7 +86,7 @@ pub async fn prepare<E: Env>(
             store.index.list_in(listing);
         }
 
-        let lane = ShardLane::new(&context, id, lane.as_ref(), options.lane);
+        let lane = ShardLane::new::<E>(&context, id, &lane, options.lane);
         let data = ShardData::new(id, &context, store, disk, lane, &options.limits);
         let start = |data: &_, owner| group_start(data, owner, log, &cluster, &base, options);
         let shard = Shard::open(data, &base, identity, &options.limits, start).await?;
@@ -116,6 +119,14 @@ fn about(superblock: &Superblock, options: &NodeOptions) -> About {
         joins_existing: options.joins_existing,
         is_reduced: options.is_reduced,
     }
+}
+
+fn bypass<E: Env>(outside: &CoreEnv<E>, id: LaneId, options: &NodeOptions) -> CoreLane<E::Disk> {
+    let (disk, room) = (
+        outside.disk.clone(),
+        outside.shared.space.room_in(id).clone(),
+    );
+    CoreLane::Remote(BypassWriter::new(disk, WAL_DIR, id, options.lane, room).into())
 }
 
 /// Opens the log, in the space of the reserve if necessary.

@@ -17,6 +17,7 @@ use crate::error::Class;
 use crate::ids::{ClusterId, GroupId, LaneId, MemberId};
 use crate::wal::FrameReader;
 
+mod bypass;
 mod full_disk;
 
 pub(in super::super) const ME: Identity = Identity {

@@ -11,7 +11,7 @@ use crate::group::outgoing::Outgoing;
 use crate::ids::ShardId;
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::message::{Append, Appended, Message};
-use crate::wal::{Lane, WalError};
+use crate::wal::{FailedWrite, Lane, WalError};
 
 /// The other cores' shards that use a lane.
 pub(crate) struct RemoteAppends<D: Disk> {
@@ -68,7 +68,18 @@ impl<D: Disk> RemoteAppends<D> {
         }
     }
 
+    /// Has the lane repeat the frame at `place`, which failed in the bypass.
+    pub fn take_over(&self, shard: ShardId, token: usize, place: Place, write: FailedWrite) {
+        let mut shards = self.shards.borrow_mut();
+        let remote = shards.entry(shard).or_insert_with(|| self.connect(shard));
+        let answers = remote.answers.clone();
+        answers.places.borrow_mut().push_front(place);
+        let done = Box::new(move |written| answers.send(token, written));
+        self.lane.take_over(write, done);
+    }
+
     fn connect(&self, shard: ShardId) -> RemoteShard<D> {
+        self.lane.allow_bypass();
         let answers = Rc::new(Answers {
             context: self.context.clone(),
             shard,

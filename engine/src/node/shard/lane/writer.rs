@@ -11,6 +11,7 @@ use futures::future::select;
 
 use crate::env::Env;
 use crate::format::manifest::LogEnd;
+use crate::ids::LaneId;
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::context::full_disk::record_space_check;
 use crate::node::cores::context::remote::Remote;
@@ -18,7 +19,6 @@ use crate::node::cores::message::Target;
 use crate::node::options::Limits;
 use crate::node::resources::space::log::{LogSpace, Stage};
 use crate::node::resources::space::shortage::SpaceShortage;
-use crate::node::shard::lane::LaneId;
 use crate::node::shard::lane::remote_appends::RemoteAppends;
 use crate::wal::{FrameHead, Lane, Lsn, WalError};
 
@@ -26,7 +26,7 @@ use crate::wal::{FrameHead, Lane, Lsn, WalError};
 const SEGMENTS_SPARED: u64 = 3;
 
 /// Timeout for closing the log at shutdown.
-const CLOSE_MAX: Duration = Duration::from_secs(2);
+pub(crate) const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 /// How far a lane has come.
 #[derive(Clone, Debug)]
