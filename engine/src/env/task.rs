@@ -6,10 +6,23 @@ use std::time::Duration;
 use futures::FutureExt;
 
 use crate::env::Env;
+use crate::ids::CoreId;
+
+/// From one core's periodic work to the next one's.
+const CORE_OFFSET: Duration = Duration::from_millis(31);
 
 /// Lets every other task that is ready run first.
 pub async fn yield_now<E: Env>() {
     E::sleep(Duration::ZERO).await;
+}
+
+/// Sleeps for about `period`, until a moment at which the other periodic tasks of `core` wake too.
+/// Each core has its own moments, so that their work does not come all at once.
+pub fn next_period<E: Env>(period: Duration, core: CoreId) -> impl Future<Output = ()> + use<E> {
+    let least = period / 2;
+    let earliest = Duration::from_nanos(E::now_ns()) + least + CORE_OFFSET * core.0.into();
+    let past = Duration::from_nanos((earliest.as_nanos() % period.as_nanos()) as u64);
+    E::sleep(least + period - past)
 }
 
 /// Builds a future in its box. `Box::pin` would copy all of it, although a future that has not begun

@@ -59,6 +59,10 @@ impl Calls {
         }
     }
 
+    pub fn are_idle(&self) -> bool {
+        self.open.borrow().values().all(|mailbox| mailbox.is_idle)
+    }
+
     pub fn tick(&self) {
         for mailbox in self.open.borrow_mut().values_mut() {
             if !mailbox.is_idle && mailbox.events.is_empty() {

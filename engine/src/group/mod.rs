@@ -230,8 +230,17 @@ impl Group {
             .tick(self.timing, log, leads && is_blocked, unreachable)
     }
 
-    /// Repeats what may have been lost. Must be called every heartbeat interval, with the leader of
-    /// group 0 if that is another member.
+    /// Whether it has had a leader, all entries are stored and applied, and all requests answered.
+    pub fn is_at_rest(&self) -> bool {
+        let (log, last) = (&self.log, self.log.last());
+        (self.led_term().is_some() || self.inbound.heard_at().is_some())
+            && log.entries().durable_len() == LogId::len(last)
+            && (log.applied(), self.machine.committed()) == (last, last)
+            && self.network.calls.are_idle()
+    }
+
+    /// Repeats what may have been lost. Unless at rest, call it every heartbeat interval, with the
+    /// leader of group 0 if that is another member.
     pub fn tick(&self, leader: Option<MemberId>) {
         self.network.calls.tick();
         match self.id.0 {

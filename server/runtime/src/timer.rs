@@ -1,11 +1,7 @@
 //! Timers on the executor.
-//!
-//! Long sleeps are rounded up to a multiple of 8 ms so that a core's periodic tasks share wake-ups.
-//! An idle node has about a dozen such tasks, each firing twice a second.
 
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::OnceLock;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -13,23 +9,6 @@ use futures::future::{Either, select};
 
 use super::local::{self, Local};
 use super::on_glommio::Sleeping;
-
-/// Sleeps of at least this length are rounded up to the grid.
-const LONG: Duration = Duration::from_millis(200);
-
-/// Granularity of long sleeps.
-const GRID: Duration = Duration::from_millis(8);
-
-/// Rounds `deadline` up to the grid.
-fn on_grid(deadline: Instant) -> Instant {
-    static ORIGIN: OnceLock<Instant> = OnceLock::new();
-    let origin = *ORIGIN.get_or_init(Instant::now);
-    let past = deadline.saturating_duration_since(origin).as_nanos() % GRID.as_nanos();
-    match past {
-        0 => deadline,
-        past => deadline + (GRID - Duration::from_nanos(past as u64)),
-    }
-}
 
 /// A future that completes at a deadline. Even if that has passed, it first yields until the
 /// executor has run the other ready tasks and polled its driver.
@@ -54,10 +33,7 @@ impl Sleep {
         let far = || now + Duration::from_secs(1 << 32);
         let deadline = now.checked_add(duration).unwrap_or_else(far);
         Self {
-            deadline: match duration >= LONG {
-                true => on_grid(deadline),
-                false => deadline,
-            },
+            deadline,
             pause: duration.is_zero(),
             entered: None,
         }

@@ -7,6 +7,7 @@
 //! false alarms after the machine was suspended.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -14,11 +15,12 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam::utils::CachePadded;
+use engine::env::task::next_period;
 use engine::ids::CoreId;
 use futures::FutureExt;
 use futures::task::AtomicWaker;
 
-use super::timer::Sleep;
+use crate::NodeEnv;
 
 /// Watchdog intervals and thresholds.
 #[derive(Clone, Copy, Debug)]
@@ -131,7 +133,7 @@ impl Pulse {
         let heart = &self.hearts[usize::from(self.core.0)];
         loop {
             heart.beats.fetch_add(1, Ordering::Relaxed);
-            let mut timer = Sleep::new(self.period);
+            let mut timer = pin!(next_period::<NodeEnv>(self.period, self.core));
             poll_fn(|cx| {
                 heart.task.register(cx.waker());
                 timer.poll_unpin(cx).map(|_| ())

@@ -5,8 +5,10 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::env::task::next_period;
+use engine::ids::CoreId;
 use engine::memory::{Heap, LITTLE_BYTES, Ledger};
-use runtime::seam::Time;
+use runtime::NodeEnv;
 
 use crate::config::Config;
 use crate::sizing;
@@ -134,9 +136,9 @@ fn follow_limit(ledger: &Ledger, cache: CacheSize) {
 
 /// Task that returns this thread's freed memory to the kernel, which mimalloc does only while the
 /// thread allocates. It calls `evict` first.
-pub(super) async fn release_freed(time: impl Time, ledger: Arc<Ledger>, evict: impl Fn()) {
+pub(super) async fn release_freed(core: CoreId, ledger: Arc<Ledger>, evict: impl Fn()) {
     for poll in 1.. {
-        time.sleep(POLL_INTERVAL).await;
+        next_period::<NodeEnv>(POLL_INTERVAL, core).await;
         evict();
         if ledger.limit() < LITTLE_BYTES || poll % COLLECT_POLLS == 0 {
             collect(false);

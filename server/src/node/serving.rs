@@ -54,7 +54,11 @@ impl Serving {
         // Work on any core may wait for what stalled clients hold here.
         let shared = node.shared.clone();
         let evict = move || shared.clear(time.now_ns());
-        drop(spawn_scheduled(memory::release_freed(time, ledger, evict)));
+        drop(spawn_scheduled(memory::release_freed(
+            core.context().core,
+            ledger,
+            evict,
+        )));
         Self {
             id: core.context().core,
             node,

@@ -15,11 +15,13 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 use engine::env::signal::{Notify, Signal};
+use engine::env::task::next_period;
 use engine::group::types::Peer;
 use engine::ids::MemberId;
 use engine::node::cores::message::{PeerMessage, peer_wire};
 use futures::FutureExt;
 use futures::future::{Either, select};
+use runtime::NodeEnv;
 use runtime::executor::spawn_scheduled;
 use runtime::timer::Sleep;
 
@@ -320,7 +322,7 @@ impl Link {
         self.choose();
         let (mut silent, mut is_logged) = (0, connection.lane != Lane::Bulk);
         while silent < SILENT_PINGS_MAX {
-            Sleep::new(PING_EVERY).await;
+            next_period::<NodeEnv>(PING_EVERY, self.local.core.context().core).await;
             let is_heard = connection.outbox.is_heard.take();
             silent = if is_heard { 0 } else { silent + 1 };
             self.ping(connection);

@@ -18,8 +18,11 @@ pub mod writes;
 
 use std::any::Any;
 use std::cell::RefCell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
+
+use futures::future::{Either, select};
 
 use self::accounts::AccountRequests;
 use self::cluster::Cluster;
@@ -31,6 +34,7 @@ use self::watches::Watches;
 use self::writes::Writes;
 use crate::env::Env;
 use crate::env::raft_runtime::within;
+use crate::env::task::next_period;
 use crate::error::Error;
 use crate::group::DeliveryWatch;
 use crate::ids::{MemberId, ShardId};
@@ -251,7 +255,7 @@ impl<E: Env> Core<E> {
         let mut was_left_behind = false;
         loop {
             (context.vitals).report(context.core, is_log_waiting, context.clock.now_ns());
-            E::sleep(REPORT_INTERVAL).await;
+            next_period::<E>(REPORT_INTERVAL, context.core).await;
             if context.stopped().is_some() {
                 return;
             }
@@ -287,12 +291,22 @@ impl<E: Env> Core<E> {
         self.context.pressure.relieve();
     }
 
-    /// Task that has this core's groups repeat what may have been lost, and notice stalls.
+    /// Task that has this core's groups repeat what may have been lost, and notice stalls. While
+    /// they are all at rest, it waits for their next message and only looks now and then.
     async fn run_ticks(self: Rc<Self>) {
         let (context, deliveries) = (&self.context, DeliveryWatch::default());
         while context.stopped().is_none() {
             context.member_view.wait_for_others().await;
-            E::sleep(context.timing.heartbeat()).await;
+            let is_busy = !self.owned().all(|shard| shard.is_at_rest()) || {
+                let later = pin!(next_period::<E>(REPORT_INTERVAL, context.core));
+                matches!(
+                    select(pin!(context.group_traffic.notified()), later).await,
+                    Either::Left(_)
+                )
+            };
+            if is_busy {
+                E::sleep(context.timing.heartbeat()).await;
+            }
             let groups = self.owned().map(|shard| &shard.group);
             let stall = deliveries.tick(
                 context.timing,
@@ -316,7 +330,10 @@ impl<E: Env> Core<E> {
                 .send(owner, Message::Peer { from, message });
         };
         match (message, &self.services) {
-            (PeerMessage::Log(_, message), _) => shard.group.inbound.receive(from, message),
+            (PeerMessage::Log(_, message), _) => {
+                self.context.group_traffic.notify();
+                shard.group.inbound.receive(from, message);
+            }
             (PeerMessage::Repair(_, token, it), _) => shard.repairer.receive(from, token, it),
             (message, Some(services)) if id == ShardId(0) => services.receive(from, message),
             (message, _) => self.shards.confirmation.receive(from, message),

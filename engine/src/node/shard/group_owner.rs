@@ -42,6 +42,7 @@ impl<E: Env> Owner for GroupOwner<E> {
     }
 
     fn send(&self, member: MemberId, message: LogMessage) {
+        self.data.context.group_traffic.notify();
         let message = PeerMessage::Log(self.data.id, message);
         self.data.context.peers.send(member, message);
     }

@@ -311,7 +311,17 @@ impl<E: Env> Shard<E> {
         self.lead.reign().is_some()
     }
 
-    /// Called every heartbeat interval, with a stall that affects all shards of the core.
+    fn is_blocked(&self) -> bool {
+        self.parked.count() > 0 || self.applier.is_held_back()
+    }
+
+    /// Whether ticks have nothing to do until the group's next message.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        self.group.is_at_rest() && !self.is_blocked()
+    }
+
+    /// Called every heartbeat interval unless at rest, with a stall that affects all shards of the
+    /// core.
     pub(crate) fn tick(&self, of_core: Option<Stall>) {
         let group = &self.group;
         group.tick(self.context.other_leader());
@@ -319,8 +329,11 @@ impl<E: Env> Shard<E> {
             .lead
             .term()
             .is_some_and(|it| group.led_term() != Some(it));
-        let is_blocked = self.parked.count() > 0 || self.applier.is_held_back();
-        let stall = group.stall(self.leads(), is_blocked && !self.parked.take_has_admitted());
+
+        let stall = group.stall(
+            self.leads(),
+            self.is_blocked() && !self.parked.take_has_admitted(),
+        );
         let stall = is_deposed
             .then_some(Stall::Uncommitted)
             .or(stall)

@@ -5,6 +5,7 @@ use std::sync::mpsc;
 
 use super::*;
 use crate::executor::{ExecutorConfig, spawn_scheduled, start};
+use crate::timer::Sleep;
 
 fn quick() -> WatchdogConfig {
     WatchdogConfig {

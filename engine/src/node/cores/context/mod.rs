@@ -20,7 +20,7 @@ use std::time::Duration;
 use self::member_view::MemberView;
 use self::settler::Settler;
 use crate::auth::Guard;
-use crate::env::signal::Signal;
+use crate::env::signal::{Notify, Signal};
 use crate::env::{Clock, Entropy, Env, Mail, Peers};
 use crate::error::{AuthError, Error};
 use crate::format::superblock::Superblock;
@@ -96,6 +96,8 @@ pub struct CoreContext {
     pub member_view: Rc<MemberView>,
     /// Signaled when the leader changes, or begins to assign revisions.
     pub leader_changed: Signal,
+    /// Notified when one of this core's groups sends or receives a message.
+    pub(crate) group_traffic: Notify,
     /// This core's metrics counters.
     pub counts: Rc<Counts>,
     pub(crate) steps: Rc<Steps>,
@@ -162,6 +164,7 @@ impl CoreContext {
             guard: Guard::new(shared.auth.clone()),
             member_view,
             leader_changed: Signal::default(),
+            group_traffic: Notify::default(),
             counts,
             steps,
             background,
