@@ -19,6 +19,8 @@ const COMPARE_RANGE_END: u64 = 64;
 const OP_RANGE: u64 = 1;
 const OP_TXN: u64 = 4;
 const TTL_KEYS: u64 = 2;
+const KEY: u64 = 1;
+const COMPARE_KEY: u64 = 3;
 const HEADER: u64 = 1;
 const HEADER_REVISION: u64 = 3;
 
@@ -36,6 +38,18 @@ pub(super) fn of(method: Method, message: &[u8]) -> Cost {
         Method::ElectionLeader => Cost::Value,
         _ => Cost::Small,
     }
+}
+
+/// The key that a write with a short response probably changes: for a transaction, the first that
+/// it compares.
+pub(super) fn written_key(method: Method, message: &[u8]) -> Option<&[u8]> {
+    let field = |message, number| Some(fields(message).find(|it| it.is(number))?.bytes);
+    let key = match method {
+        Method::KvPut | Method::KvDeleteRange => field(message, KEY),
+        Method::KvTxn => field(field(message, TXN_COMPARE)?, COMPARE_KEY),
+        _ => None,
+    };
+    key.filter(|_| of(method, message) != Cost::Large)
 }
 
 /// The revision in the header with which a response begins, or 0.

@@ -14,11 +14,11 @@ use engine::node::frontend::leader::LeaderCall;
 use futures::future::{Either, select};
 use proto::etcdserverpb as pb;
 
+use super::relay::Relay;
 use super::{Api, cluster, cost, decode};
 use crate::grpc::{Code, Metadata, Method, Reply, Status};
 use crate::peer::call_head::CallHead;
 use crate::peer::connection::Answer;
-use crate::peer::dial::Paths;
 
 /// As in etcd, a learner serves only Status and serializable reads.
 fn is_for_learners(method: Method, message: &Bytes) -> Result<bool, Status> {
@@ -86,7 +86,7 @@ fn depends_on_store(status: &Status) -> bool {
 /// A client's call on its way to the leader.
 struct Forwarded<'a, E: Env> {
     api: &'a Api<E>,
-    links: &'a dyn Paths,
+    links: &'a Relay<E>,
     method: Method,
     message: Bytes,
     meta: &'a Metadata,
@@ -117,13 +117,13 @@ impl<E: Env> LeaderCall for Forwarded<'_, E> {
             vouch: None,
         };
         if !matches!(method, Method::LeaseKeepAlive | Method::LeaseTimeToLive) {
-            return self.links.call(leader, head, self.message.clone()).await;
+            return self.links.call(leader, head, &self.message).await;
         }
         // These commit nothing. So they need a confirmation, and may be repeated at a successor.
         head.vouch = core.leader.vouch(leader).await;
         let (status, changed) = (&core.context().status, &core.context().leader_changed);
         let has_successor = || status.leader().filter(|now| *now != leader).map(|_| None);
-        let answer = pin!(self.links.call(leader, head, self.message.clone()));
+        let answer = pin!(self.links.call(leader, head, &self.message));
         let answer = select(answer, pin!(changed.until(has_successor)))
             .await
             .factor_first()
@@ -176,7 +176,7 @@ impl<E: Env> Api<E> {
     /// Handles a call on a follower or learner, forwarding it if it needs the leader.
     pub(super) async fn ask_leader(
         &self,
-        links: &dyn Paths,
+        links: &Relay<E>,
         method: Method,
         message: Bytes,
         meta: &Metadata,

@@ -24,6 +24,7 @@ mod measure;
 mod migration;
 mod queue;
 mod queue_watch;
+mod relay;
 pub mod removal;
 mod store;
 mod watch;
@@ -58,7 +59,7 @@ pub struct Api<E: Env> {
     header: HeaderBase,
     /// Connections for forwarding calls to the leader. `None` in an `Api` that serves forwarded
     /// calls.
-    links: Option<Rc<dyn Paths>>,
+    links: Option<Rc<relay::Relay<E>>>,
     removal: Arc<removal::Removal>,
     queues: Rc<queue_watch::QueueWatches<E>>,
     auth: Arc<Authenticator>,
@@ -107,7 +108,7 @@ impl<E: Env> Api<E> {
     /// Enables forwarding to the leader and spawns the task that detects leader loss.
     #[must_use]
     pub fn with_links(mut self, links: Rc<dyn Paths>, removal: Arc<removal::Removal>) -> Self {
-        self.links = Some(links);
+        self.links = Some(relay::Relay::new(self.core.clone(), links));
         self.removal = removal;
         for need in Need::ALL {
             self.core
@@ -329,7 +330,7 @@ impl<E: Env> Api<E> {
                 answer => return answer.map_err(lost),
             }
         }
-        boxed(|| self.ask_leader(&**links, method, message, meta))
+        boxed(|| self.ask_leader(links, method, message, meta))
             .await
             .map_err(lost)
     }

@@ -17,9 +17,9 @@ pub mod watches;
 pub mod writes;
 
 use std::any::Any;
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use futures::future::{Either, select};
@@ -37,10 +37,10 @@ use crate::env::raft_runtime::within;
 use crate::env::task::next_period;
 use crate::error::Error;
 use crate::group::DeliveryWatch;
-use crate::ids::{MemberId, ShardId};
+use crate::ids::{CoreId, MemberId, ShardId};
 use crate::node::cluster::services::Services;
 use crate::node::cores::context::CoreContext;
-use crate::node::cores::context::remote::Remotes;
+use crate::node::cores::context::remote::{Remote, Remotes};
 use crate::node::cores::message::{
     Ask, Call, CoreRequest, Message, PeerMessage, ReleaseClaim, Reply, Responder, Target,
 };
@@ -87,6 +87,7 @@ pub struct Core<E: Env> {
     services: Option<Rc<Services<E>>>,
     participant: Rc<Participant<E>>,
     report: RefCell<Option<Rc<dyn Fn()>>>,
+    attached: OnceCell<Weak<dyn Any>>,
 }
 
 impl<E: Env> Core<E> {
@@ -116,6 +117,7 @@ impl<E: Env> Core<E> {
             services,
             participant: parts.participant,
             report: RefCell::default(),
+            attached: OnceCell::new(),
         }
     }
 
@@ -199,6 +201,16 @@ impl<E: Env> Core<E> {
     /// The settled revision.
     pub fn revision(&self) -> i64 {
         self.context.order.settled()
+    }
+
+    /// Lets other cores call a part of the server. All cores attach the same type.
+    pub fn attach<T: 'static>(&self, part: Weak<T>) {
+        assert!(self.attached.set(part).is_ok(), "one part is attached");
+    }
+
+    /// What `core` has attached. While it has nothing, a call fails with [`Error::NoLeader`].
+    pub fn attached_to<T: 'static>(&self, core: CoreId) -> Remote<'_, T> {
+        Remote::new(&self.context.mailbox, core, Target::Attached)
     }
 
     /// Registers the callback that publishes this core's metrics on request.
@@ -361,6 +373,11 @@ impl<E: Env> Core<E> {
             Target::Shards => self.shards.clone(),
             Target::Shard(shard) => self.shards.own(shard).clone(),
             Target::LaneWriter => self.log.clone().expect("the layout gives this core a lane"),
+            Target::Attached => self
+                .attached
+                .get()
+                .and_then(Weak::upgrade)
+                .ok_or(Error::NoLeader)?,
             Target::Services => self.services().clone(),
             Target::Reign => self.services().leadership.serving_reign()?,
         })

@@ -7,7 +7,7 @@ pub(crate) mod full_disk;
 pub(crate) mod mailbox;
 mod member_view;
 pub(crate) mod metas;
-pub(crate) mod remote;
+pub mod remote;
 mod settler;
 pub(crate) mod state;
 pub(crate) mod watching;

@@ -24,7 +24,7 @@ use crate::node::cores::message::{Ask, Call, Message, Reply, Returned, Target};
 
 /// A `T` on some core, which may be this one.
 #[must_use]
-pub(crate) struct Remote<'a, T> {
+pub struct Remote<'a, T> {
     mailbox: &'a Mailbox,
     core: CoreId,
     target: Target,
@@ -34,7 +34,7 @@ pub(crate) struct Remote<'a, T> {
 
 impl<'a, T: 'static> Remote<'a, T> {
     /// `target` must stand for a `T`, so call this in one place for each target.
-    pub fn new(mailbox: &'a Mailbox, core: CoreId, target: Target) -> Self {
+    pub(crate) fn new(mailbox: &'a Mailbox, core: CoreId, target: Target) -> Self {
         Self {
             mailbox,
             core,

@@ -18,6 +18,8 @@ pub enum Target {
     Shards,
     Shard(ShardId),
     LaneWriter,
+    /// What the server has attached to the core.
+    Attached,
     /// On core 0 only.
     Services,
     /// On the leader's core 0 only.

@@ -1,0 +1,88 @@
+//! Sends a core's calls to the leader. A write goes by way of the core that has its key's shard.
+//! That core's connection leads to the same shard on the leader, and brings the response together
+//! with the commit, so no other core of the leader wakes and this one wakes only once.
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use engine::env::Env;
+use engine::env::task::boxed;
+use engine::error::Error;
+use engine::ids::{CoreId, MemberId};
+use engine::request::route::shard_of;
+use futures::future::select;
+
+use super::cost;
+use crate::Core;
+use crate::peer::call_head::CallHead;
+use crate::peer::connection::Answer;
+use crate::peer::dial::Paths;
+
+/// A core with more calls in flight sends them itself, since they share their wake-ups anyway.
+const QUIET_CALLS_MAX: usize = 4;
+
+/// A longer write is not relayed. One that is cannot be cancelled, so both limits bound the memory.
+const RELAYED_BYTES_MAX: usize = 32 << 10;
+
+pub(super) struct Relay<E: Env> {
+    core: Rc<Core<E>>,
+    links: Rc<dyn Paths>,
+    /// Has a clone for each of this core's calls in flight.
+    calls: Arc<()>,
+}
+
+impl<E: Env> Relay<E> {
+    pub fn new(core: Rc<Core<E>>, links: Rc<dyn Paths>) -> Rc<Self> {
+        let calls = Arc::default();
+        let relay = Rc::new(Self { core, links, calls });
+        relay.core.attach(Rc::downgrade(&relay));
+        relay
+    }
+
+    /// Forwards a client's call. `None` if it was not sent.
+    pub async fn call(&self, leader: MemberId, head: CallHead, message: &Bytes) -> Option<Answer> {
+        if let Some(core) = self.better_core(&head, message) {
+            match boxed(|| self.call_from(core, leader, head.clone(), message.clone())).await {
+                // That core has no connection.
+                Ok(None) | Err(Error::NoLeader) => {}
+                Ok(answer) => return answer,
+                Err(error) => return Some(Err(error.into())),
+            }
+        }
+        let _counted = self.calls.clone();
+        self.links.call(leader, head, message.clone()).await
+    }
+
+    fn better_core(&self, head: &CallHead, message: &[u8]) -> Option<CoreId> {
+        if Arc::strong_count(&self.calls) > QUIET_CALLS_MAX || message.len() > RELAYED_BYTES_MAX {
+            return None;
+        }
+        let context = self.core.context();
+        let shard = shard_of(cost::written_key(head.method, message)?, context.shards);
+        Some(context.layout.owner(shard)).filter(|core| *core != context.core)
+    }
+
+    async fn call_from(
+        &self,
+        core: CoreId,
+        leader: MemberId,
+        head: CallHead,
+        message: Bytes,
+    ) -> Result<Option<Answer>, Error> {
+        let counted = self.calls.clone();
+        let call = async move |there: Rc<Self>| {
+            let answer = there.links.call(leader, head, message).await;
+            if let Some(Ok((reply, _))) = &answer {
+                // The caller waits for this too, and for longer.
+                let context = there.core.context();
+                let settled = pin!(context.settler.wait_settled(cost::revision(reply.start())));
+                select(settled, pin!(E::sleep(context.timing.heartbeat()))).await;
+            }
+            drop(counted);
+            Ok(answer)
+        };
+        self.core.attached_to(core).call(call).await
+    }
+}
