@@ -93,7 +93,7 @@ impl Executor {
             rustix::thread::sched_setaffinity(None, &only)?;
         }
         if let Err(error) = time_slice::ask() {
-            tracing::debug!(%error, "failed to set a short scheduler time slice");
+            tracing::info!(target: "debug", %error, "failed to set a short scheduler time slice");
         }
         let driver = match runtime {
             Runtime::Glommio => return on_glommio::Executor::new(cpu, spin).map(Self::Glommio),

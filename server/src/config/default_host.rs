@@ -14,7 +14,7 @@ pub fn replacement(advertised: &[Url], default: &str, listened: &[Url]) -> Optio
     let listens = listened.first().filter(|url| url.host() == "0.0.0.0")?;
     let port = listens.bind_addr().ok().filter(|_| is_default)?.port();
     let host = address()?;
-    tracing::debug!(%host, "detected default host for advertise");
+    tracing::info!(target: "debug", %host, "detected default host for advertise");
     let url = Url::parse(&format!("http://{host}:{port}")).ok()?;
     Some(vec![url])
 }

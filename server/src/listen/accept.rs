@@ -93,7 +93,7 @@ where
                 Some(tls) => Box::pin(conn::serve_secured(&front, &silent, tls, io, peer)).await,
             };
             if let Err(error) = ended {
-                tracing::debug!(?peer, %error, "connection ended");
+                tracing::info!(target: "debug", ?peer, %error, "connection ended");
             }
         });
     }

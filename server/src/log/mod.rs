@@ -3,6 +3,8 @@
 //!
 //! A slow terminal or a full pipe must not block an executor, so lines go through a bounded queue.
 //! When it is full, lines are dropped and counted.
+//!
+//! `debug!` is compiled out. A line of the debug level is `info!(target: "debug", ..)`.
 
 mod line;
 mod rotation;
@@ -27,6 +29,8 @@ pub const MEMBER_REMOVED_CODE: u8 = 24;
 
 /// The message logged once the server is up. etcd's tests and many scripts wait for this text.
 pub const READY: &str = "ready to serve client requests";
+
+const DEBUG_TARGET: &str = "debug";
 
 static WRITER: OnceLock<Writer> = OnceLock::new();
 
@@ -70,15 +74,22 @@ impl Log {
         if metadata.is_span() {
             return false;
         }
-        let ours = ["server", "engine", "stoa", "tools", "tuning"];
+        let ours = ["server", "engine", "stoa", "tools", "tuning", DEBUG_TARGET];
         let root = metadata.target().split("::").next().unwrap_or_default();
         if root.starts_with("openraft") {
             return self.level >= Level::DEBUG && *metadata.level() <= Level::WARN;
         }
         match ours.contains(&root) || self.level == Level::ERROR {
-            true => *metadata.level() <= self.level,
+            true => level_of(metadata) <= self.level,
             false => *metadata.level() < self.level,
         }
+    }
+}
+
+fn level_of(metadata: &Metadata<'_>) -> Level {
+    match metadata.target() {
+        DEBUG_TARGET => Level::DEBUG,
+        _ => *metadata.level(),
     }
 }
 
@@ -110,7 +121,7 @@ impl Subscriber for Log {
     fn event(&self, event: &Event<'_>) {
         let metadata = event.metadata();
         let head = line::Head {
-            level: *metadata.level(),
+            level: level_of(metadata),
             time: SystemTime::now(),
             file: metadata.file().unwrap_or_default(),
             line: metadata.line().unwrap_or_default(),

@@ -67,7 +67,7 @@ fn fields_keep_their_types() {
 #[test]
 fn levels_and_dependency_logs_are_filtered() {
     let all = || {
-        tracing::debug!("ours debug");
+        tracing::info!(target: "debug", "ours debug");
         tracing::info!("ours info");
         tracing::info!(target: "rustls::client", "foreign info");
         tracing::warn!(target: "rustls::client", "foreign warn");

@@ -254,7 +254,7 @@ async fn start(
         coordinator.send(|| StartupMessage::Serve);
     }
     handle.next().await;
-    tracing::debug!(core = id.0, "core started");
+    tracing::info!(target: "debug", core = id.0, "core started");
     Ok((core, serving))
 }
 

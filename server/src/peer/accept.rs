@@ -87,7 +87,9 @@ pub async fn listen(
                     // If the core's queue is full, drop the connection; the peer will redial.
                     let _ = cores[core].try_send(accepted);
                 }
-                Err(error) => tracing::debug!(?peer, %error, "peer handshake failed"),
+                Err(error) => {
+                    tracing::info!(target: "debug", ?peer, %error, "peer handshake failed")
+                }
             }
         }));
     }

@@ -53,7 +53,7 @@ impl<E: Env> Compactions<E> {
                 }
             }
             if let Err(error) = self.propagate(revision).await {
-                tracing::debug!(%error, revision, "compaction failed");
+                tracing::info!(target: "debug", %error, revision, "compaction failed");
             }
             self.queue.borrow_mut().pop_front();
         }

@@ -106,7 +106,7 @@ impl<E: Env> Watches<E> {
                 self.context.watching.with(|hub| hub.broken(id, &reason));
             }
             Err(error) => {
-                tracing::debug!(%error, "failed to read watch history");
+                tracing::info!(target: "debug", %error, "failed to read watch history");
                 self.context.watching.with(|hub| hub.failed(id));
                 if self.context.stopped().is_some() {
                     // Retrying cannot succeed once the node has stopped.

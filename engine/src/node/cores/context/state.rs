@@ -49,12 +49,16 @@ impl NodeState {
         match meta {
             Meta::Grant { id, ttl_s } => {
                 if let Err(error) = self.leases.grant(LeaseId(id), ttl_s, now_ns) {
-                    tracing::debug!(lease = id, %error, "ignoring replayed lease grant");
+                    tracing::info!(
+                        target: "debug", lease = id, %error, "ignoring replayed lease grant"
+                    );
                 }
             }
             Meta::Revoke { id } => {
                 if let Err(error) = self.leases.revoke(LeaseId(id)) {
-                    tracing::debug!(lease = id, %error, "ignoring replayed lease revoke");
+                    tracing::info!(
+                        target: "debug", lease = id, %error, "ignoring replayed lease revoke"
+                    );
                 }
             }
             Meta::LeaseCheckpoint { id, left_s } => {
