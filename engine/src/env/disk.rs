@@ -104,16 +104,10 @@ pub trait DiskFile: Clone + 'static {
 
     /// A zeroed buffer of `len` bytes, a multiple of [`crate::limits::BLOCK_BYTES`].
     fn alloc(&self, len: usize) -> Self::Buf;
-    /// Truncates `buf` to `len` bytes, a multiple of the block size. The default copies;
-    /// implementations that can truncate in place override it.
-    fn trim(&self, buf: Self::Buf, len: usize) -> Self::Buf {
-        if buf.as_ref().len() == len {
-            return buf;
-        }
-        let mut short = self.alloc(len);
-        short.as_mut().copy_from_slice(&buf.as_ref()[..len]);
-        short
-    }
+    /// An empty buffer that can grow to `capacity` bytes.
+    fn with_capacity(&self, capacity: usize) -> Self::Buf;
+    /// Appends zeros to `buf` until it has `len` bytes, a multiple of the block size.
+    fn grow(&self, buf: &mut Self::Buf, len: usize);
     /// Writes all of `buf`, extending the file if needed. Offset and length must be block-aligned.
     fn write(
         &self,

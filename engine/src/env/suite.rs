@@ -64,12 +64,14 @@ async fn files<D: Disk>(disk: &D) -> io::Result<()> {
     Ok(())
 }
 
-/// Checks trimmed buffers and cloned handles. Uses the file that [`files`] created.
+/// Checks grown buffers and cloned handles. Uses the file that [`files`] created.
 async fn handles<D: Disk>(disk: &D) -> io::Result<()> {
     let file = disk.open("a", OpenMode::WRITE).await?;
-    let trimmed = file.trim(block(&file, 3, 9), BLOCK_BYTES);
-    assert_eq!(trimmed.as_ref(), [9; BLOCK_BYTES], "a trimmed buffer");
-    file.write(4 * BLOCK, trimmed).await?;
+    let mut grown = file.with_capacity(3 * BLOCK_BYTES);
+    file.grow(&mut grown, BLOCK_BYTES);
+    assert_eq!(grown.as_ref(), [0; BLOCK_BYTES], "a grown buffer");
+    grown.as_mut().fill(9);
+    file.write(4 * BLOCK, grown).await?;
     assert_eq!(file.len().await?, 5 * BLOCK);
     assert_eq!(file.read(5 * BLOCK - 1, 9).await?[..], [9]);
 

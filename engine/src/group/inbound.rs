@@ -15,6 +15,7 @@ use super::stall::Standstill;
 use super::storage::MESSAGE_BYTES;
 use super::types::{Entry, LogId};
 use crate::env::raft_runtime::{Instant, spawn, spawn_boxed};
+use crate::env::task::boxed;
 use crate::error::Error;
 use crate::group::{Commits, Takeover};
 use crate::ids::MemberId;
@@ -135,7 +136,7 @@ impl Inbound {
             LogMessage::AskEnd { token } => {
                 // A member whose disk hangs can neither vote nor campaign, so it must not count.
                 let this = self.clone();
-                self.serve(from, async move {
+                self.serve(from, async move || {
                     this.replica.log.wait_stored().await;
                     let end = this.takeover.log_end();
                     Some(LogMessage::End { token, end })
@@ -297,7 +298,7 @@ impl Inbound {
             self.clone(),
             entries.iter().map(Entry::batch_bytes).sum::<usize>(),
         );
-        self.serve(from, async move {
+        self.serve(from, async move || {
             let pending = &this.pending_bytes;
             pending.update(|all| all + bytes);
             let appended = this
@@ -334,7 +335,7 @@ impl Inbound {
             leadership_transfer_from,
         };
         let (raft, mut own) = (self.replica.raft(), self.replica.ballot());
-        self.serve(from, async move {
+        self.serve(from, async move || {
             let response = match kind {
                 VoteKind::PreVote => raft.pre_vote(request(None)).await.ok()?,
                 VoteKind::Election => raft.vote(request(None)).await.ok()?,
@@ -374,7 +375,7 @@ impl Inbound {
     fn serve(
         self: &Rc<Self>,
         from: MemberId,
-        call: impl Future<Output = Option<LogMessage>> + 'static,
+        call: impl AsyncFnOnce() -> Option<LogMessage> + 'static,
     ) {
         let pending = &self.pending;
         if pending.get() >= REQUESTS_MAX {
@@ -382,8 +383,8 @@ impl Inbound {
         }
         pending.set(pending.get() + 1);
         let this = self.clone();
-        let mut task = Box::pin(async move {
-            let answer = call.await;
+        let mut task = boxed(|| async move {
+            let answer = call().await;
             this.pending.update(|pending| pending - 1);
             answer
                 .into_iter()

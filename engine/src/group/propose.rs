@@ -15,6 +15,7 @@ use super::raft::{Batch, Types};
 use super::replica::Replica;
 use super::types::{LogId, Members, Payload};
 use crate::env::raft_runtime::sleep;
+use crate::env::task::boxed;
 
 #[derive(Clone, Copy)]
 pub struct Proposals<'a> {
@@ -30,7 +31,7 @@ impl<'a> Proposals<'a> {
     /// # Errors
     /// This node does not lead in `term`.
     pub fn propose(self, term: u64, batch: Bytes) -> LocalBoxFuture<'a, Result<(), GroupError>> {
-        Box::pin(async move {
+        boxed(|| async move {
             let log = &self.replica.log;
             let index = LogId::len(log.last());
             let may_go_on = || {

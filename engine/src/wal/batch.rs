@@ -33,6 +33,8 @@ pub(super) struct Chunk<F: DiskFile> {
     segment: u64,
     offset: u64,
     buf: F::Buf,
+    /// What `buf` may grow to.
+    capacity: usize,
     /// Data bytes used, excluding sector stamps.
     used: usize,
     /// Total size of the frames.
@@ -125,7 +127,7 @@ pub(super) struct State<F: DiskFile> {
 
 impl<F: DiskFile> Chunk<F> {
     fn fits(&self, size: usize) -> bool {
-        frame::start(self.used) + size <= sector::data_before(self.buf.as_ref().len())
+        frame::start(self.used) + size <= sector::data_before(self.capacity)
     }
 }
 
@@ -316,6 +318,7 @@ impl<F: DiskFile> State<F> {
         let at = frame::start(chunk.used);
         let encoded = frame::encode_head(head, link, payload);
         self.chain = frame::crc_of(&encoded);
+        buffers.grow(&mut chunk.buf, blocks_for(at + size));
         let mut to = at;
         for piece in std::iter::once(&encoded[..]).chain(payload.iter().copied()) {
             sector::copy_in(chunk.buf.as_mut(), to, piece);
@@ -390,7 +393,8 @@ impl<F: DiskFile> State<F> {
             offset: write.offset,
             buf,
             // No frame joins it, since some of its sectors may be on the disk.
-            used: sector::data_before(write.blocks.len()),
+            capacity: 0,
+            used: 0,
             bytes: 0,
             last_lsn: self.durable + 1,
             frames: 0,
@@ -421,7 +425,8 @@ impl<F: DiskFile> State<F> {
         self.queue.push_back(Work::Frames(Chunk {
             segment: self.segments.back().map_or(0, |segment| segment.number),
             offset: self.cursor,
-            buf: buffers.alloc(bytes),
+            buf: buffers.with_capacity(bytes),
+            capacity: bytes,
             used: 0,
             bytes: 0,
             last_lsn: 0,
@@ -466,7 +471,7 @@ impl<F: DiskFile> State<F> {
                 block,
             });
         }
-        Some(self.take_frames(buffers, number, file))
+        Some(self.take_frames(number, file))
     }
 
     /// Queues the closing frame, which records that all earlier frames are durable, so that their
@@ -484,7 +489,7 @@ impl<F: DiskFile> State<F> {
         placed.is_ok() && self.put(buffers, head, &[], None).is_ok()
     }
 
-    fn take_frames(&mut self, buffers: &F, number: u64, file: F) -> Round<F> {
+    fn take_frames(&mut self, number: u64, file: F) -> Round<F> {
         let mut end = RoundEnd {
             segment: number,
             last_lsn: 0,
@@ -499,12 +504,12 @@ impl<F: DiskFile> State<F> {
             && end.bytes < WAL_ROUND_BYTES as u64
             && let Some(Work::Frames(mut chunk)) = self.queue.pop_front_if(in_segment)
         {
-            let len = blocks_for(chunk.used);
-            let buf = &mut chunk.buf.as_mut()[..len];
+            let buf = chunk.buf.as_mut();
+            let len = buf.len();
             frame::mark(buf, self.durable);
             sector::stamp(buf, number, chunk.offset);
             self.marked = self.durable;
-            writes.push((chunk.offset, buffers.trim(chunk.buf, len)));
+            writes.push((chunk.offset, chunk.buf));
             self.flying.append(&mut chunk.dones);
             self.queued_bytes -= chunk.bytes;
             end.last_lsn = chunk.last_lsn;

@@ -89,12 +89,14 @@ impl DirectBuf {
         self.len = len;
     }
 
-    /// Shortens the buffer to `len` bytes.
-    ///
-    /// # Panics
-    /// If `len` exceeds the current length.
-    pub fn truncate(&mut self, len: usize) {
-        assert!(len <= self.len, "truncate cannot grow a buffer");
+    /// Appends zeros until the buffer has `len` bytes.
+    pub(super) fn grow(&mut self, len: usize) {
+        assert!(
+            (self.len..=self.capacity).contains(&len),
+            "a buffer grows within its capacity"
+        );
+        // SAFETY: the range is within the allocation, which `self` owns.
+        unsafe { self.start.add(self.len).write_bytes(0, len - self.len) };
         self.len = len;
     }
 }
@@ -201,7 +203,9 @@ mod tests {
             assert_eq!(buf.as_mut_ptr() as usize % ALIGN_BYTES, 0);
             assert!(buf.iter().all(|byte| *byte == 0));
             buf.fill(0xff);
-            buf.truncate(5000);
+            buf.grow(12_000);
+            assert_eq!(buf[9_999..], [&[0xff][..], &[0; 2000]].concat());
+            buf.fill(0xff);
         }
     }
 

@@ -164,9 +164,16 @@ impl DiskFile for MemoryFile {
         MemoryBuf(vec![0; len])
     }
 
-    fn trim(&self, mut buf: MemoryBuf, len: usize) -> MemoryBuf {
-        buf.0.truncate(len);
-        buf
+    fn with_capacity(&self, capacity: usize) -> MemoryBuf {
+        MemoryBuf(Vec::with_capacity(capacity))
+    }
+
+    fn grow(&self, buf: &mut MemoryBuf, len: usize) {
+        assert!(
+            (buf.0.len()..=buf.0.capacity()).contains(&len),
+            "a buffer grows within its capacity"
+        );
+        buf.0.resize(len, 0);
     }
 
     fn write(&self, offset: u64, buf: MemoryBuf) -> impl Future<Output = io::Result<()>> + use<> {

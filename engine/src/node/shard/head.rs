@@ -226,7 +226,7 @@ pub struct Cut {
 /// Splits `changes` into runs that each fit a batch, with an oversized change in a run of its own.
 /// Assigning revisions afterwards does not affect the split.
 pub fn cuts<'a>(changes: impl Iterator<Item = &'a Change>) -> Vec<Cut> {
-    let mut cuts = Vec::new();
+    let mut cuts = Vec::with_capacity(1);
     let (mut cut, mut bytes) = (NONE, 0);
     for change in changes {
         let more = change_bytes(change);

@@ -215,9 +215,12 @@ impl DiskFile for DirectFile {
         DirectBuf::zeroed(len)
     }
 
-    fn trim(&self, mut buf: DirectBuf, len: usize) -> DirectBuf {
-        buf.truncate(len);
-        buf
+    fn with_capacity(&self, capacity: usize) -> DirectBuf {
+        DirectBuf::empty(capacity)
+    }
+
+    fn grow(&self, buf: &mut DirectBuf, len: usize) {
+        buf.grow(len);
     }
 
     fn write(&self, offset: u64, buf: DirectBuf) -> impl Future<Output = io::Result<()>> + use<> {

@@ -49,7 +49,7 @@ impl Parts {
     pub fn of(context: &CoreContext, plans: &mut [ShardPlan]) -> Result<Self, Error> {
         admit_to_node(context, plans.iter().map(planned_bytes).sum())?;
         program::number(plans);
-        let (mut parts, mut count) = (Vec::new(), 0);
+        let (mut parts, mut count) = (Vec::with_capacity(plans.len()), 0);
         for plan in plans {
             let cuts = head::cuts(plan.changes.iter().map(|planned| &planned.change));
             let mut changes = plan.changes.drain(..).map(|planned| planned.change);
