@@ -15,6 +15,7 @@ mod repeat;
 mod requests;
 mod safeguards;
 mod scaling;
+mod schedstat;
 mod side_by_side;
 mod soak;
 
@@ -124,6 +125,16 @@ fn find_etcd() -> Result<Tool, String> {
             peer::etcd().ok_or("no etcd found: run tests/peer/build or set STOA_PEER_ETCD".into())
         }
     }
+}
+
+/// More `executors` than CPUs stand for a larger host, on which etcd would run as many threads.
+fn go_max_procs(executors: u16) -> Option<u16> {
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    (usize::from(executors) > cpus).then_some(executors)
+}
+
+fn pids(members: &[Target]) -> Vec<u32> {
+    members.iter().map(|it| it.process().pid()).collect()
 }
 
 /// Parses the length of a measurement.

@@ -9,12 +9,14 @@ pub mod args;
 mod beside;
 mod distance;
 mod json;
+mod kernel;
 mod kubernetes;
+mod perf;
 pub mod results;
 pub mod run;
 mod script;
 pub mod tables;
-mod tls;
+pub mod tls;
 pub mod workload;
 
 use std::path::Path;

@@ -176,8 +176,31 @@ fn measures_three_node_clusters() {
     assert_eq!(json["nodes"], 3);
     let load = load(&json, "plain");
     is_complete(load);
+    assert!(load["rounds"][0]["stoa"]["system_calls_per_operation"].is_null());
     // The same number to each member.
     assert_eq!(load["connections"], 9);
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn counts_the_kernels_work_at_each_offered_rate() {
+    let steady = ["--only=put-steady", "--rates=200,400", "--connections=6"];
+    let (json, shown) = one_round(&[&steady[..], &["--system-calls"]].concat());
+    for (at, rate) in [(1, 200), (2, 400)] {
+        let steady = &json["disks"][0]["loads"][at];
+        assert_eq!(steady["offered_per_second"], rate);
+        assert_eq!(steady["connections"], 6);
+        let row = format!("| put-steady at {rate} | stoa |");
+        assert!(shown.contains(&row), "{shown}");
+    }
+    // A busy machine may complete none of a steady load in time, but a closed loop always counts.
+    for side in ["stoa", "etcd"] {
+        let sample = &json["disks"][0]["loads"][0]["rounds"][0][side];
+        let each = |what: &str| sample[format!("{what}_per_operation")].as_f64();
+        assert!(each("wake_ups") > Some(0.0), "{sample:#}");
+        assert!(each("system_calls") > Some(0.0), "{sample:#}");
+        assert!(each("page_faults").is_some(), "{sample:#}");
+    }
 }
 
 /// A busy machine only lengthens a put, which takes a follower two round trips.

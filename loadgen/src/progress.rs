@@ -44,6 +44,12 @@ impl Progress {
         self.bar.set_position(done);
     }
 
+    /// The current label.
+    #[cfg(feature = "benches")]
+    pub fn label(&self) -> String {
+        self.bar.message()
+    }
+
     /// Prints a line above the bar, if the bar is visible.
     #[cfg(any(test, feature = "benches"))]
     pub fn note(&self, what: &str) {

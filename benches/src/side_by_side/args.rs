@@ -11,7 +11,7 @@ use testkit::{node, peer};
 use super::distance::Distance;
 use super::results::{ETCD, STOA};
 use super::run::{Plan, Role, Settings, Side};
-use super::workload::{Disk, chosen, names};
+use super::workload::{Disk, STEADY_CONNECTIONS, STEADY_RATE, Workload, chosen, names};
 
 /// Compares Stoa with etcd over several rounds, using the same load generator and disk.
 #[derive(Debug, clap::Args)]
@@ -35,6 +35,20 @@ pub struct Args {
     /// Only these loads, separated by commas [default: all on a plain disk, puts on others]
     #[arg(long, value_delimiter = ',', value_parser = names())]
     pub only: Vec<String>,
+    /// Operations a second that the loads named *-steady offer, separated by commas; each rate is
+    /// measured in turn
+    #[arg(long, value_delimiter = ',', default_values_t = [STEADY_RATE],
+          value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub rates: Vec<u32>,
+    /// Connections of the loads named *-steady, which use as many as they have had requests in
+    /// flight at once
+    #[arg(long, value_name = "N", default_value_t = STEADY_CONNECTIONS,
+          value_parser = clap::value_parser!(u16).range(1..))]
+    pub connections: u16,
+    /// Also counts system calls, which needs perf and root; it slows the servers, so take times
+    /// from a run without it
+    #[arg(long)]
+    pub system_calls: bool,
     /// The etcd to compare with [default: that of STOA_PEER_ETCD, else one found on the PATH]
     #[arg(long, value_name = "PATH")]
     pub etcd: Option<PathBuf>,
@@ -71,8 +85,8 @@ pub struct Args {
     /// [default: Stoa's]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
     pub shards: Vec<u16>,
-    /// Executors of each Stoa member: one number, or one for each of --shards [default: Stoa's,
-    /// but one per CPU with --shards]
+    /// Executors of each Stoa member: one number, or one for each of --shards; a number above the
+    /// CPUs is also etcd's GOMAXPROCS [default: Stoa's, but one per CPU with --shards]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
     pub executors: Vec<u16>,
     /// Uses mutual TLS for clients and peers
@@ -128,9 +142,10 @@ impl Args {
         let mut disks = Vec::new();
         for disk in &self.disk {
             if disks.iter().all(|(known, _)| known != disk) {
-                disks.push((*disk, chosen(*disk, &self.only)));
+                disks.push((*disk, self.loads(*disk)));
             }
         }
+        let executors_max = self.executors.iter().copied().max();
         let mut plan = Plan {
             sides: Vec::new(),
             has_etcd: !self.no_etcd,
@@ -152,10 +167,20 @@ impl Args {
                 },
                 distance: distance.map_err(|e| format!("--distance: the relay failed: {e}"))?,
                 tls: self.tls,
+                go_max_procs: executors_max.and_then(crate::go_max_procs),
+                system_calls: self.system_calls,
             },
         };
         self.add_sides(&mut plan)?;
         Ok(plan)
+    }
+
+    fn loads(&self, disk: Disk) -> Vec<Workload> {
+        let at_rates = |load: &Workload| load.at_rates(&self.rates, self.connections.into());
+        chosen(disk, &self.only)
+            .into_iter()
+            .flat_map(at_rates)
+            .collect()
     }
 
     fn add_sides(&self, plan: &mut Plan) -> Result<(), String> {

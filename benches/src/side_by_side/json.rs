@@ -26,6 +26,7 @@ pub fn of(plan: &Plan, ended: &Ended) -> Value {
         "nodes": plan.settings.nodes,
         "round_trip_ms": plan.settings.distance.map(|it| it.millis()),
         "tls": plan.settings.tls,
+        "etcd_gomaxprocs": plan.settings.go_max_procs,
         "device": Device::behind(&plan.settings.dir).ok(),
         "rounds": plan.settings.rounds,
         "duration_seconds": plan.settings.duration.as_secs_f64(),
@@ -68,6 +69,7 @@ fn load_json(plan: &Plan, measured: Measured<'_>) -> Value {
     json!({
         "load": workload.name,
         "workload": workload.operation.name(),
+        "offered_per_second": workload.rate(),
         "clients": workload.clients,
         "connections": workload.conns_to(plan.settings.nodes),
         "rounds": measured.rounds.iter().enumerate().map(round).collect::<Vec<_>>(),

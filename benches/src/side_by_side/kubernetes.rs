@@ -18,6 +18,14 @@ const MISSED: i32 = 3;
 /// That of a run that was stopped, or whose generator may have caused the miss.
 const INCONCLUSIVE: i32 = 5;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cluster {
+    pub nodes: u32,
+    pub apiservers: u32,
+    /// Whether an apiserver restarts halfway, and lists everything again.
+    pub relists: bool,
+}
+
 #[derive(Deserialize)]
 struct Report {
     operations: u64,
@@ -32,7 +40,7 @@ struct Report {
     server_cache_bytes: Option<u64>,
 }
 
-pub fn play(options: &Options, nodes: u32, duration: Duration) -> Result<Sample, Failure> {
+pub fn play(options: &Options, cluster: Cluster, duration: Duration) -> Result<Sample, Failure> {
     let endpoints = options.endpoints.join(",");
     let duration = format!("{}ms", duration.max(DURATION_MIN).as_millis());
     let files = [
@@ -43,7 +51,10 @@ pub fn play(options: &Options, nodes: u32, duration: Duration) -> Result<Sample,
     let files = files.map(|(flag, file)| Some(format!("--{flag}={}", file.as_ref()?.display())));
     let output = Command::new(testkit::node::loadgen()?)
         .args(["kubernetes", "--endpoints", &endpoints, "--json", "-"])
-        .args(["--nodes", &nodes.to_string(), "--duration", &duration])
+        .args(["--nodes", &cluster.nodes.to_string()])
+        .args(["--apiservers", &cluster.apiservers.to_string()])
+        .args(["--duration", &duration])
+        .args((!cluster.relists).then_some("--restart-apiserver-every=0s"))
         // The store may hold the keys of other loads.
         .args(["--compact-every", "0s"])
         .args(files.iter().flatten())
@@ -65,5 +76,9 @@ pub fn play(options: &Options, nodes: u32, duration: Duration) -> Result<Sample,
         client_cpu_us_per_operation: report.client_cpu_us_per_operation,
         server_rss_bytes: report.server_rss_bytes,
         server_cache_bytes: report.server_cache_bytes,
+        // The report does not say when the measured time began.
+        wake_ups_per_operation: None,
+        system_calls_per_operation: None,
+        page_faults_per_operation: None,
     })
 }

@@ -6,8 +6,7 @@ use loadgen::report::Latency;
 use loadgen::session::Outcome;
 use serde::Serialize;
 
-use crate::repeat::rate;
-
+use super::kernel::Counts;
 use super::workload::{ALL, Disk, Figure, Workload};
 
 /// The median, minimum and maximum of a metric over the rounds.
@@ -47,15 +46,18 @@ pub const ETCD: usize = 1;
 /// The sample of each side that was measured in this round.
 pub type Round = BTreeMap<usize, Sample>;
 
+/// The disk, the workload's place in [`ALL`], and its offered rate.
+type Key = (Disk, usize, Option<u32>);
+
 #[derive(Debug, Default)]
 pub struct Results {
-    rounds: BTreeMap<(Disk, usize), Vec<Round>>,
+    rounds: BTreeMap<Key, (Workload, Vec<Round>)>,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct Measured<'a> {
     pub disk: Disk,
-    pub workload: &'static Workload,
+    pub workload: &'a Workload,
     pub rounds: &'a [Round],
 }
 
@@ -68,17 +70,18 @@ impl Results {
         let (disk, workload) = at;
         let number = ALL.iter().position(|w| w.name == workload.name);
         let number = number.expect("only workloads of the list are measured");
-        let rounds = self.rounds.entry((disk, number)).or_default();
+        let entry = self.rounds.entry((disk, number, workload.rate()));
+        let (_, rounds) = entry.or_insert((*workload, Vec::new()));
         rounds.resize(rounds.len().max(round + 1), Round::new());
         rounds[round].insert(side, sample);
     }
 
     /// All that was measured on `disk`, in the order of the workloads.
     pub fn on(&self, disk: Disk) -> impl Iterator<Item = Measured<'_>> {
-        let of_disk = self.rounds.iter().filter(move |((d, _), _)| *d == disk);
-        of_disk.map(move |((_, number), rounds)| Measured {
+        let of_disk = self.rounds.iter().filter(move |((d, ..), _)| *d == disk);
+        of_disk.map(move |(_, (workload, rounds))| Measured {
             disk,
-            workload: &ALL[*number],
+            workload,
             rounds,
         })
     }
@@ -113,21 +116,32 @@ pub struct Sample {
     pub client_cpu_us_per_operation: f64,
     pub server_rss_bytes: Option<u64>,
     pub server_cache_bytes: Option<u64>,
+    pub wake_ups_per_operation: Option<f64>,
+    pub system_calls_per_operation: Option<f64>,
+    pub page_faults_per_operation: Option<f64>,
 }
 
 impl Sample {
-    pub fn of(outcome: &Outcome) -> Sample {
+    pub fn of(outcome: &Outcome, counts: Option<Counts>) -> Sample {
         let (server, results) = (outcome.server, &outcome.results);
-        let each = |us: u64| us as f64 / results.operations() as f64;
+        // A server that falls behind an offered rate does the rest after the measured time.
+        let done = match outcome.is_behind() {
+            true => results.completed(),
+            false => results.operations(),
+        };
+        let each = |cost: u64| cost as f64 / done as f64;
         Sample {
             operations: results.operations(),
             seconds: results.measured.as_secs_f64(),
-            operations_per_second: rate(results),
+            operations_per_second: results.rate_of(done),
             latency_us: Latency::from(&results.latencies()),
             server_cpu_us_per_operation: server.map(|s| each(s.cpu_us)),
             client_cpu_us_per_operation: each(outcome.client_cpu_us),
             server_rss_bytes: server.map(|s| s.rss_bytes),
             server_cache_bytes: server.and_then(|s| s.cache_bytes),
+            wake_ups_per_operation: counts.map(|it| each(it.wake_ups)),
+            system_calls_per_operation: counts.and_then(|it| it.system_calls).map(each),
+            page_faults_per_operation: counts.map(|it| each(it.page_faults)),
         }
     }
 }
@@ -140,6 +154,9 @@ impl Figure {
             Figure::P99 => Some(sample.latency_us.p99),
             Figure::ServerCpu => sample.server_cpu_us_per_operation,
             Figure::ClientCpu => Some(sample.client_cpu_us_per_operation),
+            Figure::WakeUps => sample.wake_ups_per_operation,
+            Figure::SystemCalls => sample.system_calls_per_operation,
+            Figure::PageFaults => sample.page_faults_per_operation,
             Figure::Memory => sample.server_rss_bytes.map(|bytes| bytes as f64 / 1e6),
             Figure::Cache => sample.server_cache_bytes.map(|bytes| bytes as f64 / 1e6),
         }

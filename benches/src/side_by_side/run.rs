@@ -21,11 +21,12 @@ use tokio::task::LocalSet;
 
 use super::beside::{BackgroundWriter, BusyCores, Wrote};
 use super::distance::Distance;
+use super::kernel::count_during;
 use super::kubernetes;
 use super::results::{Results, Sample};
 use super::tls::Tls;
 use super::workload::{Disk, KEYS, RANGE_KEYS, Shape, VALUE_BYTES, Workload};
-use crate::{Failure, connect, options};
+use crate::{Failure, connect, options, pids};
 
 /// Startup timeouts. Creating the files takes much longer on a throttled disk.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -51,7 +52,7 @@ pub struct Plan {
     /// Which side is divided by which.
     pub ratios: Vec<(usize, usize)>,
     /// Kinds of disk in their order, and what is measured on each.
-    pub disks: Vec<(Disk, Vec<&'static Workload>)>,
+    pub disks: Vec<(Disk, Vec<Workload>)>,
     pub settings: Settings,
 }
 
@@ -71,6 +72,10 @@ pub struct Settings {
     pub distance: Option<Distance>,
     /// Whether clients and peers use mutual TLS.
     pub tls: bool,
+    /// The `GOMAXPROCS` of etcd, if not its default.
+    pub go_max_procs: Option<u16>,
+    /// Whether system calls are counted.
+    pub system_calls: bool,
 }
 
 impl Settings {
@@ -220,8 +225,8 @@ impl Turn<'_> {
     /// `on_sample`. Appends the run's statistics to `lives` even if a load fails.
     pub fn take(
         &self,
-        loads: &[&'static Workload],
-        mut on_sample: impl FnMut(&'static Workload, Sample),
+        loads: &[Workload],
+        mut on_sample: impl FnMut(&Workload, Sample),
         lives: &mut Vec<ServerRun>,
     ) -> Result<(), Early> {
         let Turn { settings, side, .. } = *self;
@@ -264,7 +269,7 @@ impl Turn<'_> {
     /// Starts the nodes. Dropping them kills them and removes their data.
     fn start(
         &self,
-        loads: &[&Workload],
+        loads: &[Workload],
         throttle: Option<Arc<Throttle>>,
     ) -> Result<(Vec<Target>, Option<Tls>), Early> {
         let side = self.side;
@@ -284,6 +289,7 @@ impl Turn<'_> {
             peer_delay: self.settings.distance.map(|it| it.delay),
             peers_secured: false,
             no_io_uring: None,
+            go_max_procs: self.settings.go_max_procs,
         };
         let mut extra: Vec<&str> = side.extra.iter().map(String::as_str).collect();
         if loads.iter().any(|it| matches!(it.shape, Shape::Values(_))) {
@@ -304,17 +310,17 @@ impl Turn<'_> {
     /// Runs each load against running servers and passes its sample to `on_sample`.
     pub fn ask(
         &self,
-        loads: &[&'static Workload],
+        loads: &[Workload],
         targets: &[Target],
         tls: Option<&Tls>,
-        on_sample: &mut impl FnMut(&'static Workload, Sample),
+        on_sample: &mut impl FnMut(&Workload, Sample),
     ) -> Result<(), Early> {
         let runtime = loadgen::threads::runtime().map_err(failed)?;
         for load in loads {
             let sample = self.one_load(load, targets, tls, &runtime)?;
             self.show_progress(&format!(
                 "{:<10} {:>10}  p50 {:>8}  p99 {:>8}",
-                load.name,
+                load.label(),
                 number::rate(sample.operations_per_second),
                 number::latency_of(sample.latency_us.p50 * 1e3),
                 number::latency_of(sample.latency_us.p99 * 1e3),
@@ -337,7 +343,7 @@ impl Turn<'_> {
         let named = |why: String| {
             failed(format!(
                 "{} of {} on a {} disk: {why}",
-                workload.name,
+                workload.label(),
                 self.side.name,
                 self.disk.name()
             ))
@@ -353,31 +359,33 @@ impl Turn<'_> {
             let filled = local.block_on(runtime, stock.fill(targets));
             filled.map_err(|why| named(why.to_string()))?;
         }
-        if let Shape::Kubernetes(nodes) = workload.shape {
-            let played = kubernetes::play(&options, nodes, settings.duration);
+        if let Shape::Kubernetes(cluster) = workload.shape {
+            let played = kubernetes::play(&options, cluster, settings.duration);
             return match self.stop.is_set() {
                 true => Err(Early::Stopped),
                 false => played.map_err(|why| named(why.to_string())),
             };
         }
-        let outcome = local.block_on(runtime, async {
+        let running = async {
             match workload.shape {
                 Shape::Script(script) => script.run(&load, &options, self.stop, &progress).await,
                 _ => Ok(run(&load, &options, self.stop, &progress).await?.outcome),
             }
-        });
+        };
+        let counted = count_during(running, &progress, pids(targets), settings.system_calls);
+        let outcome = local.block_on(runtime, counted);
         // Discard an interrupted sample: it is shorter than the others.
         if self.stop.is_set() {
             return Err(Early::Stopped);
         }
-        let outcome = outcome.map_err(named)?;
+        let (outcome, counts) = outcome.map_err(named)?;
         drop(progress);
         crate::repeat::check(&outcome.results).map_err(named)?;
         if workload.shape == Shape::Usual && load.needs_keys() {
             let read = local.block_on(runtime, read_back(leader));
             read.map_err(named)?;
         }
-        Ok(Sample::of(&outcome))
+        Ok(Sample::of(&outcome, counts))
     }
 
     /// Returns the leader's address and the endpoints to load. A single client uses the first: the

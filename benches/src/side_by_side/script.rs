@@ -13,6 +13,7 @@ use loadgen::session::{Called, Caller, Outcome, Session, Slot, Source};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
+use super::kernel::MEASURING;
 use crate::requests::{self, Read, Stock, Wide};
 
 /// Outlasts a run, in seconds.
@@ -52,9 +53,7 @@ impl Script {
         });
         let held = async {
             let session = Session::open(options, load.threads, load.conns, shared).await?;
-            session
-                .hold(&load.when(), "measuring", stop, progress)
-                .await
+            session.hold(&load.when(), MEASURING, stop, progress).await
         };
         held.await.map_err(|status| status.to_string())
     }

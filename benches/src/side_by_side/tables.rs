@@ -41,6 +41,8 @@ pub enum Form {
     Runtimes,
     /// The latencies of both servers, with the distance and the clients' member.
     Latency,
+    /// The latencies of both servers against the offered rate, as a table and as charts.
+    Rates,
 }
 
 pub fn render(plan: &Plan, ended: &Ended, form: Form) -> String {
@@ -51,7 +53,8 @@ pub fn render(plan: &Plan, ended: &Ended, form: Form) -> String {
     let layout = layout(ended, &plan.sides[STOA].name).unwrap_or_default();
     let ran = |table| format!("Stoa ran {layout}.\n\n{}", markdown::table(&table));
     match form {
-        Form::Full => about(plan) + &ran(full(plan, &measured)),
+        Form::Full => about(plan) + &ran(full(plan, &measured)) + system_calls(plan),
+        Form::Rates => ran(rates(&measured)) + &rate_charts(&measured),
         Form::Table => ran(table(&measured, &[])),
         Form::WithMedian => ran(table(&measured, &[("p50", Figure::P50)])),
         Form::Headline => headline(plan, &measured, ran(table(&measured, &[]))),
@@ -71,7 +74,18 @@ fn about(plan: &Plan) -> String {
         0 => String::new(),
         loops => format!("; busy loops beside each server: {loops}"),
     };
-    markdown::paragraph(&format!("{servers} on {host}; {disk}{busy}."))
+    let threads = match plan.settings.go_max_procs {
+        Some(count) if plan.has_etcd => format!("; etcd has GOMAXPROCS={count}"),
+        _ => String::new(),
+    };
+    markdown::paragraph(&format!("{servers} on {host}; {disk}{busy}{threads}."))
+}
+
+fn system_calls(plan: &Plan) -> &'static str {
+    match plan.settings.system_calls {
+        true => "Counting system calls has slowed the servers.\n",
+        false => "System calls are counted only with --system-calls.\n",
+    }
 }
 
 fn full(plan: &Plan, measured: &[Measured<'_>]) -> Table {
@@ -119,8 +133,8 @@ fn layouts(plan: &Plan, ended: &Ended, measured: &[Measured<'_>]) -> Table {
 
 fn name(measured: &Measured<'_>) -> String {
     match measured.disk {
-        Disk::Plain => measured.workload.name.to_owned(),
-        disk => format!("{}, {}", measured.workload.name, disk.name()),
+        Disk::Plain => measured.workload.label(),
+        disk => format!("{}, {}", measured.workload.label(), disk.name()),
     }
 }
 
@@ -154,10 +168,7 @@ fn latency(plan: &Plan, measured: &[Measured<'_>]) -> Table {
     let member = plan.settings.only.map_or("all members", |it| it.name());
     let row = |load: &Measured<'_>| {
         let mut row = vec![name(load)];
-        for figure in [Figure::P50, Figure::P99] {
-            let millis = |side| Some(number::plain(load.side(side, figure)?.median / 1e3));
-            row.extend([STOA, ETCD].map(millis).map(Option::unwrap_or_default));
-        }
+        row.extend(latency_cells(load));
         row.push(markdown::spread(load.ratio(Figure::P50, (STOA, ETCD))));
         row
     };
@@ -171,6 +182,65 @@ fn latency(plan: &Plan, measured: &[Measured<'_>]) -> Table {
         "p50 / etcd's",
     ];
     Table::new("", columns, measured.iter().map(row))
+}
+
+/// The median of the rounds' latencies.
+fn millis(load: &Measured<'_>, side: usize, figure: Figure) -> Option<f64> {
+    Some(load.side(side, figure)?.median / 1e3)
+}
+
+/// Stoa's and etcd's p50, then their p99.
+fn latency_cells(load: &Measured<'_>) -> Vec<String> {
+    let cell = |side, figure| millis(load, side, figure).map(number::plain);
+    let both = |figure| [STOA, ETCD].map(|side| cell(side, figure).unwrap_or_default());
+    [Figure::P50, Figure::P99].map(both).concat()
+}
+
+fn offered(load: &Measured<'_>) -> String {
+    number::plain(load.workload.rate().map_or(f64::NAN, f64::from))
+}
+
+fn rates(measured: &[Measured<'_>]) -> Table {
+    let row = |load: &Measured<'_>| {
+        let mut row = vec![load.workload.name.to_owned(), offered(load)];
+        row.extend(latency_cells(load));
+        let ratio = |figure| markdown::spread(load.ratio(figure, (STOA, ETCD)));
+        row.extend([Figure::ServerCpu, Figure::WakeUps].map(ratio));
+        row
+    };
+    let columns = [
+        "load",
+        "offered a second",
+        "p50, ms",
+        "etcd's",
+        "p99, ms",
+        "etcd's",
+        "CPU / etcd's",
+        "wake-ups / etcd's",
+    ];
+    Table::new("", columns, measured.iter().map(row))
+}
+
+/// A chart for each load and percentile.
+fn rate_charts(measured: &[Measured<'_>]) -> String {
+    let mut charts = String::new();
+    for rates in measured.chunk_by(|a, b| a.workload.name == b.workload.name) {
+        let load = rates[0].workload.name;
+        for (percentile, figure) in [("p50", Figure::P50), ("p99", Figure::P99)] {
+            let point = |at: &Measured<'_>| {
+                let bar = (offered(at), millis(at, ETCD, figure)?);
+                Some((bar, millis(at, STOA, figure)?))
+            };
+            let (bars, line): (Vec<_>, Vec<_>) = rates.iter().filter_map(point).unzip();
+            let chart = Chart {
+                title: &format!("{load} by offered rate: Stoa (line), etcd (bars)"),
+                label: &format!("{percentile}, ms"),
+                bars,
+            };
+            charts += &markdown::chart_with_line(&chart, &line);
+        }
+    }
+    charts
 }
 
 fn runtimes(plan: &Plan, measured: &[Measured<'_>]) -> Table {

@@ -9,6 +9,7 @@ use loadgen::bench::load::{Load, Mix, Operation};
 use loadgen::session::Schedule;
 use loadgen::threads::Share;
 
+use super::kubernetes::Cluster;
 use super::script::Script;
 use crate::requests::{Read, SWAP_BYTES, Wide};
 
@@ -18,8 +19,10 @@ pub const PUT_KEYS: u64 = 100_000;
 /// Number of keys that other loads cycle through.
 pub const KEYS: u64 = 10_000;
 pub const RANGE_KEYS: u64 = 1000;
-/// Operations a second of a steady load, and its keys, which are quickly filled at any distance.
-const STEADY_RATE: f64 = 100.0;
+/// Default operations a second and connections of a steady load.
+pub const STEADY_RATE: u32 = 100;
+pub const STEADY_CONNECTIONS: u16 = 4;
+/// The keys of a steady load, which are quickly filled at any distance.
 const STEADY_KEYS: u64 = 256;
 
 #[derive(Clone, Copy, Debug)]
@@ -37,12 +40,12 @@ pub struct Workload {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     Usual,
-    /// A fixed rate, at which requests overlap and the CPUs have time to spare.
-    Steady,
+    /// This many operations a second, whether or not the earlier ones have been answered.
+    Steady(u32),
     /// This many watchers on the one prefix, in 100 streams.
     Watchers(u64),
-    /// `stoa-loadgen kubernetes` with this many nodes, at its own pace. Latency is that of writes.
-    Kubernetes(u32),
+    /// `stoa-loadgen kubernetes`, at its own pace. Latency is that of writes.
+    Kubernetes(Cluster),
     /// Values of this many bytes.
     Values(usize),
     /// This runs in place of the operation, which only names its kind.
@@ -58,10 +61,13 @@ pub enum Figure {
     ClientCpu,
     Memory,
     Cache,
+    WakeUps,
+    SystemCalls,
+    PageFaults,
 }
 
 impl Figure {
-    pub const ALL: [Figure; 7] = [
+    pub const ALL: [Figure; 10] = [
         Figure::Throughput,
         Figure::P50,
         Figure::P99,
@@ -69,6 +75,9 @@ impl Figure {
         Figure::ClientCpu,
         Figure::Memory,
         Figure::Cache,
+        Figure::WakeUps,
+        Figure::SystemCalls,
+        Figure::PageFaults,
     ];
 
     /// The JSON key, and the label with unit.
@@ -81,6 +90,9 @@ impl Figure {
             Figure::ClientCpu => ["client_cpu_us_per_operation", "client CPU each, us"],
             Figure::Memory => ["server_rss_mb", "server RSS, MB"],
             Figure::Cache => ["server_cache_mb", "of it cache, MB"],
+            Figure::WakeUps => ["wake_ups_per_operation", "wake-ups each"],
+            Figure::SystemCalls => ["system_calls_per_operation", "system calls each"],
+            Figure::PageFaults => ["page_faults_per_operation", "page faults each"],
         }
     }
 
@@ -186,9 +198,25 @@ pub const ALL: &[Workload] = &[
         name: "kubernetes",
         about: "the requests of 2 kube-apiservers for 2,000 nodes, for at least 15 s",
         operation: Operation::CompareAndPut,
-        shape: Shape::Kubernetes(2000),
+        shape: Shape::Kubernetes(Cluster {
+            nodes: 2000,
+            apiservers: 2,
+            relists: true,
+        }),
         conns: 2,
         clients: 2,
+    },
+    Workload {
+        name: "kubernetes-1000",
+        about: "the same of 3 kube-apiservers for 1,000 nodes, without a relist",
+        operation: Operation::CompareAndPut,
+        shape: Shape::Kubernetes(Cluster {
+            nodes: 1000,
+            apiservers: 3,
+            relists: false,
+        }),
+        conns: 3,
+        clients: 3,
     },
     Workload {
         name: "mutex",
@@ -268,9 +296,9 @@ const fn steady(name: &'static str, about: &'static str, operation: Operation) -
         name,
         about,
         operation,
-        shape: Shape::Steady,
-        conns: 4,
-        clients: 4,
+        shape: Shape::Steady(STEADY_RATE),
+        conns: STEADY_CONNECTIONS as usize,
+        clients: STEADY_CONNECTIONS as usize,
     }
 }
 
@@ -290,6 +318,36 @@ const fn wide(name: &'static str, wide: Wide, clients: usize) -> Workload {
 }
 
 impl Workload {
+    /// The offered rate of a steady load.
+    pub fn rate(&self) -> Option<u32> {
+        match self.shape {
+            Shape::Steady(rate) => Some(rate),
+            _ => None,
+        }
+    }
+
+    /// A steady load at each of `rates` on `conns` connections, or any other load as it is.
+    pub fn at_rates(self, rates: &[u32], conns: usize) -> Vec<Workload> {
+        let at = |rate: &u32| Workload {
+            shape: Shape::Steady(*rate),
+            conns,
+            clients: conns,
+            ..self
+        };
+        match self.shape {
+            Shape::Steady(_) => rates.iter().map(at).collect(),
+            _ => vec![self],
+        }
+    }
+
+    /// The name, with the offered rate unless that is the default.
+    pub fn label(&self) -> String {
+        match self.rate() {
+            None | Some(STEADY_RATE) => self.name.to_owned(),
+            Some(rate) => format!("{} at {rate}", self.name),
+        }
+    }
+
     /// Rounds the connection count up to a multiple of `nodes`, unless it is 1.
     pub fn conns_to(&self, nodes: usize) -> usize {
         match self.conns {
@@ -304,14 +362,14 @@ impl Workload {
             _ => (64, 1),
         };
         let (keys, key_space) = match self.operation {
-            _ if self.shape == Shape::Steady => (STEADY_KEYS, Space::Sequential),
+            _ if self.rate().is_some() => (STEADY_KEYS, Space::Sequential),
             Operation::Put => (PUT_KEYS, Space::Uniform),
             _ => (KEYS, Space::Sequential),
         };
         Load {
             mix: Mix(vec![(self.operation, 1)]),
             schedule: match self.shape {
-                Shape::Steady => Schedule::Rate(STEADY_RATE),
+                Shape::Steady(rate) => Schedule::Rate(rate.into()),
                 _ => Schedule::Closed,
             },
             clients: self.clients,

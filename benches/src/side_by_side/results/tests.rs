@@ -20,6 +20,9 @@ fn sample(throughput: f64, server_us: f64) -> Sample {
         client_cpu_us_per_operation: 5.0,
         server_rss_bytes: None,
         server_cache_bytes: None,
+        wake_ups_per_operation: None,
+        system_calls_per_operation: None,
+        page_faults_per_operation: None,
     }
 }
 

@@ -31,6 +31,8 @@ pub struct Usage {
     /// User plus system time since the start, in nanoseconds (ticks of 10 ms).
     pub cpu_ns: u64,
     pub rss_bytes: u64,
+    /// Minor and major ones since the start.
+    pub page_faults: u64,
 }
 
 /// What the threads that a process has now have done since they started.
@@ -314,6 +316,7 @@ pub fn usage_of(who: &str) -> io::Result<Usage> {
     Ok(Usage {
         cpu_ns: ticks * 10_000_000,
         rss_bytes: pages * rustix::param::page_size() as u64,
+        page_faults: field(7)? + field(9)?,
     })
 }
 

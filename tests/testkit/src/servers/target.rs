@@ -67,6 +67,8 @@ pub struct Launch {
     pub peers_secured: bool,
     /// Makes io_uring setup fail with this errno.
     pub no_io_uring: Option<i32>,
+    /// The `GOMAXPROCS` of an etcd.
+    pub go_max_procs: Option<u16>,
     /// Startup timeout.
     pub limit: Duration,
     /// Setting this flag cancels the wait for readiness.
@@ -87,6 +89,7 @@ impl Default for Launch {
             peer_delay: None,
             peers_secured: false,
             no_io_uring: None,
+            go_max_procs: None,
             limit: process::START_TIMEOUT,
             stop: None,
             is_bound: false,
@@ -277,6 +280,9 @@ impl Target {
         // The user's environment must not affect the test.
         for (name, _) in std::env::vars().filter(|(n, _)| n.starts_with("ETCD")) {
             command.env_remove(name);
+        }
+        if let Some(count) = self.launch.go_max_procs.filter(|_| !self.is_stoa()) {
+            command.env("GOMAXPROCS", count.to_string());
         }
         if let Some(level) = self.played {
             command.env("STOA_PLAYED_LEVEL", level.to_string());
