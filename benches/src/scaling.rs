@@ -1,18 +1,22 @@
 //! Shows how a lone member or a cluster scales with its executors. It times the real server under a
-//! light `load` on as many executors as there are CPUs, counts instructions and messages on more
-//! than that, and makes a `projection` from the counts.
+//! light `load` on as many executors as there are CPUs, counts instructions, allocations and
+//! messages on more than that, and makes a `projection` from the counts.
 
+mod apiserver;
 mod callgrind;
 mod client;
+mod dhat;
 mod load;
+mod profile;
 mod projection;
 mod senders;
 mod show;
+mod valgrind;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use clap::value_parser;
 use testkit::limit::Deadline;
@@ -20,10 +24,12 @@ use testkit::page::of_each_core;
 use testkit::target::{Kind, Launch, Target};
 
 use self::callgrind::Callgrind;
+use self::dhat::Dhat;
 use self::load::Load;
 use self::senders::Senders;
+use self::valgrind::Valgrind;
 use crate::side_by_side::args::stoa;
-use crate::{Failure, connect, cpu_ns, wait};
+use crate::{Failure, connect, cpu_ns, pids, wait};
 
 /// Times and counts the work of a member by its number of executors, and prints Markdown.
 #[derive(clap::Args)]
@@ -45,7 +51,7 @@ pub struct Args {
         default_value = "put,get,transaction,keep-alive,mutex,watched-put"
     )]
     loads: Vec<Load>,
-    /// Cluster size; clients connect to every member, and the leader and a follower are counted
+    /// Cluster size; clients connect to every member
     #[arg(long, value_name = "N", default_value_t = 1,
           value_parser = value_parser!(u16).range(1..=5))]
     nodes: u16,
@@ -55,7 +61,7 @@ pub struct Args {
     /// Stoa binary to use instead of the one built from these sources
     #[arg(long, value_name = "PATH")]
     stoa: Option<PathBuf>,
-    /// Runs one of the two parts
+    /// Runs one part [default: timed and counted]
     #[arg(long)]
     only: Option<Part>,
     /// Number of interleaved rounds of timing
@@ -70,12 +76,39 @@ pub struct Args {
     /// Leaves out the counts of each core, the chart and the ratios of the timed part
     #[arg(long)]
     brief: bool,
+    /// Counts few operations, so that counts vary by several percent
+    #[arg(long)]
+    rough: bool,
+    /// Keeps valgrind's profiles in this directory; member 0 is the leader
+    #[arg(long, value_name = "DIR")]
+    keep_profiles: Option<PathBuf>,
+}
+
+impl Args {
+    /// The operations of `load` that warm the server up, and those that are then counted.
+    fn operations(&self, load: Load) -> (usize, usize) {
+        match self.rough {
+            true => (0, load.few()),
+            false => (load.few() / 2, load.enough()),
+        }
+    }
+
+    fn keep_profile(&self, name: &str, text: &str) -> std::io::Result<()> {
+        match &self.keep_profiles {
+            Some(dir) => fs::write(dir.join(name), text),
+            None => Ok(()),
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
 enum Part {
+    /// Rates and CPU time
     Timed,
+    /// Instructions, allocations and messages
     Counted,
+    /// Bytes copied, on one executor
+    Copied,
 }
 
 /// One round of one load.
@@ -88,6 +121,7 @@ struct Timed {
 /// What each core did, divided by the operations of all members.
 struct Counted {
     instructions: Vec<f64>,
+    allocations: Vec<f64>,
     messages: Vec<f64>,
 }
 
@@ -97,8 +131,10 @@ type ByRun<T> = BTreeMap<(Load, u16), T>;
 #[derive(Default)]
 struct Results {
     timed: ByRun<Vec<Timed>>,
-    /// Of the leader, and of a follower if there is one.
-    counted: [ByRun<Counted>; 2],
+    /// Of each member, the leader first.
+    counted: Vec<ByRun<Counted>>,
+    /// The bytes that each member copied, divided by the operations of all members.
+    copied: BTreeMap<Load, Vec<f64>>,
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
@@ -106,9 +142,13 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         return Err("--duration must be at most 10s; give more --rounds".into());
     }
     let mut results = Results::default();
-    let runs = |part| args.only.is_none_or(|only| only == part);
-    if runs(Part::Counted) {
-        Callgrind::check_installed()?;
+    results.counted.resize_with(args.nodes.into(), ByRun::new);
+    let runs = |part| args.only.map_or(part != Part::Copied, |only| only == part);
+    if args.only != Some(Part::Timed) {
+        Valgrind::check_installed()?;
+    }
+    if let Some(dir) = &args.keep_profiles {
+        fs::create_dir_all(dir).map_err(|e| format!("--keep-profiles {}: {e}", dir.display()))?;
     }
     let program = stoa("--stoa", args.stoa.as_deref(), None)?.program;
     let mut timed = args.timed.clone();
@@ -126,6 +166,10 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     for cores in args.counted.iter().filter(|_| runs(Part::Counted)) {
         eprintln!("counting on {cores} executors");
         count(args, &program, *cores, &mut results)?;
+    }
+    for load in args.loads.iter().filter(|_| runs(Part::Copied)) {
+        eprintln!("counting the copies of {}", load.name());
+        results.copied.insert(*load, copied(args, &program, *load)?);
     }
     print!("{}", show::markdown(&results, args));
     Ok(())
@@ -151,18 +195,19 @@ fn time(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Resul
 fn count(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Result<(), Failure> {
     let callgrind = Callgrind::of(program)?;
     let (members, senders) = start(args, cores, &callgrind.program())?;
-    let counted = &members[..members.len().min(2)];
-    let pids: Vec<_> = counted.iter().map(|it| it.process().pid()).collect();
-    let follower = members.get(1).map(|it| senders.wait(connect(it.addr())));
-    let (follower, mut stock) = (follower.transpose()?, None);
+    let (pids, mut stock) = (pids(&members), None);
+    let followers = members[1..]
+        .iter()
+        .map(|it| senders.wait(connect(it.addr())));
+    let followers = followers.collect::<Result<Vec<_>, _>>()?;
     let catch_up = || {
-        follower
+        followers
             .iter()
             .try_for_each(|it| senders.wait(client::catch_up(it)))
     };
     let mail = || -> std::io::Result<Vec<_>> {
         let of = |it: &Target| of_each_core(it.addr(), "stoa_core_mail_sent_total");
-        counted.iter().map(of).collect()
+        members.iter().map(of).collect()
     };
     for &load in BTreeSet::from_iter(&args.loads) {
         if let Some(read) = load.read()
@@ -173,19 +218,22 @@ fn count(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Resu
         }
         callgrind.instrument(&pids, true)?;
         senders.prepare(load)?;
+        let (warm_up, wanted) = args.operations(load);
+        senders.run_at_least(load, warm_up)?;
         catch_up()?;
         // A scrape sends messages too. Two in a row show how many.
         let (first, before) = (mail()?, mail()?);
-        let (operations, instructions) = callgrind.count((&pids, cores), || {
-            let mut operations = 0;
-            while operations < load.enough() {
-                operations += senders.run(load, Duration::ZERO)?;
-            }
+        let (operations, profiles) = callgrind.count((&pids, cores), || {
+            let operations = senders.run_at_least(load, wanted)?;
             catch_up().map(|()| operations)
         })?;
         let (operations, after) = (operations? as f64, mail()?);
         let each = |count: u64| count as f64 / operations;
-        for (at, instructions) in instructions.into_iter().enumerate() {
+        for (at, profiles) in profiles.iter().enumerate() {
+            for (core, profile) in profiles.iter().enumerate() {
+                let name = format!("{}-on-{cores}.member-{at}.core-{core}", load.name());
+                args.keep_profile(&format!("callgrind.out.{name}"), &profile.text)?;
+            }
             let scrape = before[at].iter().sum::<u64>() - first[at].iter().sum::<u64>();
             let sent = after[at]
                 .iter()
@@ -193,7 +241,8 @@ fn count(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Resu
                 .map(|(now, then)| now - then);
             let sent = sent.map(|it| it.saturating_sub(scrape / u64::from(cores)));
             let counted = Counted {
-                instructions: instructions.into_iter().map(each).collect(),
+                instructions: profiles.iter().map(|it| each(it.instructions)).collect(),
+                allocations: profiles.iter().map(|it| each(it.allocations)).collect(),
                 messages: sent.map(each).collect(),
             };
             results.counted[at].insert((load, cores), counted);
@@ -203,6 +252,40 @@ fn count(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Resu
         }
     }
     Ok(())
+}
+
+/// The bytes that each member copies for an operation. DHAT reports only when a process exits, so
+/// this is the difference between a cluster that runs the load and one that only prepares for it.
+/// Members have one executor, since reaching several takes a random number of scrapes.
+fn copied(args: &Args, program: &Path, load: Load) -> Result<Vec<f64>, Failure> {
+    let dhat = Dhat::of(program)?;
+    let (warm_up, wanted) = args.operations(load);
+    // Two starts differ by megabytes, as members redial each other.
+    let wanted = if args.rough { wanted } else { 4 * wanted };
+    let life = |name: &str, wanted| -> Result<_, Failure> {
+        let (mut members, senders) = start(args, 1, &dhat.program())?;
+        fill(load, &members)?;
+        senders.prepare(load)?;
+        senders.run_at_least(load, warm_up)?;
+        let operations = senders.run_at_least(load, wanted)?;
+        drop(senders);
+        for member in &members {
+            wait(async { client::catch_up(&connect(member.addr()).await?).await })?;
+        }
+        let mut copied = Vec::new();
+        for (at, member) in members.iter_mut().enumerate() {
+            let pid = member.process().pid();
+            member.stop()?;
+            let (bytes, profile) = dhat.copied(pid)?;
+            args.keep_profile(&format!("dhat.out.{name}.member-{at}"), &profile)?;
+            copied.push(bytes as f64);
+        }
+        Ok((operations as f64, copied))
+    };
+    let (_, base) = life(&format!("{}-base", load.name()), 0)?;
+    let (operations, all) = life(&load.name(), wanted)?;
+    let each = |(all, base): (f64, f64)| (all - base) / operations;
+    Ok(all.into_iter().zip(base).map(each).collect())
 }
 
 /// Starts the members, and waits until they have prepared their WALs. The first one leads.
@@ -224,7 +307,7 @@ fn start(args: &Args, cores: u16, program: &Path) -> Result<(Vec<Target>, Sender
     members.swap(0, leader);
     let asked = if args.leader_only { 1 } else { members.len() };
     let addrs: Vec<_> = members[..asked].iter().map(Target::addr).collect();
-    let senders = Senders::connect(addrs, cores.into(), shards)?;
+    let senders = Senders::connect(addrs, cores.into(), shards, &args.loads)?;
     for member in &members {
         let (deadline, mut quiet) = (Deadline::start(), 0);
         while quiet < 3 {

@@ -6,7 +6,7 @@ use std::process::Command;
 fn scaling(flags: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_benches"));
     let output = command
-        .arg("scaling")
+        .args(["scaling", "--rough"])
         .args(flags.split(' '))
         .output()
         .unwrap();
@@ -41,6 +41,29 @@ fn scaling_bench_counts_a_leader_and_a_follower() {
         count("a follower", "get") < count("the leader", "get"),
         "{shown}"
     );
+    let (_, sums) = shown.split_once("on all members").unwrap();
+    let sums = row(&sums.replace(['(', ')'], "|"), "1");
+    let of_two = count("the leader", "put") + count("a follower", "put");
+    assert!(sums[0] > of_two + 1000.0, "{shown}");
+    assert!((1.0..1000.0).contains(&sums[1]), "allocations: {shown}");
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn scaling_bench_counts_and_keeps_profiles_of_the_apiservers_swap() {
+    let dir = tempfile::tempdir().unwrap();
+    let kept = dir.path().display();
+    let flags = format!("--loads apiserver-swap --keep-profiles {kept}");
+    let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
+
+    let shown = scaling(&format!("--only counted --counted 1 {flags}"));
+    assert!(row(&shown, "apiserver-swap on 1")[1] > 1000.0, "{shown}");
+    assert!(read("callgrind.out.apiserver-swap-on-1.member-0.core-0").contains("totals: "));
+
+    // The value is copied at least into the WAL's buffer.
+    let shown = scaling(&format!("--only copied {flags}"));
+    assert!(row(&shown, "apiserver-swap")[0] > 2048.0, "{shown}");
+    assert!(read("dhat.out.apiserver-swap.member-0").contains("dhatFileVersion"));
 }
 
 #[test]

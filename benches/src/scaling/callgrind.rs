@@ -1,47 +1,30 @@
-//! Counts the instructions of each executor with valgrind's callgrind, which needs neither hardware
-//! counters nor a CPU for each thread. It does not see the kernel.
+//! Counts the instructions and allocations of each executor with valgrind's callgrind, which needs
+//! neither hardware counters nor a CPU for each thread. It does not see the kernel.
 
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use tempfile::TempDir;
-
+use super::profile::Profile;
+use super::valgrind::Valgrind;
 use crate::Failure;
 
-/// Runs the `stoa` beside it. Callgrind does not follow io_uring's shared memory, would count each
-/// byte of a `rep movsb`, and makes requests slow enough to be logged or to cause an election.
-const SCRIPT: &str = r#"#!/bin/sh
-here=$(dirname "$0")
-rep=glibc.cpu.x86_rep
-export GLIBC_TUNABLES=${rep}_movsb_threshold=0x40000000:${rep}_stosb_threshold=0x40000000
-exec valgrind --quiet --tool=callgrind --fair-sched=yes --separate-threads=yes --instr-atstart=no \
-    --callgrind-out-file="$here/counts" "$here/stoa" --runtime=epoll \
-    --heartbeat-interval=1000 --election-timeout=8000 \
-    --warning-apply-duration=1h --warning-unary-request-duration=1h "$@"
-"#;
+const FLAGS: [&str; 4] = [
+    "--tool=callgrind",
+    "--separate-threads=yes",
+    "--instr-atstart=no",
+    r#"--callgrind-out-file="$here/counts""#,
+];
 
-pub struct Callgrind(TempDir);
+pub struct Callgrind(Valgrind);
 
 impl Callgrind {
-    pub fn check_installed() -> Result<(), Failure> {
-        let found = Command::new("valgrind").arg("--version").output();
-        let missing = |error| format!("counting needs valgrind ({error}); or give --only timed");
-        Ok(found.map(drop).map_err(missing)?)
-    }
-
     pub fn of(stoa: &Path) -> Result<Self, Failure> {
-        let this = Self(tempfile::tempdir_in(testkit::target::disk_dir())?);
-        symlink(stoa, this.0.path().join("stoa"))?;
-        fs::write(this.program(), SCRIPT)?;
-        fs::set_permissions(this.program(), fs::Permissions::from_mode(0o755))?;
-        Ok(this)
+        Valgrind::of(stoa, &FLAGS).map(Self)
     }
 
-    /// Takes the server's flags, and becomes the server under callgrind.
     pub fn program(&self) -> PathBuf {
-        self.0.path().join("run")
+        self.0.program()
     }
 
     /// Turns counting on or off. A server runs much slower while it is on.
@@ -51,12 +34,12 @@ impl Callgrind {
             .try_for_each(|it| monitor(*it, &command).map(drop))
     }
 
-    /// Runs `work`, and returns its result and the instructions meanwhile, by process and core.
+    /// Runs `work`, and returns its result and its profiles, by process and core.
     pub fn count<T>(
         &self,
         (pids, cores): (&[u32], u16),
         work: impl FnOnce() -> T,
-    ) -> Result<(T, Vec<Vec<u64>>), Failure> {
+    ) -> Result<(T, Vec<Vec<Profile>>), Failure> {
         for pid in pids {
             monitor(*pid, "zero")?;
         }
@@ -65,11 +48,11 @@ impl Callgrind {
         Ok((result, counts.collect::<Result<_, _>>()?))
     }
 
-    fn dump(&self, pid: u32, cores: u16) -> Result<Vec<u64>, Failure> {
+    fn dump(&self, pid: u32, cores: u16) -> Result<Vec<Profile>, Failure> {
         monitor(pid, "dump")?;
         let threads = threads(pid)?;
         let mut counts = vec![None; usize::from(cores)];
-        for entry in fs::read_dir(self.0.path())? {
+        for entry in fs::read_dir(self.0.dir())? {
             let path = entry?.path();
             // A dump is named `counts.PART-THREAD`.
             let thread = path.extension().and_then(|it| it.to_str()?.split_once('-'));
@@ -77,13 +60,11 @@ impl Callgrind {
                 continue;
             };
             if let Some((_, core)) = threads.iter().find(|(of, _)| *of == thread) {
-                let text = fs::read_to_string(&path)?;
-                let total = text.lines().find_map(|it| it.strip_prefix("totals: "));
-                counts[*core] = total.and_then(|it| it.parse().ok());
+                counts[*core] = Profile::parse(fs::read_to_string(&path)?);
             }
             fs::remove_file(path)?;
         }
-        let counts: Option<Vec<u64>> = counts.into_iter().collect();
+        let counts: Option<Vec<Profile>> = counts.into_iter().collect();
         Ok(counts.ok_or("callgrind reported no count for a core")?)
     }
 }

@@ -11,10 +11,12 @@ use loadgen::client::{Channel, Status, Stream, frame, within};
 use prost::Message;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use testkit::client::{pair, pb, put_op, txn};
+use testkit::client::{Client as HeaderClient, pair, pb, put_op, txn};
 use testkit::limit::WAIT_TIMEOUT;
 
+use super::apiserver::Apiserver;
 use super::load::{BURST, KEYS, Load, TXN_KEYS};
+use crate::Failure;
 use crate::requests::{self, SWAP_BYTES};
 use crate::side_by_side::workload::VALUE_BYTES;
 
@@ -23,6 +25,8 @@ type Burst = (&'static str, Vec<Bytes>);
 
 pub struct Client {
     channel: Channel,
+    /// A second connection, for a load with headers that a [`Channel`] cannot send.
+    second: Option<HeaderClient>,
     number: usize,
     /// They go round the shards, so that every shard has the same work.
     keys: Vec<String>,
@@ -30,6 +34,7 @@ pub struct Client {
     bursts: VecDeque<Burst>,
     renewals: Option<(i64, Stream<pb::LeaseKeepAliveResponse>)>,
     events: Option<Stream<pb::WatchResponse>>,
+    apiserver: Option<Apiserver>,
 }
 
 /// Returns once the member has applied every acknowledged write.
@@ -40,7 +45,7 @@ pub async fn catch_up(channel: &Channel) -> Result<(), Status> {
 }
 
 impl Client {
-    pub fn new(channel: Channel, number: usize, shards: u16) -> Self {
+    pub fn new(channel: Channel, second: Option<HeaderClient>, number: usize, shards: u16) -> Self {
         let mut names = (0..).map(|n| format!("{number:05}/{n:026}"));
         let key = |at: usize| {
             let shard = (number + at) % usize::from(shards);
@@ -48,16 +53,21 @@ impl Client {
         };
         Self {
             channel,
+            second,
             number,
             keys: (0..KEYS).filter_map(key).collect(),
             bursts: VecDeque::new(),
             renewals: None,
             events: None,
+            apiserver: None,
         }
     }
 
     /// Sends a burst for each step of `load`. Returns the number of operations.
     pub async fn round(&mut self, load: Load) -> Result<usize, Status> {
+        if let Some(apiserver) = &mut self.apiserver {
+            return apiserver.round().await.map_err(failed);
+        }
         if let Some((id, renewals)) = &mut self.renewals {
             (0..BURST).try_for_each(|_| renewals.send(&pb::LeaseKeepAliveRequest { id: *id }))?;
             return receive(renewals, BURST, |_| 1).await;
@@ -82,7 +92,7 @@ impl Client {
 
     /// Prepares its part of `load`, as one of `all` clients.
     pub async fn prepare(&mut self, load: Load, all: usize) -> Result<(), Status> {
-        (self.bursts, self.renewals, self.events) = Default::default();
+        (self.bursts, self.renewals, self.events, self.apiserver) = Default::default();
         let depth @ 1.. = load.depth(self.number, all) else {
             return Ok(());
         };
@@ -91,6 +101,7 @@ impl Client {
             (Load::KeepAlive | Load::Mutex | Load::LeaseLife, _) => {
                 return self.lease(load, depth).await;
             }
+            (Load::ApiserverSwap, _) => return self.start_apiserver(depth).await,
             (_, Some(read)) => {
                 let mut random = SmallRng::seed_from_u64(self.number as u64);
                 let reads = keys.map(|_| encode(&read.request(random.random())));
@@ -119,6 +130,14 @@ impl Client {
             })?;
             receive(self.events.insert(watch), 1, |_| 1).await?;
         }
+        Ok(())
+    }
+
+    async fn start_apiserver(&mut self, depth: usize) -> Result<(), Status> {
+        let client = self.second.clone().expect("it was opened for this load");
+        let prefix = format!("{:05}/", self.number);
+        let started = Apiserver::start(client, &prefix, &self.keys[..depth]).await;
+        self.apiserver = Some(started.map_err(failed)?);
         Ok(())
     }
 
@@ -155,6 +174,11 @@ impl Client {
         }
         Ok(())
     }
+}
+
+/// An error that can leave a sender's thread.
+pub fn failed(why: Failure) -> Status {
+    Status::unavailable(why.to_string())
 }
 
 /// Reads responses until they `count` as `wanted`.

@@ -42,6 +42,8 @@ pub enum Load {
     Swap,
     /// A put, and its event to the key's only watcher, which is on the same connection
     WatchedPut,
+    /// kube-apiserver's update of 2 KiB with its headers, and the event with the previous value
+    ApiserverSwap,
     /// Gets one of 40,000 values of 2 KiB
     #[value(name = "get-2k")]
     LargeGet,
@@ -88,6 +90,7 @@ impl Load {
             (Some(depth), _) => depth / all + usize::from(number < depth % all),
             (_, Self::Transaction) => KEYS / TXN_KEYS,
             (_, Self::Mutex | Self::LeaseLife | Self::Swap | Self::Prefix) => BURST / 4,
+            (_, Self::ApiserverSwap) => BURST / 4,
             (_, Self::Page) => 1,
             _ => BURST,
         }
@@ -102,8 +105,20 @@ impl Load {
         }
     }
 
-    /// The fewest operations that are counted, so that timers hardly show.
+    /// The fewest operations that are counted, so that what a server does each second hardly shows.
     pub fn enough(self) -> usize {
+        let times = match self {
+            Self::KeepAlive => 64,
+            Self::Get | Self::LargeGet => 16,
+            Self::Put | Self::Put64 | Self::Put512 | Self::WatchedPut => 8,
+            Self::Page | Self::LargePage => 1,
+            _ => 4,
+        };
+        times * self.few()
+    }
+
+    /// The operations of a rough count.
+    pub fn few(self) -> usize {
         match self {
             Self::LargePage => 2,
             Self::Page => 16,

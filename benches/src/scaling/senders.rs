@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 use futures::future::try_join_all;
 use loadgen::client::{Channel, Status};
 use loadgen::threads::{self, Share, Threads};
+use testkit::client::Client as HeaderClient;
 use testkit::limit::Deadline;
 use testkit::page::of_each_core;
 use tokio::runtime::Runtime;
 use tokio::sync::Mutex;
 use tokio::task::LocalSet;
 
-use super::client::{Client, catch_up};
+use super::client::{Client, catch_up, failed};
 use super::load::{BURST, CONNECTIONS_PER_CORE, KEYS, Load};
 use crate::{Failure, connect};
 
@@ -30,17 +31,31 @@ pub struct Senders {
 
 impl Senders {
     /// Connects to each of the `cores` of all `members`, and writes the clients' keys.
-    pub fn connect(members: Vec<SocketAddr>, cores: usize, shards: u16) -> Result<Self, Failure> {
+    pub fn connect(
+        members: Vec<SocketAddr>,
+        cores: usize,
+        shards: u16,
+        loads: &[Load],
+    ) -> Result<Self, Failure> {
         let each = (CONNECTIONS_PER_CORE / members.len()).max(1);
         let connections = members.len() * cores * each;
-        let wanted = Arc::new(Mutex::new(vec![vec![each; cores]; members.len()]));
+        let needs_second = loads.contains(&Load::ApiserverSwap);
+        let wanted = vec![vec![each; cores]; members.len()];
+        let wanted = Arc::new(Mutex::new([wanted.clone(), wanted]));
         let open = async move |share: Share| {
-            let (mut wanted, mut clients) = (wanted.lock().await, Vec::new());
+            let [first, second] = &mut *wanted.lock().await;
+            let (mut first, mut second) = (Placement::new(first), Placement::new(second));
+            let mut clients = Vec::new();
             for number in share.of(connections) {
                 let member = number % members.len();
-                let channel = reach_a_core(members[member], &mut wanted[member]).await;
-                let channel = channel.map_err(|why| Status::unavailable(why.to_string()))?;
-                clients.push(Client::new(channel, number, shards));
+                let addr = members[member];
+                let channel = first.reach_a_core(member, addr, open_channel).await;
+                let other = match needs_second {
+                    true => Some(second.reach_a_core(member, addr, open_second).await),
+                    false => None,
+                };
+                let other = other.transpose().map_err(failed)?;
+                clients.push(Client::new(channel.map_err(failed)?, other, number, shards));
             }
             Ok(RefCell::new(clients))
         };
@@ -87,6 +102,15 @@ impl Senders {
         })
     }
 
+    /// Runs rounds of `load` until at least `wanted` operations are done. Returns their number.
+    pub fn run_at_least(&self, load: Load, wanted: usize) -> Result<usize, Status> {
+        let mut operations = 0;
+        while operations < wanted {
+            operations += self.run(load, Duration::ZERO)?;
+        }
+        Ok(operations)
+    }
+
     fn sum<J>(&self, job: J) -> Result<usize, Status>
     where
         J: AsyncFn(&mut Client) -> Result<usize, Status> + Clone + Send + 'static,
@@ -101,20 +125,56 @@ impl Senders {
     }
 }
 
-/// Connects until the kernel picks a core for which a connection is still `wanted`.
-async fn reach_a_core(addr: SocketAddr, wanted: &mut [usize]) -> Result<Channel, Failure> {
-    let requests = || of_each_core(addr, "stoa_core_requests_total");
-    let (mut before, deadline) = (requests()?, Deadline::start());
-    loop {
-        deadline.check();
-        let channel = connect(addr).await?;
-        catch_up(&channel).await?;
-        let now = requests()?;
-        let core = now.iter().zip(&before).position(|(now, then)| now > then);
-        if let Some(core) = core.filter(|core| wanted[*core] > 0) {
-            wanted[core] -= 1;
-            return Ok(channel);
+/// Spreads connections of one kind evenly over the cores.
+struct Placement<'a, C> {
+    /// The connections that are still missing, by member and core.
+    wanted: &'a mut [Vec<usize>],
+    /// Kept open, or a server that fills one core after the other would pick the same one again.
+    surplus: Vec<C>,
+}
+
+impl<'a, C> Placement<'a, C> {
+    fn new(wanted: &'a mut [Vec<usize>]) -> Self {
+        Self {
+            wanted,
+            surplus: Vec::new(),
         }
-        before = now;
     }
+
+    /// Connects until it reaches a core for which a connection is still wanted. `open` must send a
+    /// request, which shows the core.
+    async fn reach_a_core(
+        &mut self,
+        member: usize,
+        addr: SocketAddr,
+        open: impl AsyncFn(SocketAddr) -> Result<C, Failure>,
+    ) -> Result<C, Failure> {
+        let wanted = &mut self.wanted[member];
+        let requests = || of_each_core(addr, "stoa_core_requests_total");
+        let (mut before, deadline) = (requests()?, Deadline::start());
+        loop {
+            deadline.check();
+            let connection = open(addr).await?;
+            let now = requests()?;
+            let core = now.iter().zip(&before).position(|(now, then)| now > then);
+            if let Some(core) = core.filter(|core| wanted[*core] > 0) {
+                wanted[core] -= 1;
+                return Ok(connection);
+            }
+            self.surplus.push(connection);
+            before = now;
+        }
+    }
+}
+
+async fn open_channel(addr: SocketAddr) -> Result<Channel, Failure> {
+    let channel = connect(addr).await?;
+    catch_up(&channel).await?;
+    Ok(channel)
+}
+
+async fn open_second(addr: SocketAddr) -> Result<HeaderClient, Failure> {
+    let client = HeaderClient::connect(addr).await?;
+    client.get("any", "").await?;
+    Ok(client)
 }

@@ -38,6 +38,14 @@ pub(super) fn markdown(results: &Results, args: &Args) -> String {
         )));
         parts.push(markdown::table(&counted(counts)));
     }
+    if !results.counted[0].is_empty() {
+        parts.push("Instructions per operation on all members (allocations):\n\n".to_owned());
+        parts.push(markdown::table(&summed(&results.counted)));
+    }
+    if !results.copied.is_empty() {
+        parts.push("Bytes copied per operation, on one executor:\n\n".to_owned());
+        parts.push(markdown::table(&copied(results, roles)));
+    }
     // A load that does not grow with the cores cannot keep more of them busy.
     let loads = BTreeSet::from_iter(args.loads.iter().filter(|it| it.fixed_depth().is_none()));
     let projected = Vec::from_iter(loads.into_iter().filter_map(|it| project(results, *it)));
@@ -103,9 +111,33 @@ fn counted(counts: &ByRun<Counted>) -> Table {
             _ => format!("{all} ({most}; {messages:.1})"),
         }
     };
+    by_run(counts, |run| cell(&counts[&run]))
+}
+
+fn summed(members: &[ByRun<Counted>]) -> Table {
+    by_run(&members[0], |run| {
+        let counts = || members.iter().map(|member| &member[&run]);
+        let instructions = number::plain(counts().flat_map(|it| &it.instructions).sum());
+        let allocations: f64 = counts().flat_map(|it| &it.allocations).sum();
+        format!("{instructions} ({allocations:.1})")
+    })
+}
+
+fn copied(results: &Results, roles: &[&str]) -> Table {
+    let row = |(load, members): (&Load, &Vec<f64>)| {
+        let mut row = vec![load.name(), number::plain(members.iter().sum())];
+        row.extend(members[..roles.len()].iter().copied().map(number::plain));
+        row
+    };
+    let columns = [&["load", "all members"], roles].concat();
+    Table::new("", columns, results.copied.iter().map(row))
+}
+
+/// A column for each load of `counts`, and a row for each number of executors.
+fn by_run(counts: &ByRun<Counted>, cell: impl Fn((Load, u16)) -> String) -> Table {
     let (loads, cores): (BTreeSet<_>, BTreeSet<_>) = counts.keys().copied().unzip();
     let row = |cores: u16| {
-        let cells = loads.iter().map(|load| cell(&counts[&(*load, cores)]));
+        let cells = loads.iter().map(|load| cell((*load, cores)));
         Vec::from_iter([cores.to_string()].into_iter().chain(cells))
     };
     let names = loads.iter().map(|it| it.name());

@@ -1,0 +1,51 @@
+//! Runs a server under one of valgrind's tools.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::Failure;
+
+/// Runs the `stoa` beside it. Valgrind does not follow io_uring's shared memory, would count each
+/// byte of a `rep movsb`, and makes requests slow enough to be logged or to cause an election.
+const SCRIPT: &str = r#"#!/bin/sh
+here=$(dirname "$0")
+rep=glibc.cpu.x86_rep
+export GLIBC_TUNABLES=${rep}_movsb_threshold=0x40000000:${rep}_stosb_threshold=0x40000000
+exec valgrind --quiet --fair-sched=yes TOOL_FLAGS "$here/stoa" --runtime=epoll \
+    --heartbeat-interval=1000 --election-timeout=8000 \
+    --warning-apply-duration=1h --warning-unary-request-duration=1h "$@"
+"#;
+
+pub struct Valgrind(TempDir);
+
+impl Valgrind {
+    pub fn check_installed() -> Result<(), Failure> {
+        let found = Command::new("valgrind").arg("--version").output();
+        let missing = |error| format!("counting needs valgrind ({error}); or give --only timed");
+        Ok(found.map(drop).map_err(missing)?)
+    }
+
+    /// In `flags`, `$here` stands for [`Valgrind::dir`].
+    pub fn of(stoa: &Path, flags: &[&str]) -> Result<Self, Failure> {
+        let this = Self(tempfile::tempdir_in(testkit::target::disk_dir())?);
+        symlink(stoa, this.dir().join("stoa"))?;
+        let script = SCRIPT.replace("TOOL_FLAGS", &flags.join(" "));
+        fs::write(this.program(), script)?;
+        fs::set_permissions(this.program(), fs::Permissions::from_mode(0o755))?;
+        Ok(this)
+    }
+
+    /// Takes the server's flags, and becomes the server under valgrind.
+    pub fn program(&self) -> PathBuf {
+        self.dir().join("run")
+    }
+
+    /// A temporary directory for the tool's output.
+    pub fn dir(&self) -> &Path {
+        self.0.path()
+    }
+}
