@@ -15,6 +15,9 @@ use crate::{Command, Failure};
 
 const END: &str = "<!-- end -->";
 
+/// Three members with about the defaults of a host with 16 cores.
+const LARGE_HOSTS: &str = "--nodes 3 --executors 16 --shards 8";
+
 /// Measures the figures of the manual's pages on performance and scaling, and updates them.
 #[derive(clap::Args)]
 pub struct Args {
@@ -41,12 +44,14 @@ pub struct Args {
 #[derive(Clone, Copy, ValueEnum)]
 enum Part {
     ThreeNodes,
+    Rates,
     Distance,
     Shards,
     OneNode,
     Executors,
     Transactions,
     Kubernetes,
+    ClusterKubernetes,
     LargeStore,
     Growth,
     ClusterScaling,
@@ -108,6 +113,11 @@ impl Args {
             Part::ThreeNodes => {
                 compare_for(3, 5000, &format!("{cluster} --shards 8 --tls {mixed}"))
             }
+            Part::Rates => {
+                let loads = "--only get-steady,put-steady --rates 200,500,1000,1500";
+                let time = time(3, 5000);
+                format!("side_by_side {time} {LARGE_HOSTS} {loads} --connections 24")
+            }
             Part::Distance => {
                 let loads = "--only get-steady,put-steady,grant-steady,renew-steady";
                 compare_for(3, 1500, &format!("{cluster} --shards 8 --tls {loads}"))
@@ -126,10 +136,14 @@ impl Args {
             }
             Part::OneNode => compare(4, &format!("{loads},{more}")),
             Part::Kubernetes => compare(4, "--only kubernetes"),
+            Part::ClusterKubernetes => {
+                let flags = format!("{LARGE_HOSTS} --tls --only kubernetes-1000");
+                compare_for(3, 20_000, &flags)
+            }
             Part::Growth => "growth".to_owned(),
             Part::LargeStore => format!("large_store {}", time(3, 2000)),
             Part::ClusterScaling => {
-                let loads = "--loads put,transaction,mutex,watched-put";
+                let loads = "--loads put,get,transaction,mutex,watched-put,apiserver-swap";
                 format!("scaling --nodes 3 --only counted --counted 1,4,16 {loads} --brief")
             }
             Part::Scaling => format!("scaling {} --counted 1,4,16 --brief", time(3, 1000)),
@@ -182,7 +196,8 @@ fn measure(args: &Args, line: &str, part: Part, stop: Stop) -> Result<String, Fa
         let form = match part {
             Part::ThreeNodes => Form::Headline,
             Part::Shards | Part::Executors => Form::Layouts,
-            Part::Kubernetes | Part::SlowDisks => Form::WithMedian,
+            Part::Rates => Form::Rates,
+            Part::Kubernetes | Part::ClusterKubernetes | Part::SlowDisks => Form::WithMedian,
             Part::Distance => Form::Latency,
             Part::Runtimes => Form::Runtimes,
             _ => Form::Table,
