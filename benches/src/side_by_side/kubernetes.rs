@@ -8,6 +8,7 @@ use loadgen::report::Latency;
 use serde::Deserialize;
 
 use super::results::Sample;
+use super::workload::Cluster;
 use crate::Failure;
 
 /// Every node renews its lease each ten seconds, so less shows little.
@@ -17,14 +18,6 @@ const DURATION_MIN: Duration = Duration::from_secs(15);
 const MISSED: i32 = 3;
 /// That of a run that was stopped, or whose generator may have caused the miss.
 const INCONCLUSIVE: i32 = 5;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cluster {
-    pub nodes: u32,
-    pub apiservers: u32,
-    /// Whether an apiserver restarts halfway, and lists everything again.
-    pub relists: bool,
-}
 
 #[derive(Deserialize)]
 struct Report {

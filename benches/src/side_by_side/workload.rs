@@ -9,7 +9,6 @@ use loadgen::bench::load::{Load, Mix, Operation};
 use loadgen::session::Schedule;
 use loadgen::threads::Share;
 
-use super::kubernetes::Cluster;
 use super::script::Script;
 use crate::requests::{Read, SWAP_BYTES, Wide};
 
@@ -50,6 +49,15 @@ pub enum Shape {
     Values(usize),
     /// This runs in place of the operation, which only names its kind.
     Script(Script),
+}
+
+/// A played Kubernetes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cluster {
+    pub nodes: u32,
+    pub apiservers: u32,
+    /// Whether an apiserver restarts halfway, and lists everything again.
+    pub relists: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
