@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use crate::env::Env;
-use crate::env::task::yield_now;
+use crate::env::task::{next_period, yield_now};
 use crate::error::Error;
 use crate::event::Event;
 use crate::limits::HELD_PAGES_BYTES;
@@ -160,7 +160,7 @@ impl<E: Env> Watches<E> {
         let grain = self.context.watching.with(|hub| hub.progress_grain_ns());
         let every = Duration::from_nanos(grain).clamp(PROGRESS_EVERY_MIN, PROGRESS_EVERY);
         loop {
-            E::sleep(every).await;
+            next_period::<E>(every, self.context.core).await;
             if self.context.stopped().is_some() {
                 return;
             }
