@@ -11,7 +11,6 @@
 //! Operations that fail for lack of descriptors or memory are retried indefinitely (`errno`), since
 //! that is not a disk fault. A failed sync is never retried.
 
-use std::cell::RefCell;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
@@ -23,17 +22,14 @@ use std::sync::Arc;
 use engine::env::{Disk, OpenMode, none_if_missing};
 use rustix::fs::{Mode, OFlags};
 
+pub use self::alignment::fit_alignment;
+pub(crate) use self::alignment::use_page_cache;
 use self::descriptor::Descriptor;
-use self::durable::Chooser;
+pub use self::file::DirectFile;
+use self::file::OPERATION_BYTES;
 use super::errno;
 use super::errno::RetryDelay;
 use super::task::run_blocking;
-
-use self::file::OPERATION_BYTES;
-
-pub use self::alignment::fit_alignment;
-pub(crate) use self::alignment::use_page_cache;
-pub use self::file::DirectFile;
 
 mod alignment;
 mod descriptor;
@@ -53,7 +49,7 @@ pub struct DirectDisk {
     /// A subdirectory that is stored on another disk, and the root there.
     mount: Option<(&'static str, Arc<PathBuf>)>,
     /// Selects the durable write method at run time. `None` always uses `O_DSYNC`.
-    chooser: Option<Rc<RefCell<Chooser>>>,
+    is_adaptive: bool,
     /// Cap on the free space reported for a memory-backed file system.
     memory_bytes_max: u64,
     /// Maximum size of one write to a file that is synced later.
@@ -92,7 +88,7 @@ impl DirectDisk {
         Ok(Self {
             root: Arc::new(root),
             mount: None,
-            chooser: None,
+            is_adaptive: false,
             memory_bytes_max: u64::MAX,
             background_write_bytes: BACKGROUND_WRITE_BYTES,
             copies_on_write: false,
@@ -102,7 +98,7 @@ impl DirectDisk {
     /// Enables run-time selection of the faster durable write method: `O_DSYNC` or write-then-sync.
     #[must_use]
     pub fn with_adaptive_sync(mut self) -> Self {
-        self.chooser = Some(Rc::default());
+        self.is_adaptive = true;
         self
     }
 
@@ -240,8 +236,8 @@ impl Disk for DirectDisk {
             true => OPERATION_BYTES,
             false => self.background_write_bytes,
         };
-        let chooser = self.chooser.clone().filter(|_| mode.durable_writes);
-        mode.durable_writes &= chooser.is_none();
+        let is_adaptive = self.is_adaptive && mode.durable_writes;
+        mode.durable_writes &= !is_adaptive;
         let copies = self.copies_on_write && mode.write;
         let open = move || {
             let place = found(&place)?;
@@ -252,8 +248,8 @@ impl Disk for DirectDisk {
         };
         async move {
             let opened = blocking(path.to_string(), open).await?;
-            let fd = Descriptor::new(opened, &path, chooser.is_some()).await?;
-            Ok(DirectFile::new(fd, path, chooser, write_bytes))
+            let fd = Descriptor::new(opened, &path, is_adaptive).await?;
+            Ok(DirectFile::new(fd, path, is_adaptive, write_bytes))
         }
     }
 

@@ -7,6 +7,7 @@
 //! request short time slices (`slice`). The winner depends on the device and on changing host load,
 //! so the chooser periodically tries the other method for a few writes and keeps the faster.
 
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// How one write becomes durable.
@@ -37,7 +38,13 @@ const PAUSE_MAX: u32 = 128;
 /// The slowest `1 / OUTLIERS` of the samples are discarded as noise from other processes.
 const OUTLIERS: usize = 16;
 
-/// Selection state for one core's disk.
+/// All cores write to the same device, so they share their trials.
+pub(super) fn chooser() -> MutexGuard<'static, Chooser> {
+    static SHARED: LazyLock<Mutex<Chooser>> = LazyLock::new(Mutex::default);
+    SHARED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Selection state for a disk.
 #[derive(Debug)]
 pub(super) struct Chooser {
     way: SyncMethod,
@@ -105,10 +112,10 @@ impl Chooser {
     }
 
     fn window(&mut self, mean: u64) {
-        // Latency doubled, so the host or disk has changed. Start a trial immediately.
+        // Latency doubled, so the host or disk may have changed. Start a trial after two more
+        // windows, since any method would beat this one if it was only a hiccup.
         if self.mean > 0 && mean > 2 * self.mean {
-            self.pause = 1;
-            self.left = 1;
+            self.left = self.left.min(3);
         }
         self.mean = mean;
         self.left -= 1;
@@ -118,9 +125,9 @@ impl Chooser {
     fn judge(&mut self, tried: u64) {
         self.trying = false;
         let is_quicker = match self.way {
-            // Write-then-sync costs more CPU, so it must win by a margin.
-            SyncMethod::Dsync => tried + tried / 3 < self.mean,
-            SyncMethod::WriteSync => tried < self.mean,
+            // Write-then-sync takes three wake-ups instead of one, so it must win by a margin.
+            SyncMethod::Dsync => 2 * tried < self.mean,
+            SyncMethod::WriteSync => tried < self.mean + self.mean / 2,
         };
         if is_quicker {
             self.way = self.way.other();
@@ -215,6 +222,14 @@ mod tests {
             _ => idle(way, number),
         };
         assert!(write(&mut chooser, 100_000, SyncMethod::Dsync, hiccup) > 95_000);
+    }
+
+    #[test]
+    fn slow_spell_that_is_over_does_not_switch_method() {
+        let spell = |way, number: u64| idle(way, number) * if number % 1000 < 20 { 10 } else { 1 };
+        let mut chooser = Chooser::default();
+        let others = write(&mut chooser, 100_000, SyncMethod::WriteSync, spell);
+        assert!(others < 2_500, "{others}");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! A direct I/O file opened by [`super::DirectDisk`]. Reads, writes and syncs go through the core's
 //! backend.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use engine::env::{DiskFile, write_zeros};
 
 use super::descriptor::Descriptor;
-use super::durable::{Chooser, SyncMethod};
+use super::durable::{SyncMethod, chooser};
 use super::named;
 use crate::buffer::{ALIGN_BYTES, DirectBuf};
 use crate::driver::Operation;
@@ -27,7 +27,7 @@ pub struct DirectFile {
     /// Relative path, for error messages.
     path: Rc<str>,
     /// Set if writes must be durable and the method is selected at run time.
-    chooser: Option<Rc<RefCell<Chooser>>>,
+    is_adaptive: bool,
     /// Larger writes are split into chunks of this size.
     write_bytes: usize,
     /// Set once a write or sync has failed, except for lack of space. The kernel reports a
@@ -36,18 +36,18 @@ pub struct DirectFile {
 }
 
 impl DirectFile {
-    /// Wraps an open descriptor. `path` is for error messages. With a `chooser`, every write is
+    /// Wraps an open descriptor. `path` is for error messages. If it `is_adaptive`, every write is
     /// durable on return. Writes are issued sequentially in chunks of up to `write_bytes`.
     pub(super) fn new(
         fd: Descriptor,
         path: Rc<str>,
-        chooser: Option<Rc<RefCell<Chooser>>>,
+        is_adaptive: bool,
         write_bytes: usize,
     ) -> Self {
         Self {
             fd: Rc::new(fd),
             path,
-            chooser,
+            is_adaptive,
             write_bytes,
             failed: Rc::default(),
         }
@@ -111,13 +111,8 @@ impl DirectFile {
     }
 
     /// Writes durably with the chooser's current method and reports the latency to it.
-    async fn write_durably(
-        &self,
-        offset: u64,
-        buf: DirectBuf,
-        chooser: &RefCell<Chooser>,
-    ) -> (io::Result<()>, DirectBuf) {
-        let way = chooser.borrow().way();
+    async fn write_durably(&self, offset: u64, buf: DirectBuf) -> (io::Result<()>, DirectBuf) {
+        let way = chooser().way();
         let began = Instant::now();
         let flags = match way {
             SyncMethod::Dsync => libc::RWF_DSYNC,
@@ -129,7 +124,7 @@ impl DirectFile {
             written = synced.map_err(|e| self.error("syncing", offset, &e));
         }
         if written.is_ok() {
-            chooser.borrow_mut().took(way, began.elapsed());
+            chooser().took(way, began.elapsed());
         }
         (written, buf)
     }
@@ -241,9 +236,9 @@ impl DiskFile for DirectFile {
             if let Err(error) = this.check_not_poisoned() {
                 return (Err(error), buf);
             }
-            let (written, buf) = match &this.chooser {
-                Some(chooser) => this.write_durably(offset, buf, chooser).await,
-                None => this.write_whole(offset, buf, 0).await,
+            let (written, buf) = match this.is_adaptive {
+                true => this.write_durably(offset, buf).await,
+                false => this.write_whole(offset, buf, 0).await,
             };
             this.poison_on_failure(&written);
             (written, buf)
