@@ -1,10 +1,8 @@
 //! Scans a request before it is decoded, for the size of its response and for its route. Neither
 //! matters for a malformed request, because decoding rejects it.
 
-use engine::format::varint;
-use prost::encoding::{DecodeContext, skip_field};
-
 use crate::grpc::{Cost, Method};
+use crate::rpc::scan::{DEPTH_MAX, OP_TXN, TXN_COMPARE, fields};
 
 // Field numbers and wire types, from the `.proto` files.
 const RANGE_END: u64 = 2;
@@ -13,19 +11,10 @@ const SERIALIZABLE: u64 = 7;
 const COUNT_ONLY: u64 = 9;
 const PUT_PREV_KV: u64 = 4;
 const DELETE_PREV_KV: u64 = 3;
-const TXN_COMPARE: u64 = 1;
 const TXN_FAILURE: u64 = 3;
 const COMPARE_RANGE_END: u64 = 64;
 const OP_RANGE: u64 = 1;
-const OP_TXN: u64 = 4;
 const TTL_KEYS: u64 = 2;
-const KEY: u64 = 1;
-const COMPARE_KEY: u64 = 3;
-const HEADER: u64 = 1;
-const HEADER_REVISION: u64 = 3;
-
-/// Maximum nesting depth to scan. Deeper transactions count as `Cost::Large`.
-const DEPTH_MAX: usize = 8;
 
 pub(super) fn of(method: Method, message: &[u8]) -> Cost {
     match method {
@@ -38,25 +27,6 @@ pub(super) fn of(method: Method, message: &[u8]) -> Cost {
         Method::ElectionLeader => Cost::Value,
         _ => Cost::Small,
     }
-}
-
-/// The key that a write with a short response probably changes: for a transaction, the first that
-/// it compares.
-pub(super) fn written_key(method: Method, message: &[u8]) -> Option<&[u8]> {
-    let field = |message, number| Some(fields(message).find(|it| it.is(number))?.bytes);
-    let key = match method {
-        Method::KvPut | Method::KvDeleteRange => field(message, KEY),
-        Method::KvTxn => field(field(message, TXN_COMPARE)?, COMPARE_KEY),
-        _ => None,
-    };
-    key.filter(|_| of(method, message) != Cost::Large)
-}
-
-/// The revision in the header with which a response begins, or 0.
-pub(super) fn revision(response: &[u8]) -> i64 {
-    let header = fields(response).next().filter(|it| it.is(HEADER));
-    let revision = header.and_then(|it| fields(it.bytes).find(|it| it.is(HEADER_REVISION)));
-    revision.map_or(0, |it| it.value as i64)
 }
 
 /// Whether a read-only call reads keys linearizably.
@@ -195,53 +165,6 @@ fn operation(message: &[u8], depth: usize, values: &mut usize) -> Cost {
         OP_TXN => txn(field.bytes, depth + 1, values),
         _ => Cost::Small,
     }
-}
-
-struct Field<'a> {
-    number: u64,
-    /// The value of a varint field, otherwise 0.
-    value: u64,
-    /// The payload of a length-delimited field, otherwise empty.
-    bytes: &'a [u8],
-}
-
-impl Field<'_> {
-    /// Whether this is field `number` with a non-default value.
-    fn is(&self, number: u64) -> bool {
-        self.number == number && (self.value != 0 || !self.bytes.is_empty())
-    }
-}
-
-/// Iterates over a message's fields, stopping at the first that it cannot parse.
-fn fields(mut rest: &[u8]) -> impl Iterator<Item = Field<'_>> {
-    std::iter::from_fn(
-        #[inline(always)]
-        move || {
-            let tag = varint::take(&mut rest)?;
-            let (mut value, mut bytes): (u64, &[u8]) = (0, &[]);
-            match tag & 7 {
-                0 => value = varint::take(&mut rest)?,
-                2 => {
-                    let len = usize::try_from(varint::take(&mut rest)?).ok()?;
-                    (bytes, rest) = rest.split_at_checked(len)?;
-                }
-                _ => rest = skip(tag, rest)?,
-            }
-
-            /// By the decoder's own routine, so that it accepts nothing that stops a scan.
-            #[cold]
-            fn skip(tag: u64, mut rest: &[u8]) -> Option<&[u8]> {
-                let (wire_type, number) = ((tag & 7).try_into().ok()?, (tag >> 3).try_into().ok()?);
-                skip_field(wire_type, number, &mut rest, DecodeContext::default()).ok()?;
-                Some(rest)
-            }
-            Some(Field {
-                number: tag >> 3,
-                value,
-                bytes,
-            })
-        },
-    )
 }
 
 #[cfg(test)]

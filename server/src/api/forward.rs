@@ -15,10 +15,11 @@ use futures::future::{Either, select};
 use proto::etcdserverpb as pb;
 
 use super::relay::Relay;
-use super::{Api, cluster, cost, decode};
+use super::{Api, cluster, decode};
 use crate::grpc::{Code, Metadata, Method, Reply, Status};
 use crate::peer::call_head::CallHead;
 use crate::peer::connection::Answer;
+use crate::rpc::scan;
 
 /// As in etcd, a learner serves only Status and serializable reads.
 fn is_for_learners(method: Method, message: &Bytes) -> Result<bool, Status> {
@@ -141,7 +142,7 @@ impl<E: Env> LeaderCall for Forwarded<'_, E> {
             // The leader speaks peer protocol 6. The response is valid even if it is gone by now.
             let _ = Box::pin(leader.catch_up()).await;
         }
-        let revision = cost::revision(reply.start());
+        let revision = scan::revision(reply.start());
         let position = position.unwrap_or(Position { revision, index: 0 });
         leader.wait_write_visible(position).await;
     }
@@ -167,7 +168,10 @@ impl<E: Env> Api<E> {
     }
 
     pub(super) fn check_learner(&self, method: Method, message: &Bytes) -> Result<(), Status> {
-        match self.is_learner() && !is_for_learners(method, message)? {
+        match !self.core.context().order.is_open()
+            && self.is_learner()
+            && !is_for_learners(method, message)?
+        {
             true => Err(cluster::not_for_learners()),
             false => Ok(()),
         }
@@ -312,7 +316,7 @@ mod tests {
             header,
             prev_kv: None,
         };
-        let of = |bytes: &[u8]| cost::revision(Reply::from(Bytes::copy_from_slice(bytes)).start());
+        let of = |bytes: &[u8]| scan::revision(Reply::from(Bytes::copy_from_slice(bytes)).start());
         assert_eq!(of(&good.encode_to_vec()), -1);
         assert_eq!(of(&[good.encode_to_vec(), vec![0; 5000]].concat()), -1);
         testkit::mutate::feed(3, 10_000, &[&good.encode_to_vec()], |bytes| {

@@ -16,14 +16,17 @@ use futures::future::select;
 
 use super::cost;
 use crate::Core;
+use crate::grpc::Cost;
 use crate::peer::call_head::CallHead;
 use crate::peer::connection::Answer;
 use crate::peer::dial::Paths;
+use crate::rpc::scan;
 
 /// A core with more calls in flight sends them itself, since they share their wake-ups anyway.
 const QUIET_CALLS_MAX: usize = 4;
 
-/// A longer write is not relayed. One that is cannot be cancelled, so both limits bound the memory.
+/// A relayed write cannot be cancelled, so only few and short ones with short responses are
+/// relayed.
 const RELAYED_BYTES_MAX: usize = 32 << 10;
 
 pub(super) struct Relay<E: Env> {
@@ -60,8 +63,9 @@ impl<E: Env> Relay<E> {
             return None;
         }
         let context = self.core.context();
-        let shard = shard_of(cost::written_key(head.method, message)?, context.shards);
-        Some(context.layout.owner(shard)).filter(|core| *core != context.core)
+        let shard = shard_of(scan::first_key(head.method, message)?, context.shards);
+        let core = context.layout.owner(shard);
+        (core != context.core && cost::of(head.method, message) != Cost::Large).then_some(core)
     }
 
     async fn call_from(
@@ -77,7 +81,7 @@ impl<E: Env> Relay<E> {
             if let Some(Ok((reply, _))) = &answer {
                 // The caller waits for this too, and for longer.
                 let context = there.core.context();
-                let settled = pin!(context.settler.wait_settled(cost::revision(reply.start())));
+                let settled = pin!(context.settler.wait_settled(scan::revision(reply.start())));
                 select(settled, pin!(E::sleep(context.timing.heartbeat()))).await;
             }
             drop(counted);

@@ -14,6 +14,7 @@ use super::status::Code;
 use super::summary;
 use crate::metrics::activity::{Load, SlowRequest};
 use crate::metrics::slow_syncs;
+use crate::rpc::scan;
 
 pub(super) struct Answered<'a> {
     pub method: Method,
@@ -71,7 +72,7 @@ impl Answered<'_> {
         let activity = &node.counters.activity;
         let bytes = self.request.len() + self.response_bytes;
         if let Some(weight) = activity.select(self.now_ns, bytes)
-            && let Some(key) = summary::first_key(self.method, self.request)
+            && let Some(key) = scan::first_key(self.method, self.request)
         {
             let (reads, writes) = match node.service.is_read_only(self.method, self.request) {
                 true => (weight, 0),
@@ -79,7 +80,7 @@ impl Answered<'_> {
             };
             let bytes = weight * bytes as u64;
             activity.count(
-                &key,
+                key,
                 Load {
                     reads,
                     writes,

@@ -197,7 +197,7 @@ fn check_content_type(bytes: &[u8]) -> Result<bool, Refusal> {
     const BASE: &[u8] = b"application/grpc";
     let base = bytes
         .get(..BASE.len())
-        .is_some_and(|b| b.eq_ignore_ascii_case(BASE));
+        .is_some_and(|b| b == BASE || b.eq_ignore_ascii_case(BASE));
     match bytes.get(BASE.len()) {
         None | Some(b'+' | b';') if base => Ok(true),
         _ => Err(bad_content_type(bytes)),

@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use prost::Message;
-use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
-use proto::{v3electionpb, v3lockpb};
+use proto::{etcdserverpb as pb, v3electionpb, v3lockpb};
 
 use super::method::Method;
 
@@ -36,11 +35,6 @@ fn operation(method: Method, request: &Bytes) -> Option<Request> {
         Method::KvTxn => read(request).map(Request::RequestTxn),
         _ => None,
     }
-}
-
-/// The first key that a KV request names.
-pub(super) fn first_key(method: Method, request: &Bytes) -> Option<Bytes> {
-    key_of(&operation(method, request)?).cloned()
 }
 
 fn key_of(operation: &Request) -> Option<&Bytes> {

@@ -187,7 +187,7 @@ fn keep_slowest(requests: &mut Vec<SlowRequest>) {
 /// Up to two directories of `key`, such as `/registry/pods/`. A key without any is its own prefix.
 fn prefix(key: &[u8]) -> &[u8] {
     let key = &key[..key.len().min(PREFIX_BYTES_MAX)];
-    let ends = (1..key.len()).filter(|at| matches!(key[*at], b'/' | b':'));
+    let ends = memchr::memchr2_iter(b'/', b':', key).filter(|at| *at > 0);
     ends.take(2).last().map_or(key, |end| &key[..=end])
 }
 

@@ -1,6 +1,7 @@
 //! RPC methods and status codes, shared by gRPC, the JSON gateway and peer connections.
 
 pub mod method;
+pub(crate) mod scan;
 pub mod status;
 
 pub use method::{Kind, Method};
