@@ -192,7 +192,7 @@ async fn answer<S: Service, T: Time>(
     }
     context.node.counters.method(method).received.inc();
     // A confirmation is part of the latency, unless a wait for the client has come after it.
-    if confirmed_ns != Some(context.deadlines.now()) {
+    if confirmed_ns.is_none_or(|at| at != context.deadlines.now()) {
         phases.restart(context.deadlines.now());
     }
     let mut repeats = 0;

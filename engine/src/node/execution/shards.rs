@@ -168,6 +168,11 @@ impl<E: Env> Shards<E> {
         Remotes::on_all_cores(&self.context.mailbox, Target::Shards)
     }
 
+    /// The same for the core that owns `shard`.
+    pub(crate) fn core_of(&self, shard: ShardId) -> Remote<'_, Self> {
+        Remote::new(&self.context.mailbox, self.owner(shard), Target::Shards)
+    }
+
     /// Waits until every core has ended its current turn, and has handled this one's earlier mail.
     pub(crate) async fn barrier(&self) -> Result<(), Error> {
         self.cores().with(|_| ()).await.map(drop)

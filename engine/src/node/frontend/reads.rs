@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::env::Env;
+use crate::env::task::boxed;
 use crate::error::Error;
 use crate::ids::{ShardId, ShardMask};
 use crate::keys::KeyRange;
@@ -23,12 +24,18 @@ use crate::node::shard::read::MeasureReads;
 use crate::request::cost::ReadCost;
 use crate::request::route::{ShardList, shard_of};
 use crate::request::txn::plan::TxnPlan;
+use crate::request::wait::Wait;
 use crate::request::{RangeReply, RangeRequest, ReadStrategy, TxnReply, check};
+
+/// With this many gets in flight, a core without shards has the leader confirmed for all at once.
+const QUIET_GETS_MAX: usize = 4;
 
 /// Runs the ranges and read-only transactions of a core's clients.
 pub struct Reads<E: Env> {
     context: Rc<CoreContext>,
     shards: Rc<Shards<E>>,
+    /// On a core without shards, has a clone for each get in flight.
+    gets: Option<Rc<()>>,
 }
 
 impl<E: Env> Reads<E> {
@@ -36,6 +43,7 @@ impl<E: Env> Reads<E> {
         Self {
             context: shards.context.clone(),
             shards: shards.clone(),
+            gets: shards.owned().next().is_none().then(Rc::default),
         }
     }
 
@@ -47,7 +55,12 @@ impl<E: Env> Reads<E> {
         check::range(request)?;
         counts::add(&self.context.counts.ranges, 1);
         if let (KeyRange::One(key), ReadStrategy::ByKey) = (&request.range, request.way()) {
-            match self.get(shard_of(key, self.context.shards), request).await {
+            let (shard, _counted) = (shard_of(key, self.context.shards), self.gets.clone());
+            let found = match self.confirms_at_owner(request) {
+                true => boxed(|| self.get_at_owner(shard, request.clone())).await,
+                false => self.get(shard, request).await,
+            };
+            match found {
                 // It waits as a large read does.
                 Err(Error::NoMemoryToRead) => {}
                 found => return found,
@@ -122,6 +135,29 @@ impl<E: Env> Reads<E> {
             Extent::joined_bytes(parts, read.limit())
         });
         bytes.fold(0, usize::saturating_add)
+    }
+
+    fn confirms_at_owner(&self, request: &RangeRequest) -> bool {
+        let is_quiet = |gets| Rc::strong_count(gets) <= QUIET_GETS_MAX;
+        self.gets.as_ref().is_some_and(is_quiet)
+            && !request.serializable
+            && !self.context.is_alone()
+    }
+
+    /// Has the shard's core confirm the leader too, which saves the visit to another core for that.
+    async fn get_at_owner(
+        &self,
+        shard: ShardId,
+        request: RangeRequest,
+    ) -> Result<RangeReply, Error> {
+        let _waiting = Wait::ReadIndex.begin();
+        let owner = self
+            .shards
+            .core_of(shard)
+            .limited(size::alone(&request.range));
+        owner
+            .call(async move |shards| Self::new(&shards).get(shard, &request).await)
+            .await
     }
 
     /// Reads one key from any core's shard, and allocates nothing but the reply.
