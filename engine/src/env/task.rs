@@ -25,8 +25,8 @@ pub fn next_period<E: Env>(period: Duration, core: CoreId) -> impl Future<Output
     E::sleep(least + period - past)
 }
 
-/// Builds a future in its box. `Box::pin` would copy all of it, although a future that has not begun
-/// is mostly room for later.
+/// Builds a future in its box. `Box::pin` would copy all of it, although a future that has not
+/// begun is mostly room for later.
 #[inline(always)]
 pub fn boxed<F: Future>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
     Box::into_pin(Box::write(Box::new_uninit(), make()))

@@ -158,7 +158,8 @@ impl Local {
         &self.helper
     }
 
-    /// The future's type is erased, since a task type for each would be a tenth of the server's code.
+    /// The future's type is erased, since a task type for each would be a tenth of the server's
+    /// code.
     pub(super) fn spawn<T: 'static>(
         self: &Rc<Self>,
         future: Pin<Box<dyn Future<Output = T>>>,

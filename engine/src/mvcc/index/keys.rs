@@ -116,8 +116,8 @@ impl Keys {
         Err(low)
     }
 
-    /// The number of leading heads that are `low`. The node is usually not in the CPU cache, and the
-    /// loads of each step are independent, unlike those of a binary search.
+    /// The number of leading heads that are `low`. The node is usually not in the CPU cache, and
+    /// the loads of each step are independent, unlike those of a binary search.
     fn count_heads(&self, is_low: impl Fn(u32) -> bool) -> usize {
         let (rows, _) = self.heads.as_chunks::<ROW>();
         let row = rows[1..].iter().filter(|row| is_low(row[0])).count();
