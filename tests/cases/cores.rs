@@ -66,6 +66,40 @@ fn keep_alives_do_not_cross_cores() {
     assert!(mail < renewed / 4.0, "{mail} messages");
 }
 
+/// The messages between the cores of `counted` for each put of one client at `asked`.
+fn mail_per_put(asked: &Target, counted: &Target) -> f64 {
+    const PUTS: u32 = 300;
+    let mail = || samples(counted.addr())["stoa_core_mail_sent_total"];
+    let before = mail();
+    run(async {
+        let client = Client::connect(asked.addr()).await.unwrap();
+        for n in 0..PUTS {
+            client.put_pair(format!("k{n}"), "v").await.unwrap();
+        }
+    });
+    (mail() - before) / f64::from(PUTS)
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn lone_put_does_not_visit_the_core_of_a_shared_wal() {
+    let flags = ["--cores", "2", "--tuning-profile", "sata-ssd"];
+    let target = Target::start(Kind::Stoa(2), &flags).unwrap();
+    // Half of the puts take two messages to reach their shard. The WAL would double that.
+    let mail = mail_per_put(&target, &target);
+    assert!(mail < 1.5, "{mail}");
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn forwarded_put_arrives_on_the_core_of_its_shard() {
+    let flags = ["--cores", "2", "--tuning-profile", "nvme-plp"];
+    let targets = Target::cluster_as(&Kind::Stoa(2), 3, &flags, &Default::default()).unwrap();
+    let leader = run(Target::leader(&targets));
+    let mail = mail_per_put(&targets[(leader + 1) % 3], &targets[leader]);
+    assert!(mail < 0.5, "{mail}");
+}
+
 /// The size of a store after four starts with a few puts each.
 fn small_store_bytes(cores: &str, profile: &str) -> u64 {
     let flags = ["--cores", cores, "--tuning-profile", profile];
