@@ -200,6 +200,10 @@ fn permissions_change_at_once_in_a_mixed_cluster() {
                 // `lead` does not log in.
                 let root = calls::as_user(&targets[0], "root").await;
                 let () = ask(&root, "Auth/AuthDisable", &()).await;
+                // It asks each member for its status, which does not wait for the leader.
+                for target in &targets {
+                    connect(target).await.get("k", "l").await.unwrap();
+                }
                 lead(&targets, leader).await;
                 let () = ask(&connect(&targets[0]).await, "Auth/AuthEnable", &()).await;
                 calls::change_permissions(&targets).await;
