@@ -21,15 +21,6 @@ use crate::peer::call_head::CallHead;
 use crate::peer::connection::Answer;
 use crate::rpc::scan;
 
-/// As in etcd, a learner serves only Status and serializable reads.
-fn is_for_learners(method: Method, message: &Bytes) -> Result<bool, Status> {
-    Ok(match method {
-        Method::Status => true,
-        Method::KvRange => decode::<pb::RangeRequest>(message.clone())?.serializable,
-        _ => false,
-    })
-}
-
 fn is_auth_method(method: Method) -> bool {
     method.service() == "etcdserverpb.Auth"
 }
@@ -167,11 +158,9 @@ impl<E: Env> Api<E> {
         self.core.leader.decide(answer, rests_on_state).await
     }
 
-    pub(super) fn check_learner(&self, method: Method, message: &Bytes) -> Result<(), Status> {
-        match !self.core.context().order.is_open()
-            && self.is_learner()
-            && !is_for_learners(method, message)?
-        {
+    /// As in etcd, a learner serves only Status and serializable reads.
+    pub(super) fn check_not_learner(&self) -> Result<(), Status> {
+        match !self.core.context().order.is_open() && self.is_learner() {
             true => Err(cluster::not_for_learners()),
             false => Ok(()),
         }
@@ -185,7 +174,9 @@ impl<E: Env> Api<E> {
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        self.check_learner(method, &message)?;
+        if method != Method::Status {
+            self.check_not_learner()?;
+        }
         if !self.is_for_leader(method, &message)? {
             return boxed(|| self.answer(method, message, meta)).await;
         }

@@ -20,7 +20,13 @@ const FIRST_PART_KEYS: i64 = 10;
 
 impl<E: Env> Api<E> {
     pub(super) async fn range(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
-        let mut request = convert::range(decode(message)?)?;
+        let mut request = {
+            let decoded: pb::RangeRequest = decode(message)?;
+            if !decoded.serializable {
+                self.check_not_learner()?;
+            }
+            convert::range(decoded)?
+        };
         request.serializable |= meta.is_confirmed.get();
         let reply = self.store(meta).await?.range(&request).await?;
         Ok(wire::range(self.header(reply.revision), &reply))

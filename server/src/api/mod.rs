@@ -42,6 +42,7 @@ use engine::node::resources::in_flight::Load;
 use prost::Message;
 use proto::etcdserverpb as pb;
 
+use self::forward::proposal_lost;
 use self::leader_watch::Need;
 use crate::Core;
 use crate::auth::Authenticator;
@@ -310,29 +311,27 @@ impl<E: Env> Api<E> {
     async fn ask(&self, method: Method, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         self.check_leader(method, meta)?;
         if method == Method::KvRange {
-            self.check_learner(method, &message)?;
             return self.range(message, meta).await;
         }
-        let lost = |status| forward::proposal_lost(method, status);
         let links = match &self.links {
             Some(links) if !self.is_alone() => links,
             // A sole member, or one that the sender of a forwarded call considers the leader.
             _ => {
                 return boxed(|| self.answer_leading(method, message, meta))
                     .await
-                    .map_err(lost);
+                    .map_err(|it| proposal_lost(method, it));
             }
         };
         if self.core.context().order.is_open() {
             match boxed(|| self.answer_leading(method, message.clone(), meta)).await {
                 // This node is not the leader and executed nothing, so a retry is safe.
                 Err(status) if status == Error::NoLeader.into() => {}
-                answer => return answer.map_err(lost),
+                answer => return answer.map_err(|it| proposal_lost(method, it)),
             }
         }
         boxed(|| self.ask_leader(links, method, message, meta))
             .await
-            .map_err(lost)
+            .map_err(|it| proposal_lost(method, it))
     }
 
     /// Rejects a `hasleader` call if no leader is known.

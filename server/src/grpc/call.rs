@@ -118,7 +118,6 @@ async fn unary<S: Service, T: Time>(
     meta: &Metadata,
     id: u32,
 ) -> Code {
-    let (node, link) = (&context.node, &context.link);
     let (mut request, phases) = (Bytes::new(), Phases::new(context.deadlines.now()));
     let answered = {
         let mut answer = pin!(answer(context, method, meta, id, &mut request, &phases));
@@ -128,6 +127,7 @@ async fn unary<S: Service, T: Time>(
         let timed = pin!(timed);
         context.work(id, meta, method.waits(), timed).await
     };
+    let (node, link) = (&context.node, &context.link);
     let checked = answered.and_then(|(reply, room)| reply.check().map(|()| (reply, room)));
     let (code, response_bytes) = match checked {
         Ok((reply, room)) => {
@@ -192,7 +192,7 @@ async fn answer<S: Service, T: Time>(
     }
     context.node.counters.method(method).received.inc();
     // A confirmation is part of the latency, unless a wait for the client has come after it.
-    if confirmed_ns.is_none_or(|at| at != context.deadlines.now()) {
+    if confirmed_ns != Some(context.deadlines.now()) {
         phases.restart(context.deadlines.now());
     }
     let mut repeats = 0;
