@@ -2,7 +2,6 @@
 //! and roles, but not keys or leases. The member that receives a call logs it, even if it forwards
 //! the call, because only that member knows the client's address.
 
-use crate::auth::permission;
 use bytes::Bytes;
 use engine::auth::{Change, User};
 use engine::env::Env;
@@ -12,6 +11,7 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 use super::Api;
+use crate::auth::permission;
 use crate::grpc::{Metadata, Method, Status};
 use crate::net::rejected;
 
@@ -47,58 +47,55 @@ pub(super) fn is_audited(method: Method) -> bool {
 
 impl<E: Env> Api<E> {
     /// Builds the audit record of a call. Returns `None` for a read-only or undecodable request.
-    pub(super) fn audit_begin(
+    pub(super) async fn audit_begin(
         &self,
         method: Method,
         message: &Bytes,
         meta: &Metadata,
     ) -> Option<AuditRecord> {
+        let what = describe_cluster_action(method, message)
+            .or_else(|| describe_auth_action(method, message))?;
+        // The leader may know a token whose login this member has yet to apply. If there is none,
+        // a call that does without must not wait for one.
+        let caller = match self.core.context().status.leader() {
+            Some(_) => self.late_caller(meta).await.ok(),
+            None => self.caller(meta).ok(),
+        };
         Some(AuditRecord {
             method,
-            what: describe_cluster_action(method, message)
-                .or_else(|| describe_auth_action(method, message))?,
-            by: self.name_of(meta),
+            what,
+            by: caller
+                .flatten()
+                .map(|it| it.user.to_string())
+                .unwrap_or_default(),
             from: meta.from.map(|from| from.to_string()).unwrap_or_default(),
             is_answered: false,
         })
     }
+}
 
-    /// Logs a call's outcome. Failures are rate-limited so that anonymous clients cannot fill the
-    /// disk.
-    pub(super) fn audit_end<T>(
-        &self,
-        record: Option<AuditRecord>,
-        answer: &Result<T, Status>,
-        meta: &Metadata,
-    ) {
-        let Some(mut record) = record else { return };
-        record.is_answered = true;
-        if record.by.is_empty() {
-            // The token may have replicated to this member while the call waited for the leader.
-            record.by = self.name_of(meta);
+/// Logs a call's outcome. Failures are rate-limited so that anonymous clients cannot fill the
+/// disk.
+pub(super) fn end<T>(record: Option<AuditRecord>, answer: &Result<T, Status>) {
+    let Some(mut record) = record else { return };
+    record.is_answered = true;
+    let AuditRecord { by, from, what, .. } = &record;
+    let is_login = record.method == Method::Authenticate;
+    match answer.as_ref().err().map(|status| &*status.message) {
+        None if is_login => {}
+        None => tracing::info!(by, "remote-addr" = from, what, "admin request completed"),
+        Some(_) if !rejected::has_room() => {}
+        Some(why) if is_login => {
+            tracing::warn!(
+                user = what,
+                "remote-addr" = from,
+                why,
+                "authentication failed"
+            );
         }
-        let AuditRecord { by, from, what, .. } = &record;
-        let is_login = record.method == Method::Authenticate;
-        match answer.as_ref().err().map(|status| &*status.message) {
-            None if is_login => {}
-            None => tracing::info!(by, "remote-addr" = from, what, "admin request completed"),
-            Some(_) if !rejected::has_room() => {}
-            Some(why) if is_login => {
-                tracing::warn!(
-                    user = what,
-                    "remote-addr" = from,
-                    why,
-                    "authentication failed"
-                );
-            }
-            Some(why) => {
-                tracing::warn!(by, "remote-addr" = from, what, why, "admin request failed");
-            }
+        Some(why) => {
+            tracing::warn!(by, "remote-addr" = from, what, why, "admin request failed");
         }
-    }
-
-    fn name_of(&self, meta: &Metadata) -> String {
-        self.user_of(meta).as_deref().unwrap_or_default().to_owned()
     }
 }
 

@@ -301,9 +301,9 @@ impl<E: Env> Api<E> {
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        let record = self.audit_begin(method, &message, meta);
+        let record = self.audit_begin(method, &message, meta).await;
         let answer = self.ask(method, message, meta).await;
-        self.audit_end(record, &answer, meta);
+        audit::end(record, &answer);
         answer
     }
 
@@ -355,9 +355,9 @@ impl<E: Env> Api<E> {
             Method::LeaseKeepAlive => keep_alive::serve(self, inbound, outbound, meta).await,
             Method::ElectionObserve => self.observe(inbound, outbound, meta).await,
             Method::Snapshot => {
-                let record = self.audit_begin(method, &Bytes::new(), meta);
+                let record = Box::pin(self.audit_begin(method, &Bytes::new(), meta)).await;
                 let sent = Box::pin(self.snapshot(inbound, outbound, meta)).await;
-                self.audit_end(record, &sent, meta);
+                audit::end(record, &sent);
                 sent
             }
             Method::HealthWatch => health::watch(inbound, outbound).await,

@@ -106,11 +106,13 @@ fn audit_log_has_user_action_and_address() {
         secure(&connect(&targets[follows]).await).await;
         let target = &targets[follows];
         for name in ["ann", "root"] {
-            // Use a token issued by another member.
-            let token = log_in(&targets[(follows + 1) % 3], name).await.unwrap();
             let tcp = tokio::net::TcpStream::connect(target.addr()).await.unwrap();
             let (client, connection) = h2::client::handshake(tcp).await.unwrap();
             tokio::spawn(async move { drop(connection.await) });
+            // Use a token whose login this member has not applied when the first call arrives.
+            target.process().signal(libc::SIGSTOP).unwrap();
+            let token = log_in(&targets[(follows + 1) % 3], name).await.unwrap();
+            target.process().signal(libc::SIGCONT).unwrap();
             for (method, request, _) in calls() {
                 let path = format!("/etcdserverpb.{method}");
                 let headers = [("token", token)];
