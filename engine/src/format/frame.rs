@@ -26,7 +26,7 @@
 
 use super::checksum::crc;
 use super::raw::{put, u16_at, u32_at, u64_at};
-use super::sector::DATA_BYTES;
+use super::sector::{self, DATA_BYTES};
 use crate::ids::GroupId;
 
 /// Size of a frame header.
@@ -120,6 +120,21 @@ pub fn encode_head(head: FrameHead, link: FramePosition, payload: &[&[u8]]) -> [
     put(&mut out, HEAD_CRC_AT, head_sum.to_le_bytes());
     mark(&mut out, 0);
     out
+}
+
+/// Copies an encoded header and its payload to the logical offset `at` of `sectors`.
+pub fn copy_in(sectors: &mut [u8], mut at: usize, head: &[u8; HEAD_BYTES], payload: &[&[u8]]) {
+    for piece in std::iter::once(&head[..]).chain(payload.iter().copied()) {
+        sector::copy_in(sectors, at, piece);
+        at += piece.len();
+    }
+}
+
+/// Readies the `blocks` of one write, which go to `offset` in `segment`. `durable` is as in
+/// [`mark`].
+pub fn finish_write(blocks: &mut [u8], durable: u64, segment: u64, offset: u64) {
+    mark(blocks, durable);
+    sector::stamp(blocks, segment, offset);
 }
 
 /// The frame CRC in an encoded header, which becomes the next frame's `chain`.

@@ -319,11 +319,7 @@ impl<F: DiskFile> State<F> {
         let encoded = frame::encode_head(head, link, payload);
         self.chain = frame::crc_of(&encoded);
         buffers.grow(&mut chunk.buf, blocks_for(at + size));
-        let mut to = at;
-        for piece in std::iter::once(&encoded[..]).chain(payload.iter().copied()) {
-            sector::copy_in(chunk.buf.as_mut(), to, piece);
-            to += piece.len();
-        }
+        frame::copy_in(chunk.buf.as_mut(), at, &encoded, payload);
         chunk.used = at + size;
         chunk.last_lsn = lsn;
         chunk.frames += 1;
@@ -506,8 +502,7 @@ impl<F: DiskFile> State<F> {
         {
             let buf = chunk.buf.as_mut();
             let len = buf.len();
-            frame::mark(buf, self.durable);
-            sector::stamp(buf, number, chunk.offset);
+            frame::finish_write(buf, self.durable, number, chunk.offset);
             self.marked = self.durable;
             writes.push((chunk.offset, chunk.buf));
             self.flying.append(&mut chunk.dones);

@@ -12,7 +12,7 @@ use super::{
 use crate::env::signal::Signal;
 use crate::env::{Disk, DiskFile};
 use crate::format::frame::{self, HEAD_BYTES};
-use crate::format::sector::{self, blocks_for};
+use crate::format::sector::blocks_for;
 use crate::ids::LaneId;
 
 /// A payload's checksum is computed under the lock of the bypass, so longer ones do not take it.
@@ -92,10 +92,8 @@ impl<D: Disk> BypassWriter<D> {
             Some((file, at, encoded))
         })?;
         let mut buf = file.alloc(len);
-        sector::copy_in(buf.as_mut(), 0, &encoded);
-        sector::copy_in(buf.as_mut(), HEAD_BYTES, payload);
-        frame::mark(buf.as_mut(), at.next.lsn - 1);
-        sector::stamp(buf.as_mut(), at.next.segment, at.offset);
+        frame::copy_in(buf.as_mut(), 0, &encoded, &[payload]);
+        frame::finish_write(buf.as_mut(), at.next.lsn - 1, at.next.segment, at.offset);
         let location = FrameLocation {
             lane: self.lane,
             segment: at.next.segment,

@@ -7,19 +7,21 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::own_bypass::OwnBypass;
 use self::pace::Timer;
 use self::stall::Stalls;
-use super::batch::{Passing, Segment, State};
+use super::batch::{Segment, State};
 use super::error::IoContext;
 use super::{
-    Done, FailedWrite, FrameHead, FrameLocation, Identity, LaneOptions, LaneTail, Lsn, Room,
-    WalError, names, segment_files,
+    Done, FrameHead, FrameLocation, Identity, LaneOptions, LaneTail, Lsn, Room, WalError, names,
+    segment_files,
 };
 use crate::env::signal::Signal;
 use crate::env::{Disk, DiskFile, OpenMode};
 use crate::ids::LaneId;
-use crate::limits::BLOCK_BYTES;
+use crate::limits::{BLOCK_BYTES, WAL_FILL_BYTES};
 
+mod own_bypass;
 pub(super) mod pace;
 pub(super) mod stall;
 
@@ -134,7 +136,8 @@ impl<D: Disk> Lane<D> {
         let mut ready =
             segment_files::take_over(&disk, &dir, next, after.is_some(), options).await?;
         if ready.is_empty() {
-            let file = segment_files::fill(&disk, &dir, next, options, 0, async || ()).await?;
+            let file =
+                segment_files::fill(&disk, &dir, next, options, 0, async || WAL_FILL_BYTES).await?;
             ready.push_back((next, file));
             counts.filled += 1;
         }
@@ -175,7 +178,7 @@ impl<D: Disk> Lane<D> {
         payload: &[&[u8]],
         done: Option<Done>,
     ) -> Result<(Lsn, FrameLocation), WalError> {
-        self.close_bypass();
+        self.bypass().close();
         let mut state = self.0.state.borrow_mut();
         let segment = state.segments.back().map(|segment| segment.number);
         let result = state.append(&self.0.buffers, head, payload, done);
@@ -237,7 +240,7 @@ impl<D: Disk> Lane<D> {
     /// # Errors
     /// The error that stopped the lane first, or `NoSpace` if frames are waiting for disk space.
     pub async fn flush(&self) -> Result<(), WalError> {
-        self.close_bypass();
+        self.bypass().close();
         let target = self.0.state.borrow().next_lsn - 1;
         self.0
             .progress
@@ -295,7 +298,7 @@ impl<D: Disk> Lane<D> {
     /// Rejects further appends. [`Lane::run`] returns once the queued frames and a closing frame
     /// are durable.
     pub fn stop(&self) {
-        self.close_bypass();
+        self.bypass().close();
         self.0.state.borrow_mut().stopping = true;
         self.0.work.notify();
         self.0.progress.notify();
@@ -390,76 +393,14 @@ impl<D: Disk> Lane<D> {
         *self.0.observer.borrow_mut() = Some(observer);
     }
 
-    /// From now on, opens the bypass in the [`Room`] whenever the lane is idle.
-    pub fn allow_bypass(&self) {
-        self.0.has_bypass.set(true);
-    }
-
-    pub(super) fn open_bypass(&self) {
-        if self.0.has_bypass.get()
-            && let Some(end) = self.0.state.borrow_mut().lend_end()
-        {
-            self.0.room.borrow().bypass.open(end);
-        }
-    }
-
-    pub(super) fn close_bypass(&self) {
-        self.follow_bypass(true);
+    pub fn bypass(&self) -> OwnBypass<'_, D> {
+        OwnBypass { lane: self }
     }
 
     /// The state, with the frames that have taken the bypass.
     pub(super) fn current(&self) -> Ref<'_, State<D::File>> {
-        self.follow_bypass(false);
+        self.bypass().follow(false);
         self.0.state.borrow()
-    }
-
-    fn follow_bypass(&self, closes: bool) {
-        if self.0.state.borrow().passing != Passing::Open {
-            return;
-        }
-        let (end, is_writing) = self.0.room.borrow().bypass.look(closes);
-        let mut state = self.0.state.borrow_mut();
-        let (frames, bytes) = state.follow(end, is_writing);
-        state.passing = match (closes, is_writing) {
-            (false, _) => Passing::Open,
-            (true, true) => Passing::Awaited,
-            (true, false) => Passing::Closed,
-        };
-        self.count(|counts| {
-            counts.rounds += frames;
-            counts.writes += frames;
-            counts.frames += frames;
-            counts.bytes += bytes;
-        });
-    }
-
-    /// Goes on after the write in the bypass that it has waited for.
-    pub fn resume(&self) {
-        self.end_wait();
-        self.0.state.borrow_mut().durable += 1;
-    }
-
-    /// Treats a write that failed in the bypass as its own: waits for space and repeats it, or
-    /// fails. `done` is as for [`Lane::append`].
-    pub fn take_over(&self, write: FailedWrite, done: Done) {
-        self.close_bypass();
-        self.end_wait();
-        let failed = self.0.state.borrow().failed.clone();
-        match failed {
-            Some(error) => done(Err(error)),
-            None => self
-                .0
-                .state
-                .borrow_mut()
-                .repeat(&self.0.buffers, write, done),
-        }
-    }
-
-    fn end_wait(&self) {
-        let before = std::mem::replace(&mut self.0.state.borrow_mut().passing, Passing::Closed);
-        assert_eq!(before, Passing::Awaited, "a write was in the bypass");
-        self.0.work.notify();
-        self.0.progress.notify();
     }
 
     pub(super) fn count(&self, change: impl FnOnce(&mut LaneStats)) {

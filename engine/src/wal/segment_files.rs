@@ -6,7 +6,6 @@ use std::collections::VecDeque;
 use super::error::IoContext;
 use super::{LaneOptions, WalError, names};
 use crate::env::{self, Disk, DiskFile, OpenMode, none_if_missing};
-use crate::limits::WAL_FILL_BYTES;
 
 pub(super) fn mode(options: LaneOptions) -> OpenMode {
     OpenMode {
@@ -17,7 +16,7 @@ pub(super) fn mode(options: LaneOptions) -> OpenMode {
 }
 
 /// Creates segment `number` and writes zeros to every block, provided that `left_free` bytes of
-/// disk space would remain. `pause` is awaited between writes.
+/// disk space would remain. `pause` is awaited before each write, and returns its size.
 ///
 /// # Errors
 /// `NoSpace` or `Io`. After lack of space, another call replaces whatever was left behind.
@@ -27,7 +26,7 @@ pub(super) async fn fill<D: Disk>(
     number: u64,
     options: LaneOptions,
     left_free: u64,
-    pause: impl AsyncFnMut(),
+    pause: impl AsyncFnMut() -> usize,
 ) -> Result<D::File, WalError> {
     let new = names::filling(dir, number);
     none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
@@ -57,16 +56,16 @@ async fn write_new<D: Disk>(
     disk: &D,
     path: &str,
     bytes: u64,
-    mut pause: impl AsyncFnMut(),
+    mut pause: impl AsyncFnMut() -> usize,
 ) -> Result<(), WalError> {
     let opened = disk.open(path, OpenMode::CREATE).await;
     let file = opened.io_context("create", path)?;
-    for from in (0..bytes).step_by(WAL_FILL_BYTES) {
-        if from > 0 {
-            pause().await;
-        }
-        let written = env::write_zeros(&file, from, bytes.min(from + WAL_FILL_BYTES as u64));
+    let mut from = 0;
+    while from < bytes {
+        let to = bytes.min(from + pause().await as u64);
+        let written = env::write_zeros(&file, from, to);
         written.await.io_context("fill with zeros", path)?;
+        from = to;
     }
     file.sync().await.io_context("sync", path)
 }

@@ -52,7 +52,7 @@ impl<D: Disk> Lane<D> {
             match result {
                 Ok(()) => {}
                 Err(error) if error.is_no_space() => {
-                    self.close_bypass();
+                    self.bypass().close();
                     self.0.state.borrow_mut().starved = true;
                     self.publish_room();
                     self.0.work.notify();

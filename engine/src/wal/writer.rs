@@ -32,7 +32,7 @@ impl<D: Disk> Lane<D> {
             Either::Left((result, _)) => result,
             Either::Right((error, _)) => Err(error),
         };
-        self.close_bypass();
+        self.bypass().close();
         let error = result.clone().err().unwrap_or(WalError::Stopped);
         let dones = self.0.state.borrow_mut().fail(&error);
         run_callbacks(dones, &Err(error));
@@ -95,7 +95,7 @@ impl<D: Disk> Lane<D> {
                 let dones = self.0.state.borrow_mut().complete(end);
                 run_callbacks(dones, &Ok(()));
                 if end.frames <= QUIET_FRAMES_MAX {
-                    self.open_bypass();
+                    self.bypass().open();
                 }
                 self.0.progress.notify();
             }

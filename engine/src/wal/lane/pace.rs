@@ -1,17 +1,23 @@
-//! Slows the zero-filling of a spare segment while frames are being written. On a disk that takes
-//! few writes a second, each would otherwise wait behind a write of zeros.
+//! Slows the zero-filling of a spare segment while frames are being written. A frame waits behind a
+//! write of zeros, and on a fast disk that is what makes the tail of a put's latency.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, select};
 
 use super::Lane;
 use crate::env::{Disk, Env};
+use crate::limits::WAL_FILL_BYTES;
 
 /// A pause takes this many times as long as the write before it.
 const PAUSE_TIMES: u32 = 16;
 
-/// A pause delays the release of segments, and the fill that may be needed by its end.
+/// While the segment is far from needed, writes are so many times shorter and pauses as long as
+/// before. Their buffers are then small enough to be reused.
+const EARLY_PARTS: u32 = 4;
+
+/// A pause also ends when the lane releases a segment, or begins one and will soon need another.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Copy)]
@@ -29,20 +35,40 @@ impl<D: Disk> Lane<D> {
         }));
     }
 
-    /// Returns what a fill that begins now awaits between its writes.
-    pub(in crate::wal) fn fill_pause(&self) -> impl AsyncFnMut() {
+    /// Returns what a fill that begins now awaits before each write, and which gives its size.
+    pub(in crate::wal) fn fill_pause(&self) -> impl AsyncFnMut() -> usize {
         let timer = self.0.timer.get();
-        let mut began_ns = timer.map_or(0, |timer| (timer.now_ns)());
+        let mut began_ns = None::<u64>;
         let mut next = self.next();
         async move || {
-            let Some(timer) = timer else { return };
+            let Some(timer) = timer else {
+                return WAL_FILL_BYTES;
+            };
             let is_busy = std::mem::replace(&mut next, self.next()) != next;
-            if is_busy && self.can_fill_slowly() {
+            let (is_slow, parts) = match self.can_fill_slowly() {
+                true if self.is_fill_early() => (true, EARLY_PARTS),
+                can => (can && is_busy, 1),
+            };
+            if let Some(began_ns) = began_ns.filter(|_| is_slow) {
                 let took = Duration::from_nanos((timer.now_ns)() - began_ns);
-                (timer.sleep)((took * PAUSE_TIMES).min(PAUSE_MAX)).await;
+                let pause = (timer.sleep)((took * PAUSE_TIMES * parts).min(PAUSE_MAX));
+                let has_time = || self.can_fill_slowly() && (parts == 1 || self.is_fill_early());
+                select(
+                    pause,
+                    pin!(self.0.upkeep.until(|| (!has_time()).then_some(()))),
+                )
+                .await;
             }
-            began_ns = (timer.now_ns)();
+            began_ns = Some((timer.now_ns)());
+            WAL_FILL_BYTES / parts as usize
         }
+    }
+
+    /// Whether the fill replaces a spare that frames have only begun to use. Those of a new lane
+    /// are filled at once.
+    fn is_fill_early(&self) -> bool {
+        let half = self.segment_bytes() / 2;
+        self.stats().bytes >= half && self.left_bytes() > 3 * half
     }
 
     /// Whether nothing waits for the fill, or soon will.
@@ -50,5 +76,35 @@ impl<D: Disk> Lane<D> {
         let state = self.0.state.borrow();
         let is_ample = state.left_bytes() > state.options.segment_bytes / 4 * 3;
         is_ample && !state.awaits_segment() && !state.starved && state.releasable().is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+
+    use super::*;
+    use crate::env::memory::MemoryDisk;
+    use crate::wal::lane::tests::{head, open, small};
+
+    #[test]
+    fn spare_is_replaced_slowly_but_no_frame_waits_for_it() {
+        let disk = MemoryDisk::new(1);
+        let (lane, _) = disk.run(open(&disk, small(256))).unwrap().unwrap();
+        let sleep = |_| Box::pin(pending()) as _;
+        lane.0.timer.set(Some(Timer {
+            now_ns: || 0,
+            sleep,
+        }));
+        let mut running = pin!(lane.run());
+        let mut spares = Vec::new();
+        for index in 1..=12 {
+            lane.append(head(index), &[&[0; 300_000]], None).unwrap();
+            assert!(disk.run(running.as_mut()).is_none());
+            assert_eq!(lane.durable().0, index);
+            spares.push(lane.stats().ready);
+        }
+        // Three frames fit in a segment.
+        assert_eq!(spares[..6], [2, 2, 2, 1, 1, 1]);
     }
 }

@@ -73,7 +73,7 @@ impl<E: Env> RemoteLane<E> {
             let owner = || LaneWriter::<E>::remote(&context, location.lane);
             match write.await {
                 Bypassed::Durable => {}
-                Bypassed::Awaited => owner().notify(|it| it.lane.resume()),
+                Bypassed::Awaited => owner().notify(|it| it.lane.bypass().resume()),
                 Bypassed::Failed(write) => {
                     return owner()
                         .notify(move |it| it.remote_appends.take_over(shard, token, place, write));

@@ -75,11 +75,11 @@ impl<D: Disk> RemoteAppends<D> {
         let answers = remote.answers.clone();
         answers.places.borrow_mut().push_front(place);
         let done = Box::new(move |written| answers.send(token, written));
-        self.lane.take_over(write, done);
+        self.lane.bypass().take_over(write, done);
     }
 
     fn connect(&self, shard: ShardId) -> RemoteShard<D> {
-        self.lane.allow_bypass();
+        self.lane.bypass().allow();
         let answers = Rc::new(Answers {
             context: self.context.clone(),
             shard,

@@ -22,7 +22,7 @@ impl Rig {
         };
         let (lane, _) = disk.run(open(&disk, options)).unwrap().unwrap();
         lane.report_to(room.clone());
-        lane.allow_bypass();
+        lane.bypass().allow();
         let other = Rc::new(BypassWriter::new(disk.clone(), "wal", LANE, options, room));
         let rig = Self { disk, lane, other };
         rig.queue(1);
@@ -63,6 +63,7 @@ impl Rig {
         let told = Rc::<RefCell<Vec<_>>>::default();
         let results = told.clone();
         self.lane
+            .bypass()
             .take_over(write, Box::new(move |it| results.borrow_mut().push(it)));
         told
     }
@@ -109,7 +110,7 @@ fn nothing_is_written_beside_a_write_in_the_bypass() {
         (before, Lsn(1))
     );
     assert!(matches!(rig.disk.run(write), Some(Bypassed::Awaited)));
-    rig.lane.resume();
+    rig.lane.bypass().resume();
     settle(&rig.disk, &rig.lane);
     assert_eq!(rig.crash(), Lsn(3));
 }
