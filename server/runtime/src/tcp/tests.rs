@@ -3,12 +3,15 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream as Blocking};
+use std::os::unix::net::UnixStream;
 use std::thread;
 
+use futures::FutureExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 use crate::executor::Executor;
+use crate::timer::{Sleep, within};
 
 /// Runs `body` on each driver backend with a stream and its blocking peer socket.
 fn with_pair(body: impl AsyncFn(CoalescedStream, Blocking)) {
@@ -121,5 +124,92 @@ fn closed_peer_gives_eof_and_write_errors() {
         }
         assert!(failed, "writing to nobody must be reported");
         let _ = ours.shutdown().await;
+    });
+}
+
+/// Begins a read and abandons it, as a connection does that waits for requests.
+fn await_input(stream: &mut CoalescedStream) {
+    assert!(stream.read_u8().now_or_never().is_none());
+}
+
+#[test]
+fn flushed_bytes_arrive_although_the_stream_is_dropped_at_once() {
+    with_pair(async |mut ours, mut peer| {
+        await_input(&mut ours);
+        ours.write_all(b"flushed").await.unwrap();
+        ours.flush().await.unwrap();
+        ours.write_all(b" and not").await.unwrap();
+        drop(ours);
+        // It gets the same descriptor.
+        let _other = UnixStream::pair().unwrap();
+        Sleep::new(Duration::ZERO).await;
+        assert_eq!(io::read_to_string(&mut peer).unwrap(), "flushed");
+    });
+}
+
+/// Flushes pieces until one is not wholly sent. Returns the bytes whose flush has succeeded.
+async fn fill(ours: &mut CoalescedStream) -> Vec<u8> {
+    let mut flushed = Vec::new();
+    sockopt::set_socket_send_buffer_size(&ours.socket, 1).unwrap();
+    await_input(ours);
+    while ours.gathered.len() == 0 {
+        let piece = Vec::from_iter((flushed.len()..).take(15_001).map(|at| (at % 251) as u8));
+        ours.write_all(&piece).await.unwrap();
+        if let Some(result) = ours.flush().now_or_never() {
+            result.unwrap();
+            flushed.extend(piece);
+        }
+        Sleep::new(Duration::ZERO).await;
+    }
+    flushed
+}
+
+#[test]
+fn flushed_bytes_leave_a_full_socket_without_another_flush() {
+    with_pair(async |mut ours, peer| {
+        let flushed = fill(&mut ours).await;
+        let (mut peer, mut got) = (CoalescedStream::new(peer.into()).unwrap(), flushed.clone());
+        got.fill(0);
+        let read = within(Duration::from_secs(120), peer.read_exact(&mut got));
+        read.await.expect("the rest is sent").unwrap();
+        assert!(got == flushed);
+    });
+}
+
+#[test]
+fn stream_that_is_dropped_with_a_full_socket_closes_and_sends_nothing_else() {
+    with_pair(async |mut ours, peer| {
+        fill(&mut ours).await;
+        Sleep::new(Duration::ZERO).await;
+        drop(ours);
+        let (mut peer, mut got) = (CoalescedStream::new(peer.into()).unwrap(), Vec::new());
+        peer.read_to_end(&mut got).await.unwrap();
+        assert!(!got.is_empty() && (0..).zip(got).all(|(at, byte)| byte == (at % 251) as u8));
+    });
+}
+
+#[test]
+fn more_sends_than_the_ring_has_entries_reach_their_own_sockets() {
+    with_pair(async |_, _| {
+        let mut pairs = Vec::new();
+        for number in 0..300 {
+            let (ours, peer) = UnixStream::pair().unwrap();
+            let mut ours = CoalescedStream::new(ours.into()).unwrap();
+            await_input(&mut ours);
+            ours.write_u16(number).await.unwrap();
+            ours.flush().await.unwrap();
+            pairs.push((number, ours, (number % 3 > 0).then_some(peer)));
+        }
+        Sleep::new(Duration::ZERO).await;
+        for (number, mut ours, peer) in pairs {
+            let Some(mut peer) = peer else {
+                ours.write_u8(0).await.unwrap();
+                assert!(ours.flush().await.is_err(), "{number} has no peer");
+                continue;
+            };
+            let mut got = [0; 4];
+            assert_eq!(peer.read(&mut got).unwrap(), 2);
+            assert_eq!(got[..2], number.to_be_bytes());
+        }
     });
 }
