@@ -138,17 +138,18 @@ impl Entry {
     }
 
     pub(super) fn push(&mut self, version: Packed) {
+        if let Versions::Many(versions) = &mut self.versions
+            && !versions.is_empty()
+        {
+            if versions.len() == versions.capacity() {
+                // Doubling would leave a quarter of all history's memory unused.
+                versions.reserve_exact(versions.len() / 4 + 2);
+            }
+            return versions.push(version);
+        }
         self.versions = match std::mem::take(&mut self.versions) {
             Versions::One(first) => Versions::Many(vec![first, version]),
-            Versions::Many(none) if none.is_empty() => Versions::One(version),
-            Versions::Many(mut versions) => {
-                if versions.len() == versions.capacity() {
-                    // Doubling would leave a quarter of all history's memory unused.
-                    versions.reserve_exact(versions.len() / 4 + 2);
-                }
-                versions.push(version);
-                Versions::Many(versions)
-            }
+            Versions::Many(_) => Versions::One(version),
         };
     }
 

@@ -146,10 +146,11 @@ impl Leaves {
             found = self.leaves[number].keys.search(key);
         }
         let leaf = &mut self.leaves[number];
-        self.key_bytes -= leaf.keys.heap_bytes();
         let (Ok(place) | Err(place)) = found;
         if found.is_err() {
+            self.key_bytes -= leaf.keys.heap_bytes();
             leaf.insert(place, key, self.entries.insert(Entry::default()));
+            self.key_bytes += leaf.keys.heap_bytes();
         }
         let id = leaf.ids[place];
         let entry = &mut self.entries[id];
@@ -159,10 +160,11 @@ impl Leaves {
         leaf.live = leaf.live & !(1 << place) | u64::from(entry.is_alive()) << place;
         *leaf.unsaved.get_mut() |= 1 << place;
         if entry.versions().is_empty() {
+            self.key_bytes -= leaf.keys.heap_bytes();
             leaf.remove(place);
+            self.key_bytes += leaf.keys.heap_bytes();
             self.entries.remove(id);
         }
-        self.key_bytes += leaf.keys.heap_bytes();
         split
     }
 

@@ -96,11 +96,11 @@ impl Index {
         Self::default()
     }
 
-    /// Adds a new version of `key`.
+    /// Adds a new version of `key`, and returns the key's id.
     ///
     /// # Panics
     /// If `version.revision` is not greater than every revision in the index.
-    pub fn stage(&mut self, key: &[u8], version: Version) {
+    pub fn stage(&mut self, key: &[u8], version: Version) -> u32 {
         assert!(self.newest < version.revision, "revisions must increase");
         self.newest = version.revision;
         self.sizes.add(key.len(), &version);
@@ -126,6 +126,14 @@ impl Index {
         if is_staged {
             self.staged.push_back(change);
         }
+        id
+    }
+
+    /// The last version before the newest revision, `main`, of the key for which
+    /// [`Index::stage`] has just returned `id`. It may be a delete.
+    pub fn replaced(&self, id: u32, main: i64) -> Option<Cow<'_, Version>> {
+        let mut versions = self.tree.leaves.entries[id].versions().iter();
+        versions.rfind(|it| it.main() < main).map(Packed::unpack)
     }
 
     /// Lists all keys in `listing`, and keeps it up to date.

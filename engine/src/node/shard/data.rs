@@ -82,7 +82,7 @@ impl<E: Env> ShardData<E> {
     }
 
     /// Whether writes must wait for sealing or for log space.
-    pub(super) fn has_backpressure(&self) -> bool {
+    pub(crate) fn has_backpressure(&self) -> bool {
         self.has_backpressure.get()
     }
 

@@ -15,7 +15,7 @@ use crate::node::cores::shared::writes::{Revoked, SharedWrites};
 
 /// Values up to this length are copied out of the request when they are staged: a slice of it
 /// would keep the whole network buffer alive until the value is sealed.
-const COPY_BYTES: usize = 4096;
+const COPY_BYTES: usize = 1024;
 
 /// The keys of a lease that are copied at a time.
 const STEP_BYTES: usize = 256 << 10;
@@ -94,8 +94,8 @@ impl<D: Disk> Store<D> {
         keys.take_while(fits).collect()
     }
 
-    /// Stages one change in the index.
-    pub fn stage(&mut self, main: i64, change: &Change) {
+    /// Stages one change in the index, and returns the id of its key.
+    pub fn stage(&mut self, main: i64, change: &Change) -> u32 {
         let revision = Revision::new(main, i64::from(change.sub));
         let version = match &change.put {
             Some(put) => Version {
@@ -107,24 +107,18 @@ impl<D: Disk> Store<D> {
             },
             None => Version::tombstone(revision),
         };
-        self.index.stage(&change.key, version);
+        self.index.stage(&change.key, version)
     }
 
-    /// The watch event of a change that is about to be staged. The previous pair is
+    /// The watch event of the change that was just staged for the key `id`. The previous pair is
     /// [`Previous::Unknown`] if its page is not in memory.
-    pub fn event(&self, main: i64, change: &Change, wanted: Wanted) -> Event {
+    pub fn event(&self, main: i64, change: &Change, id: u32, wanted: Wanted) -> Event {
         let revision = Revision::new(main, i64::from(change.sub));
         // As in etcd, use the state before the whole revision, ignoring earlier writes to the key
         // in the same transaction.
-        let newest = (wanted == Wanted::Previous)
-            .then(|| self.index.newest(&change.key))
+        let before = (wanted == Wanted::Previous)
+            .then(|| self.index.replaced(id, main))
             .flatten();
-        let before = match newest {
-            Some(own) if own.revision.main == revision.main => {
-                self.index.previous(&change.key, revision.main)
-            }
-            other => other,
-        };
         let put = change.put.as_ref();
         let creates = put.is_some_and(|put| put.create_revision == revision.main);
         let prev = match (wanted, &before) {

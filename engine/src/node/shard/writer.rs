@@ -13,17 +13,20 @@ use crate::event::KeyValue;
 use crate::format::effects::{Change, Meta, Put};
 use crate::ids::ShardId;
 use crate::limits::PAGE_BYTES;
+use crate::mvcc::Version;
 use crate::mvcc::pages::Access;
+use crate::mvcc::read::fields;
 use crate::node::cores::context::counts;
 use crate::node::cores::shared::watchers::Interest;
 use crate::node::cores::shared::writes::SentPart;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::effort::Stop;
+use crate::node::shard::evaluate::{HEAD, conclude_pairs};
 use crate::node::shard::head::Head;
 use crate::node::shard::store::{Wanted, pair};
 use crate::node::shard::{admission, head};
 use crate::request::txn::range_reply::PENDING;
-use crate::request::{PutReply, PutRequest};
+use crate::request::{Compare, PutReply, PutRequest};
 use crate::watch::{EventBatch, Part};
 
 pub(crate) struct Writer<E: Env> {
@@ -41,8 +44,34 @@ impl<E: Env> Writer<E> {
 
     /// The hot path: no list of operations is built.
     pub(super) fn put(&self, request: &PutRequest) -> Result<PutReply, Stop> {
-        let (context, key) = (&self.data.context, &request.key);
-        let (put, prev) = self.plan_put(request)?;
+        let store = self.data.store.borrow();
+        let (put, prev) = self.plan_put(request, store.index.at(&request.key, HEAD).as_deref())?;
+        drop(store);
+        let revision = self.commit_put(&request.key, put);
+        Ok(PutReply { revision, prev })
+    }
+
+    /// The same, if the key satisfies `compare`, which is not on its value.
+    pub fn put_if(
+        &self,
+        compare: &Compare,
+        request: &PutRequest,
+    ) -> Result<Option<PutReply>, Stop> {
+        let (put, prev) = {
+            let store = self.data.store.borrow();
+            let before = store.index.at(&request.key, HEAD);
+            if !conclude_pairs(compare, before.iter().map(|it| fields(&[], it, &[]))) {
+                return Ok(None);
+            }
+            self.plan_put(request, before.as_deref())?
+        };
+        let revision = self.commit_put(&request.key, put);
+        Ok(Some(PutReply { revision, prev }))
+    }
+
+    /// Stages a put at the next revision, and returns that.
+    fn commit_put(&self, key: &Bytes, put: Put) -> i64 {
+        let context = &self.data.context;
         let (parts, creates) = (
             head::parts_of_put(key.len(), put.value.len()),
             put.version == 1,
@@ -64,11 +93,15 @@ impl<E: Env> Writer<E> {
         if creates {
             self.data.store.borrow_mut().index.unlist(key);
         }
-        Ok(PutReply { revision, prev })
+        revision
     }
 
     /// Checks a put. Returns the key's next state, and its last one if that is asked for.
-    fn plan_put(&self, request: &PutRequest) -> Result<(Put, Option<KeyValue>), Stop> {
+    fn plan_put(
+        &self,
+        request: &PutRequest,
+        before: Option<&Version>,
+    ) -> Result<(Put, Option<KeyValue>), Stop> {
         let store = self.data.store.borrow();
         let refuse = |error| Stop::Refused(0, error);
         self.data
@@ -79,11 +112,6 @@ impl<E: Env> Writer<E> {
             return Err(refuse(Error::LeaseNotFound));
         }
         let previous = self.data.context.watchers.interest_of_any() == Interest::Previous;
-        let before = store
-            .index
-            .newest(&request.key)
-            .filter(|version| !version.is_delete());
-        let before = before.as_deref();
         let wants = request.prev_kv || request.ignore_value;
         let value = match before {
             Some(version) if wants || previous => store.value(version, Access::Once),
@@ -182,8 +210,8 @@ pub(super) fn add_to_store<E: Env>(
     }
     let mut events = Vec::with_capacity(wanted.map_or(0, |_| changes.len()));
     for change in changes {
-        events.extend(wanted.map(|wanted| store.event(revision, change, wanted)));
-        store.stage(revision, change);
+        let id = store.stage(revision, change);
+        events.extend(wanted.map(|wanted| store.event(revision, change, id, wanted)));
     }
     (!events.is_empty()).then(|| EventBatch::new(events).into())
 }

@@ -11,7 +11,7 @@ use crate::request::route::{ShardList, shard_of};
 use crate::request::txn::duplicates;
 pub use crate::request::txn::program::FlatOp;
 use crate::request::txn::program::{Block, Branch};
-use crate::request::{Compare, CompareTarget, Op, RangeRequest, TxnRequest, check};
+use crate::request::{Compare, CompareTarget, Op, PutRequest, RangeRequest, TxnRequest, check};
 
 /// A valid transaction. Its lists cover both branches at all levels, in the request's order.
 #[derive(Debug, Default)]
@@ -79,6 +79,22 @@ impl TxnPlan {
         compares
             .map(Compare::read)
             .chain(self.ops.iter().filter_map(FlatOp::read))
+    }
+
+    /// The compare and the put, if it puts one key on a condition about that key's numbers, and
+    /// returns nothing then. That is how kube-apiserver creates and updates.
+    pub(crate) fn as_swap(&self) -> Option<(&Compare, &PutRequest)> {
+        let ([compare], [FlatOp::Put(put), ..]) = (&self.compares[..], &self.ops[..]) else {
+            return None;
+        };
+        let success = &self.root.branches[0];
+        let is_swap = self.root.compares == (0..1)
+            && success.ops == (0..1)
+            && success.nested.is_empty()
+            && matches!(&compare.range, KeyRange::One(key) if *key == put.key)
+            && !matches!(compare.target, CompareTarget::Value(_))
+            && !put.prev_kv;
+        is_swap.then_some((compare, put))
     }
 
     /// Its ranges of more than one key, whose shards change with the store.

@@ -12,16 +12,49 @@ use crate::node::execution::shards::Shards;
 use crate::node::execution::write::commit::{Preconditions, stage_sent};
 use crate::node::execution::write::evaluate::Evaluator;
 use crate::node::execution::write::steps::{Committed, Prepared, conclude, respond};
+use crate::node::shard::effort::Stop;
+use crate::request::footprint::Footprint;
 use crate::request::txn::job::Halt;
+use crate::request::{OpReply, TxnReply};
 
 /// After so many loads a write keeps a claim, so that others cannot outdate its pages forever.
 const UNCLAIMED_LOADS_MAX: usize = 16;
 
 pub(crate) fn serve<E: Env>(shards: Rc<Shards<E>>, txn: RunTxn, responder: Responder) {
+    if let Some(ended) = swap(&shards, &txn) {
+        return respond(&shards, responder, ended);
+    }
     start::<E, _>(|| async move {
         let ended = run(&shards, &txn).await;
         respond(&shards, responder, ended);
     });
+}
+
+/// Runs a swap as a put, if its compare holds and it waits for nothing.
+fn swap<E: Env>(shards: &Shards<E>, txn: &RunTxn) -> Option<Result<Committed, Halt>> {
+    let ((compare, put), context) = (txn.plan.as_swap()?, &shards.context);
+    let shard = shards.own(txn.plan.op_owners[0]?);
+    Preconditions::begin(context, txn.stamp).ok()?;
+    if shard.has_backpressure()
+        || shard.lane.room.left_bytes().is_some()
+        || context
+            .claims
+            .claim_if_taken(|| Footprint::of_put(put))
+            .is_some()
+    {
+        return None;
+    }
+    let reply = match shard.writer.put_if(compare, put) {
+        Ok(reply) => reply?,
+        Err(Stop::Refused(_, error)) => return Some(Err(error.into())),
+        Err(_) => return None,
+    };
+    let reply = TxnReply {
+        revision: reply.revision,
+        succeeded: true,
+        responses: vec![OpReply::Put(reply)],
+    };
+    Some(Ok((Box::new(reply), true)))
 }
 
 async fn run<E: Env>(shards: &Shards<E>, txn: &RunTxn) -> Result<Committed, Halt> {

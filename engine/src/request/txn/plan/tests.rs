@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::request::{DeleteRequest, PutRequest};
+use crate::request::{CompareResult, DeleteRequest, PutRequest};
 
 fn txn(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
     TxnPlan::new(request.clone(), ops_max, 4)
@@ -135,5 +135,45 @@ fn empty_delete_range_conflicts_with_nothing() {
                 assert_eq!(txn(&all, 9), Ok(()), "{end:?} {key}");
             }
         }
+    }
+}
+
+#[test]
+fn only_one_put_under_one_compare_of_its_numbers_is_a_swap() {
+    let compare = |range, target| Compare {
+        range,
+        result: CompareResult::Equal,
+        target,
+    };
+    let on = |key: &'static str| compare(KeyRange::One(key.into()), CompareTarget::Mod(5));
+    let of = |compare, success| TxnRequest {
+        compare,
+        success,
+        failure: vec![put("k")],
+    };
+    let is_swap = |txn| TxnPlan::new(txn, 9, 4).unwrap().as_swap().is_some();
+    assert!(is_swap(of(vec![on("k")], vec![put("k")])));
+    let (span, value) = (KeyRange::From("k".into()), CompareTarget::Value("v".into()));
+    let tells = PutRequest {
+        key: "k".into(),
+        prev_kv: true,
+        ..Default::default()
+    };
+    let nested = |txn| Op::Txn(Box::new(txn));
+    for other in [
+        of(vec![on("k")], vec![]),
+        of(vec![on("other")], vec![put("k")]),
+        of(vec![on("k"), on("k")], vec![put("k")]),
+        of(vec![on("k")], vec![put("k"), put("other")]),
+        of(vec![on("k")], vec![Op::Put(tells)]),
+        of(vec![on("k")], vec![nested(success(vec![put("k")]))]),
+        of(vec![compare(span, CompareTarget::Mod(5))], vec![put("k")]),
+        of(vec![compare(on("k").range, value)], vec![put("k")]),
+        TxnRequest {
+            failure: vec![nested(of(vec![on("k")], vec![]))],
+            ..success(vec![put("k")])
+        },
+    ] {
+        assert!(!is_swap(other.clone()), "{other:?}");
     }
 }
