@@ -22,14 +22,6 @@ pub fn hold_max(round_trip: Duration) -> Duration {
     }
 }
 
-/// A leader's round trips to the members that answer it.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Distance {
-    /// To the nearest quorum.
-    pub quorum: Duration,
-    pub farthest: Duration,
-}
-
 /// The least of the recent samples, which leaves out the time in queues.
 #[derive(Debug, Default)]
 pub struct RoundTrip {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 
 use super::Delivery;
-use super::distance::Distance;
 use super::replica::Replica;
 use super::types::LogId;
 use crate::env::raft_runtime::Instant;
@@ -32,8 +31,8 @@ impl Followers<'_> {
         recent.map(|(member, _)| *member).collect()
     }
 
-    /// How far away those members are. `None` unless they make a quorum.
-    pub fn distance(&self, since: Instant) -> Option<Distance> {
+    /// The round trip to the nearest quorum of those members, if they make one.
+    pub fn distance(&self, since: Instant) -> Option<Duration> {
         let (replica, measured) = (&self.replica, self.replica.network.round_trips.borrow());
         let answering = self.answered_since(since).into_iter();
         let others = answering.filter_map(|id| Some((id, measured.get(&id)?.get()?)));
@@ -43,10 +42,7 @@ impl Followers<'_> {
         let has_quorum = |most: &&Duration| {
             members.has_majority(|id| all.get(&id).is_some_and(|it| it <= *most))
         };
-        Some(Distance {
-            quorum: *all.values().filter(has_quorum).min()?,
-            farthest: *all.values().max()?,
-        })
+        all.values().filter(has_quorum).min().copied()
     }
 
     /// The last entry that each other member has acknowledged. Empty unless this node leads.

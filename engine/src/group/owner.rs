@@ -35,9 +35,6 @@ pub trait Owner: 'static {
     /// Whether there is a large backlog of messages to `member`.
     fn is_congested(&self, member: MemberId) -> bool;
 
-    /// Whether any member is [far](super::distance::FAR) from this node, which leads.
-    fn has_far_member(&self) -> bool;
-
     /// The bytes that one of the group's queues may hold now; 0 if the memory is all but gone.
     fn memory_share(&self) -> usize;
 

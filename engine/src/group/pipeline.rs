@@ -183,14 +183,12 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
         self.unanswered.is_empty() && self.matched.is_some()
     }
 
-    /// Tells the member of further commits, as they are applied here. A near member is told only
-    /// once it has answered everything, which saves messages. For a far one that would add up to a
-    /// round trip to its clients' calls.
+    /// Tells the member of further commits, as they are applied here. It need not have
+    /// stored them yet, so its clients wait neither for its disk nor for another round trip.
     fn announce(&mut self, cx: &Context<'_>) {
         let Network { log, owner, .. } = &*self.network;
-        let is_due = self.is_in_step() || (self.matched.is_some() && owner.has_far_member());
         // The log of a deposed leader may hold other entries than it has sent.
-        if !is_due || !self.network.is_leading(self.term) {
+        if self.matched.is_none() || !self.network.is_leading(self.term) {
             return;
         }
         let (term, sent) = (self.term, self.last_sent());

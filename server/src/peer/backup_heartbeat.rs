@@ -84,6 +84,8 @@ pub fn watch(
             }
             thread::sleep(match is_alone {
                 true => interval * RARELY,
+                // A follower only has to notice that it has begun to lead.
+                false if term == 0 => interval * 2,
                 false => interval,
             });
         }

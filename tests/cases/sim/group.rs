@@ -41,9 +41,6 @@ impl Owner for Witness {
     fn is_congested(&self, _: MemberId) -> bool {
         false
     }
-    fn has_far_member(&self) -> bool {
-        false
-    }
     fn memory_share(&self) -> usize {
         usize::MAX
     }

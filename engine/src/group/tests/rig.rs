@@ -152,10 +152,6 @@ impl Owner for Member {
         false
     }
 
-    fn has_far_member(&self) -> bool {
-        false
-    }
-
     fn memory_share(&self) -> usize {
         1 << 30
     }

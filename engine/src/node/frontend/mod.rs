@@ -37,6 +37,7 @@ use crate::env::raft_runtime::within;
 use crate::env::task::next_period;
 use crate::error::Error;
 use crate::group::DeliveryWatch;
+use crate::group::message::LogMessage;
 use crate::ids::{CoreId, MemberId, ShardId};
 use crate::node::cluster::services::Services;
 use crate::node::cores::context::CoreContext;
@@ -343,7 +344,10 @@ impl<E: Env> Core<E> {
         };
         match (message, &self.services) {
             (PeerMessage::Log(_, message), _) => {
-                self.context.group_traffic.notify();
+                // Answering one leaves nothing to repeat.
+                if !matches!(message, LogMessage::Heartbeat { .. }) {
+                    self.context.group_traffic.notify();
+                }
                 shard.group.inbound.receive(from, message);
             }
             (PeerMessage::Repair(_, token, it), _) => shard.repairer.receive(from, token, it),

@@ -42,17 +42,15 @@ impl<E: Env> Owner for GroupOwner<E> {
     }
 
     fn send(&self, member: MemberId, message: LogMessage) {
-        self.data.context.group_traffic.notify();
+        if !matches!(message, LogMessage::Heard { .. }) {
+            self.data.context.group_traffic.notify();
+        }
         let message = PeerMessage::Log(self.data.id, message);
         self.data.context.peers.send(member, message);
     }
 
     fn is_congested(&self, member: MemberId) -> bool {
         self.data.context.peers.is_congested(member)
-    }
-
-    fn has_far_member(&self) -> bool {
-        self.data.context.writes.rounds.has_far_member()
     }
 
     fn memory_share(&self) -> usize {

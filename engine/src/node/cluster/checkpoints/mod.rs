@@ -15,6 +15,7 @@ use futures::future::join_all;
 use futures::lock::Mutex;
 
 use crate::env::Env;
+use crate::env::task::next_period;
 use crate::error::{Class, Error};
 use crate::format::checkpoint::INDEX_VERSION;
 use crate::format::identity::Identity;
@@ -122,7 +123,7 @@ impl<E: Env> Checkpoints<E> {
         let (context, mut replicated) = (&self.local.context, BTreeMap::new());
         let (order, space, now) = (&context.order, &context.space, || context.clock.now_ns());
         loop {
-            E::sleep(POLL_INTERVAL).await;
+            next_period::<E>(POLL_INTERVAL, context.core).await;
             if context.stopped().is_some() {
                 return;
             }

@@ -96,7 +96,8 @@ pub struct CoreContext {
     pub member_view: Rc<MemberView>,
     /// Signaled when the leader changes, or begins to assign revisions.
     pub leader_changed: Signal,
-    /// Notified when one of this core's groups sends or receives a message.
+    /// Notified when one of this core's groups sends or receives a message, except when it answers
+    /// a heartbeat.
     pub(crate) group_traffic: Notify,
     /// This core's metrics counters.
     pub counts: Rc<Counts>,

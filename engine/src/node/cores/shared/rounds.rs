@@ -2,12 +2,10 @@
 //! much as three puts, and a put waits for all earlier revisions anyway. So the shards propose
 //! together, in rounds. Between far members the rounds overlap.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::group::distance::{Distance, FAR, hold_max};
+use crate::group::distance::hold_max;
 
 /// With fewer unsettled revisions, nothing is held.
 const BUSY_REVISIONS: i64 = 8;
@@ -23,7 +21,6 @@ const LINGER_PARTS: u64 = 4;
 #[derive(Debug, Default)]
 pub struct Rounds {
     round: Mutex<Round>,
-    has_far_member: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -45,14 +42,9 @@ pub(crate) struct Hold {
 }
 
 impl Rounds {
-    pub(crate) fn set_distance(&self, distance: Distance) {
-        self.has_far_member.store(distance.farthest >= FAR, Relaxed);
+    pub(crate) fn set_distance(&self, round_trip: Duration) {
         let mut round = self.round.lock().unwrap_or_else(PoisonError::into_inner);
-        round.round_trip = distance.quorum;
-    }
-
-    pub(crate) fn has_far_member(&self) -> bool {
-        self.has_far_member.load(Relaxed)
+        round.round_trip = round_trip;
     }
 
     /// `None` if a batch that begins with revision `first` is to be proposed now.
@@ -103,8 +95,8 @@ mod tests {
     #[test]
     fn far_members_hold_a_write_for_a_fifth_of_their_round_trip() {
         let (rounds, quorum) = (Rounds::default(), Duration::from_millis(5));
-        let farthest = 4 * quorum;
-        rounds.set_distance(Distance { quorum, farthest });
+
+        rounds.set_distance(quorum);
         assert_eq!(rounds.hold(2, (1, 20), 16, 0), None);
         assert_eq!(rounds.hold(21, (1, 30), 16, 0), held(1_000_000, Some(20)));
     }
