@@ -310,8 +310,8 @@ impl Members {
     /// Whether this is a member that does not vote until an operator promotes it.
     pub fn is_learner(&self, member: MemberId) -> bool {
         let votes = |voters: &BTreeSet<MemberId>| voters.contains(&member);
-        self.peers.contains_key(&member)
-            && !self.voters.last().is_some_and(votes)
+        !self.voters.last().is_some_and(votes)
+            && self.peers.contains_key(&member)
             && !self.pending_voters.contains(&member)
     }
 

@@ -29,6 +29,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use smallvec::SmallVec;
 
 use super::codec;
 use super::message::{Head, LogEnd, LogMessage, Outcome, VoteKind};
@@ -42,11 +43,23 @@ pub const PIECE_BYTES: usize = 4 << 10;
 /// Larger terms and indexes are refused, so that counting on from them cannot overflow.
 const COUNT_MAX: u64 = 1 << 63;
 
+/// Most messages are one buffer, or a head and a batch.
+pub type Buffers = SmallVec<[Bytes; 2]>;
+
 /// Buffers to be sent in order.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Pieces {
-    done: Vec<Bytes>,
+    done: Buffers,
     pub open: BytesMut,
+}
+
+impl Default for Pieces {
+    fn default() -> Self {
+        Self {
+            done: Buffers::new(),
+            open: BytesMut::with_capacity(512),
+        }
+    }
 }
 
 impl Pieces {
@@ -67,7 +80,7 @@ impl Pieces {
         words.iter().for_each(|word| self.open.put_u64_le(*word));
     }
 
-    pub fn finish(mut self) -> Vec<Bytes> {
+    pub fn finish(mut self) -> Buffers {
         if !self.open.is_empty() {
             self.done.push(self.open.freeze());
         }
@@ -75,7 +88,6 @@ impl Pieces {
     }
 
     fn begin(&mut self, tag: u8, group: GroupId, words: &[u64]) -> &mut Self {
-        self.open.reserve(128);
         self.open.put_u8(tag);
         self.open.put_u16_le(group.0);
         self.put_words(words);

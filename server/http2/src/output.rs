@@ -18,7 +18,11 @@ const COMPACT_BYTES: usize = 64 << 10;
 #[derive(Debug, Default)]
 pub struct Pieces {
     first: Bytes,
-    rest: VecDeque<Bytes>,
+    #[expect(
+        clippy::box_collection,
+        reason = "a body is moved often, and most have one piece"
+    )]
+    rest: Option<Box<VecDeque<Bytes>>>,
     len: usize,
 }
 
@@ -27,6 +31,7 @@ impl Pieces {
     #[must_use]
     pub fn new(first: Bytes, rest: VecDeque<Bytes>) -> Self {
         let len = first.len() + rest.iter().map(Bytes::len).sum::<usize>();
+        let rest = (!rest.is_empty()).then(|| Box::new(rest));
         Self { first, rest, len }
     }
 
@@ -44,14 +49,17 @@ impl Pieces {
 
     /// The pieces left.
     pub fn iter(&self) -> impl Iterator<Item = &Bytes> {
-        std::iter::once(&self.first).chain(&self.rest)
+        std::iter::once(&self.first)
+            .chain(self.rest.as_deref().map(VecDeque::iter).unwrap_or_default())
     }
 
     /// The same, as a list.
     #[must_use]
     pub fn into_vec(self) -> Vec<Bytes> {
         let mut all = vec![self.first];
-        all.extend(self.rest);
+        if let Some(rest) = self.rest {
+            all.extend(*rest);
+        }
         all
     }
 
@@ -61,8 +69,9 @@ impl Pieces {
             return;
         }
         self.len += other.len;
-        self.rest.push_back(other.first);
-        self.rest.extend(other.rest);
+        let rest = self.rest.get_or_insert_default();
+        rest.push_back(other.first);
+        rest.extend(other.rest.into_iter().flat_map(|more| *more));
     }
 
     /// Moves the first `n` bytes to an output.
@@ -75,7 +84,7 @@ impl Pieces {
             }
             n -= self.first.len();
             out.put(&std::mem::take(&mut self.first));
-            match self.rest.pop_front() {
+            match self.rest.as_mut().and_then(|rest| rest.pop_front()) {
                 Some(next) => self.first = next,
                 None => return,
             }
@@ -85,7 +94,8 @@ impl Pieces {
 
 impl From<Bytes> for Pieces {
     fn from(first: Bytes) -> Self {
-        Self::new(first, VecDeque::new())
+        let (len, rest) = (first.len(), None);
+        Self { first, rest, len }
     }
 }
 

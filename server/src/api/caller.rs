@@ -23,7 +23,7 @@ impl<E: Env> Api<E> {
         };
         let context = self.core.context();
         let guard = &context.guard;
-        let caller = match &meta.session {
+        let caller = match meta.session.as_deref() {
             None => self.auth.caller(guard, token, context.clock.now_ns()),
             Some((user, revision)) if login_number(token).is_none() => {
                 Some(named(user, Some(*revision)))

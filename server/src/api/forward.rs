@@ -151,7 +151,7 @@ impl<E: Env> Api<E> {
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        let answer = || self.answer(method, message.clone(), meta);
+        let answer = pin!(self.answer(method, message.clone(), meta));
         let rests_on_state = |status: &Status| {
             depends_on_store(status) && self.is_for_leader(method, &message) == Ok(true)
         };

@@ -4,26 +4,23 @@
 
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::env::Env;
 use engine::env::task::boxed;
 use engine::error::Error;
 use engine::ids::{CoreId, MemberId};
+use engine::request::call_count::CallCount;
 use engine::request::route::shard_of;
 use futures::future::select;
 
 use super::cost;
 use crate::Core;
-use crate::grpc::Cost;
+use crate::grpc::{Cost, Method};
 use crate::peer::call_head::CallHead;
 use crate::peer::connection::Answer;
 use crate::peer::dial::Paths;
 use crate::rpc::scan;
-
-/// A core with more calls in flight sends them itself, since they share their wake-ups anyway.
-const QUIET_CALLS_MAX: usize = 4;
 
 /// A relayed write cannot be cancelled, so only few and short ones with short responses are
 /// relayed.
@@ -32,13 +29,12 @@ const RELAYED_BYTES_MAX: usize = 32 << 10;
 pub(super) struct Relay<E: Env> {
     core: Rc<Core<E>>,
     links: Rc<dyn Paths>,
-    /// Has a clone for each of this core's calls in flight.
-    calls: Arc<()>,
+    calls: CallCount,
 }
 
 impl<E: Env> Relay<E> {
     pub fn new(core: Rc<Core<E>>, links: Rc<dyn Paths>) -> Rc<Self> {
-        let calls = Arc::default();
+        let calls = CallCount::default();
         let relay = Rc::new(Self { core, links, calls });
         relay.core.attach(Rc::downgrade(&relay));
         relay
@@ -54,12 +50,16 @@ impl<E: Env> Relay<E> {
                 Err(error) => return Some(Err(error.into())),
             }
         }
-        let _counted = self.calls.clone();
-        self.links.call(leader, head, message.clone()).await
+        let _counted = self.calls.enter();
+        // Renewals travel with the heartbeats.
+        let path = self
+            .links
+            .path(leader, head.method == Method::LeaseKeepAlive)?;
+        path.call(head, message.clone()).await
     }
 
     fn better_core(&self, head: &CallHead, message: &[u8]) -> Option<CoreId> {
-        if Arc::strong_count(&self.calls) > QUIET_CALLS_MAX || message.len() > RELAYED_BYTES_MAX {
+        if !self.calls.is_quiet() || message.len() > RELAYED_BYTES_MAX {
             return None;
         }
         let context = self.core.context();
@@ -75,9 +75,12 @@ impl<E: Env> Relay<E> {
         head: CallHead,
         message: Bytes,
     ) -> Result<Option<Answer>, Error> {
-        let counted = self.calls.clone();
+        let counted = self.calls.enter();
         let call = async move |there: Rc<Self>| {
-            let answer = there.links.call(leader, head, message).await;
+            let Some(path) = there.links.path(leader, false) else {
+                return Ok(None);
+            };
+            let answer = path.call(head, message).await;
             if let Some(Ok((reply, _))) = &answer {
                 // The caller waits for this too, and for longer.
                 let context = there.core.context();

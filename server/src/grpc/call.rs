@@ -168,7 +168,7 @@ async fn answer<S: Service, T: Time>(
 ) -> Result<(Reply, Reservation), Status> {
     let (link, service) = (&context.link, &context.node.service);
     link.turn.begun();
-    *request = Inbound::new(link.clone(), id).only().await?;
+    *request = stream::only(|cx| link.poll_message(id, cx)).await?;
     let message = &*request;
     // Start no work until the response has a reservation.
     let wanted = ReservationRequest {

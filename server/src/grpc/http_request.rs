@@ -20,8 +20,8 @@ const COPIES: usize = 3;
 
 /// Whether a request is plain HTTP rather than gRPC. As in etcd, the content type decides.
 pub(super) fn is_page(fields: Fields<'_>) -> bool {
-    let kind = fields.get(b"content-type").unwrap_or_default();
-    !kind.starts_with(b"application/grpc")
+    let kind = fields.regular().find(|it| it.name == b"content-type");
+    kind.is_none_or(|it| !it.value.starts_with(b"application/grpc"))
 }
 
 /// A request translated to HTTP/1.

@@ -45,12 +45,12 @@ impl Reply {
         let rest: VecDeque<Bytes> = pieces.into_iter().filter(|p| !p.is_empty()).collect();
         let mut buf = BytesMut::with_capacity(PREFIX_BYTES);
         put_prefix(&mut buf, rest.iter().map(Bytes::len).sum());
-        Self::from_framed(buf.freeze(), rest)
+        Self(Pieces::new(buf.freeze(), rest))
     }
 
     /// Takes a frame whose first piece already begins with the prefix.
-    pub(super) fn from_framed(head: Bytes, rest: VecDeque<Bytes>) -> Self {
-        Self(Pieces::new(head, rest))
+    pub(super) fn from_framed(pieces: Pieces) -> Self {
+        Self(pieces)
     }
 
     /// Bytes on the wire, the prefix included.

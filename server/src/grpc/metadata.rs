@@ -49,8 +49,8 @@ pub struct Metadata {
     /// The name in the client certificate, if it serves as the user name.
     pub certified: Option<Arc<str>>,
     /// The token's user and revision according to the forwarding member.
-    pub session: Option<(Arc<str>, u64)>,
-    /// Boxed, because it is rare and every call carries its metadata.
+    pub session: Option<Box<(Arc<str>, u64)>>,
+    /// Boxed like the session, because it is rare and every call carries its metadata.
     vouch: Option<Box<Vouch>>,
 }
 
@@ -88,7 +88,7 @@ impl Metadata {
                 revision,
             } => {
                 meta.token = Some(token);
-                meta.session = Some((user, revision));
+                meta.session = Some(Box::new((user, revision)));
             }
         }
         meta

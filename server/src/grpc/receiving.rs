@@ -314,16 +314,16 @@ fn admit(fields: Fields<'_>, now_ns: u64) -> Result<Admitted, H2Code> {
     // The HTTP/2 layer has checked that `:method` and `:path` appear exactly once. Like Go, accept
     // any `:authority`: etcd's 3.4 client sends whole URLs.
     let (mut name, mut path, mut has_host) = (None, None, false);
-    for field in fields.iter() {
+    for field in fields.pseudo() {
         match field.name {
             b":method" => name = Some(field.value),
             b":path" => path = Some(field.value),
-            b":authority" | b"host" => has_host = true,
+            b":authority" => has_host = true,
             _ => {}
         }
     }
     let (name, path) = name.zip(path).ok_or(H2Code::PROTOCOL_ERROR)?;
-    if !has_host {
+    if !has_host && fields.get(b"host").is_none() {
         let text = "no host or :authority header present";
         return Ok(Err(Refusal::new(400, Code::Internal, text)));
     }
@@ -332,7 +332,7 @@ fn admit(fields: Fields<'_>, now_ns: u64) -> Result<Admitted, H2Code> {
         let text = format!("Received a HEADERS frame with :method {name:?} which should be POST");
         return Ok(Err(Refusal::new(405, Code::Internal, text)));
     }
-    let meta = match Metadata::parse(fields.iter(), now_ns) {
+    let meta = match Metadata::parse(fields.regular(), now_ns) {
         Ok(meta) => meta,
         Err(refusal) => return Ok(Err(refusal)),
     };

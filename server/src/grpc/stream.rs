@@ -13,9 +13,8 @@ use super::message::Reply;
 use super::meter::Meter;
 use super::reservation::{Cost, Reservation, ReservationRequest};
 use super::status::{Code, Status};
-use super::transport::Transport;
-
 pub use super::transport::Gone;
+use super::transport::Transport;
 
 /// A message up to this size, such as a lease's renewal, takes less memory than its call. It waits
 /// for nothing but its own stream.
@@ -58,15 +57,7 @@ impl Inbound {
 
     /// Returns the call's single request message. Fails unless there is exactly one.
     pub async fn only(&mut self) -> Result<Bytes, Status> {
-        let Some(message) = self.next().await? else {
-            let text = "cardinality violation: received no request message";
-            return Err(Status::new(Code::Internal, text));
-        };
-        if self.next().await?.is_some() {
-            let text = "cardinality violation: received more than one request message";
-            return Err(Status::new(Code::Internal, text));
-        }
-        Ok(message)
+        only(|cx| self.poll_next(cx)).await
     }
 
     /// [`Inbound::next`] for hand-written futures.
@@ -80,6 +71,21 @@ impl Inbound {
         }
         next
     }
+}
+
+/// The one message that `next` yields.
+pub(super) async fn only(
+    mut next: impl FnMut(&mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>>,
+) -> Result<Bytes, Status> {
+    let Some(message) = poll_fn(&mut next).await? else {
+        let text = "cardinality violation: received no request message";
+        return Err(Status::new(Code::Internal, text));
+    };
+    if poll_fn(next).await?.is_some() {
+        let text = "cardinality violation: received more than one request message";
+        return Err(Status::new(Code::Internal, text));
+    }
+    Ok(message)
 }
 
 /// Sends messages to the client. Clones send on the same call.

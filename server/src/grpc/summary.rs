@@ -6,6 +6,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::{etcdserverpb as pb, v3electionpb, v3lockpb};
 
 use super::method::Method;
+use crate::rpc::scan;
 
 const SHOWN_BYTES_MAX: usize = 256;
 
@@ -37,22 +38,8 @@ fn operation(method: Method, request: &Bytes) -> Option<Request> {
     }
 }
 
-fn key_of(operation: &Request) -> Option<&Bytes> {
-    match operation {
-        Request::RequestRange(it) => Some(&it.key),
-        Request::RequestPut(it) => Some(&it.key),
-        Request::RequestDeleteRange(it) => Some(&it.key),
-        Request::RequestTxn(txn) => txn.compare.first().map(|it| &it.key).or_else(|| {
-            let mut all = txn.success.iter().chain(&txn.failure);
-            all.find_map(|it| key_of(it.request.as_ref()?))
-        }),
-    }
-}
-
-fn describe(operation: &Request) -> String {
-    let key = key_of(operation)
-        .map(|key| printable(key))
-        .unwrap_or_default();
+fn describe(operation: &Request, key: Option<&[u8]>) -> String {
+    let key = printable(key.unwrap_or_default());
     let range = |end: &[u8]| format!("key:\"{key}\" range_end:\"{}\"", printable(end));
     match operation {
         Request::RequestRange(it) => {
@@ -99,7 +86,7 @@ pub(super) fn content(method: Method, request: &Bytes) -> String {
         Method::ElectionCampaign => {
             read::<v3electionpb::CampaignRequest>(request).map(|it| name(&it.name))
         }
-        _ => operation(method, request).as_ref().map(describe),
+        _ => operation(method, request).map(|it| describe(&it, scan::first_key(method, request))),
     };
     summary.unwrap_or_else(|| method.name().to_owned())
 }

@@ -9,6 +9,7 @@ use engine::event::{Event, KeyValue, Previous};
 use engine::format::kv_wire::{KvFields, varint_len, write_varint};
 use engine::request::{DeleteReply, OpReply, PutReply, RangeReply, TxnReply};
 use engine::watch::{Kind, Response as WatchResponse};
+use http2::Pieces;
 
 use super::message::{PREFIX_BYTES, Reply, put_prefix};
 
@@ -343,12 +344,12 @@ impl RopeWriter {
     fn finish(mut self) -> Reply {
         let last = Bytes::from(self.buf);
         let reply = match self.done.pop_front() {
-            None => Reply::from_framed(last, VecDeque::new()),
+            None => Reply::from_framed(last.into()),
             Some(head) => {
                 if !last.is_empty() {
                     self.done.push_back(last);
                 }
-                Reply::from_framed(head, self.done)
+                Reply::from_framed(Pieces::new(head, self.done))
             }
         };
         debug_assert_eq!(reply.len(), PREFIX_BYTES + self.len);

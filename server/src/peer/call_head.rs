@@ -21,14 +21,25 @@ pub struct CallHead {
 impl CallHead {
     /// One byte for the method, any vouch, and the credentials.
     pub fn encode(&self) -> Bytes {
-        let mut head = Vec::with_capacity(2);
+        let mut head = Vec::with_capacity(self.encoded_len());
         head.put_u8(self.method as u8 | self.vouch.map_or(0, |_| HAS_VOUCH));
         if let Some(vouch) = self.vouch {
             head.put_u16_le(vouch.shard.0);
             head.put_u64_le(vouch.term);
         }
         put_credentials(&mut head, &self.credentials);
-        head.into_boxed_slice().into()
+        debug_assert!(head.len() <= self.encoded_len());
+        head.into()
+    }
+
+    fn encoded_len(&self) -> usize {
+        let credentials = match &self.credentials {
+            Credentials::None => 0,
+            Credentials::Token(token) => 2 + token.len(),
+            Credentials::Certified(name) => 2 + name.len(),
+            Credentials::Session { token, user, .. } => 8 + 2 + user.len() + 2 + token.len(),
+        };
+        2 + self.vouch.map_or(0, |_| 2 + 8) + credentials
     }
 
     /// Consumes the header of a call from `member`. `None` if it is malformed.

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use engine::env::Peers;
 use engine::group::types::Members;
 use engine::ids::MemberId;
@@ -15,12 +14,10 @@ use engine::node::cores::message::PeerMessage;
 use runtime::executor::spawn_scheduled;
 
 use super::backup_heartbeat::{Other, Others};
-use super::call_head::CallHead;
-use super::connection::{Answer, Connection};
+use super::connection::Connection;
 use super::link::{Link, Local};
 use super::redial;
 use crate::config::Url;
-use crate::grpc::Method;
 
 /// With more bytes than this queued, an unacknowledged message is presumed delayed, not lost.
 const HELD_UP_BYTES: usize = 1 << 20;
@@ -91,15 +88,6 @@ impl Links {
 pub trait Paths {
     /// The connection to `member` on which to send a call, if there is one.
     fn path(&self, member: MemberId, is_urgent: bool) -> Option<Rc<Connection>>;
-}
-
-impl dyn Paths + '_ {
-    /// Forwards a client call to `member`. `None` if it was not sent.
-    pub async fn call(&self, member: MemberId, head: CallHead, message: Bytes) -> Option<Answer> {
-        // Renewals travel with the heartbeats.
-        let path = self.path(member, head.method == Method::LeaseKeepAlive)?;
-        path.call(head, message).await
-    }
 }
 
 impl Paths for Links {

@@ -65,28 +65,34 @@ impl Field<'_> {
 }
 
 /// Iterates over a message's fields, stopping at the first that it cannot parse.
-pub fn fields(mut rest: &[u8]) -> impl Iterator<Item = Field<'_>> {
-    std::iter::from_fn(
-        #[inline(always)]
-        move || {
-            let tag = number(&mut rest)?;
-            let (mut value, mut bytes): (u64, &[u8]) = (0, &[]);
-            match tag & 7 {
-                0 => value = number(&mut rest)?,
-                2 => {
-                    let len = usize::try_from(number(&mut rest)?).ok()?;
-                    (bytes, rest) = rest.split_at_checked(len)?;
-                }
-                _ => rest = skip(tag, rest)?,
-            }
+pub fn fields(message: &[u8]) -> impl Iterator<Item = Field<'_>> {
+    Fields(message)
+}
 
-            Some(Field {
-                number: tag >> 3,
-                value,
-                bytes,
-            })
-        },
-    )
+struct Fields<'a>(&'a [u8]);
+
+impl<'a> Iterator for Fields<'a> {
+    type Item = Field<'a>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Field<'a>> {
+        let rest = &mut self.0;
+        let tag = number(rest)?;
+        let (mut value, mut bytes): (u64, &[u8]) = (0, &[]);
+        match tag & 7 {
+            0 => value = number(rest)?,
+            2 => {
+                let len = usize::try_from(number(rest)?).ok()?;
+                bytes = rest.split_off(..len)?;
+            }
+            _ => *rest = skip(tag, rest)?,
+        }
+        Some(Field {
+            number: tag >> 3,
+            value,
+            bytes,
+        })
+    }
 }
 
 /// By the decoder's own routine, so that it accepts nothing that stops a scan.
@@ -99,13 +105,14 @@ fn skip(tag: u64, mut rest: &[u8]) -> Option<&[u8]> {
 
 #[inline(always)]
 fn number(bytes: &mut &[u8]) -> Option<u64> {
-    match bytes.split_first()? {
-        (small @ ..0x80, rest) => {
-            *bytes = rest;
-            Some(u64::from(*small))
-        }
-        _ => decode_varint(bytes).ok(),
-    }
+    let (value, rest) = match *bytes {
+        [] => return None,
+        [low @ ..0x80, rest @ ..] => (u64::from(*low), rest),
+        [low, high @ ..0x80, rest @ ..] => (u64::from(low & 0x7f) | u64::from(*high) << 7, rest),
+        mut long => (decode_varint(&mut long).ok()?, long),
+    };
+    *bytes = rest;
+    Some(value)
 }
 
 #[cfg(test)]

@@ -137,7 +137,7 @@ async fn confirmed<T>(
     change: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {
     let rests_on_state = |error: &Error| REFUSALS.contains(error);
-    core.leader.decide(|| change, rests_on_state).await
+    core.leader.decide(change, rests_on_state).await
 }
 
 /// Sends a change and returns the response's revision, if it has one.

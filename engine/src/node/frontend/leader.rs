@@ -81,13 +81,13 @@ impl<E: Env> Leader<E> {
     ///
     /// # Errors
     /// The call failed, or this node lost leadership and the next leader may decide differently.
-    pub async fn decide<T, F: From<Error>, C: Future<Output = Result<T, F>>>(
+    pub async fn decide<T, F: From<Error>>(
         &self,
-        call: impl FnOnce() -> C,
+        call: impl Future<Output = Result<T, F>>,
         rests_on_state: impl FnOnce(&F) -> bool,
     ) -> Result<T, F> {
         let (epoch, was_open) = (self.context.order.epoch(), self.context.order.is_open());
-        let refusal = match call().await {
+        let refusal = match call.await {
             Ok(answer) => return Ok(answer),
             Err(refusal) => refusal,
         };

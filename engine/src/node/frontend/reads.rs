@@ -21,21 +21,19 @@ use crate::node::execution::shards::Shards;
 use crate::node::frontend::heavy::with_permit;
 use crate::node::shard::read;
 use crate::node::shard::read::MeasureReads;
+use crate::request::call_count::CallCount;
 use crate::request::cost::ReadCost;
 use crate::request::route::{ShardList, shard_of};
 use crate::request::txn::plan::TxnPlan;
 use crate::request::wait::Wait;
 use crate::request::{RangeReply, RangeRequest, ReadStrategy, TxnReply, check};
 
-/// With this many gets in flight, a core without shards has the leader confirmed for all at once.
-const QUIET_GETS_MAX: usize = 4;
-
 /// Runs the ranges and read-only transactions of a core's clients.
 pub struct Reads<E: Env> {
     context: Rc<CoreContext>,
     shards: Rc<Shards<E>>,
-    /// On a core without shards, has a clone for each get in flight.
-    gets: Option<Rc<()>>,
+    /// Only on a core without shards.
+    gets: Option<CallCount>,
 }
 
 impl<E: Env> Reads<E> {
@@ -43,7 +41,7 @@ impl<E: Env> Reads<E> {
         Self {
             context: shards.context.clone(),
             shards: shards.clone(),
-            gets: shards.owned().next().is_none().then(Rc::default),
+            gets: shards.owned().next().is_none().then(CallCount::default),
         }
     }
 
@@ -55,7 +53,10 @@ impl<E: Env> Reads<E> {
         check::range(request)?;
         counts::add(&self.context.counts.ranges, 1);
         if let (KeyRange::One(key), ReadStrategy::ByKey) = (&request.range, request.way()) {
-            let (shard, _counted) = (shard_of(key, self.context.shards), self.gets.clone());
+            let (shard, _counted) = (
+                shard_of(key, self.context.shards),
+                self.gets.as_ref().map(CallCount::enter),
+            );
             let found = match self.confirms_at_owner(request) {
                 true => boxed(|| self.get_at_owner(shard, request.clone())).await,
                 false => self.get(shard, request).await,
@@ -138,8 +139,7 @@ impl<E: Env> Reads<E> {
     }
 
     fn confirms_at_owner(&self, request: &RangeRequest) -> bool {
-        let is_quiet = |gets| Rc::strong_count(gets) <= QUIET_GETS_MAX;
-        self.gets.as_ref().is_some_and(is_quiet)
+        self.gets.as_ref().is_some_and(CallCount::is_quiet)
             && !request.serializable
             && !self.context.is_alone()
     }

@@ -26,8 +26,22 @@ pub struct Fields<'a>(pub(crate) &'a List);
 impl<'a> Fields<'a> {
     /// The fields, in order.
     pub fn iter(self) -> impl Iterator<Item = Field<'a>> {
+        self.of(&self.0.spans)
+    }
+
+    /// The pseudo-headers of a well-formed list.
+    pub fn pseudo(self) -> impl Iterator<Item = Field<'a>> {
+        self.of(&self.0.spans[..self.0.pseudo])
+    }
+
+    /// Its other fields.
+    pub fn regular(self) -> impl Iterator<Item = Field<'a>> {
+        self.of(&self.0.spans[self.0.pseudo..])
+    }
+
+    fn of(self, spans: &'a [(Range<u32>, Range<u32>)]) -> impl Iterator<Item = Field<'a>> {
         let list = self.0;
-        list.spans.iter().map(|(name, value)| Field {
+        spans.iter().map(|(name, value)| Field {
             name: &list.bytes[name.start as usize..name.end as usize],
             value: &list.bytes[value.start as usize..value.end as usize],
         })
@@ -121,8 +135,8 @@ pub struct List {
     size: usize,
     max: usize,
     too_large: bool,
-    /// Whether a field other than a pseudo-header has come.
-    has_regular: bool,
+    /// The number of pseudo-headers.
+    pseudo: usize,
     is_malformed: bool,
 }
 
@@ -143,7 +157,7 @@ impl List {
         }
         self.bytes.clear();
         self.spans.clear();
-        (self.has_regular, self.is_malformed) = (false, false);
+        (self.pseudo, self.is_malformed) = (0, false);
     }
 
     /// Marks the list as too large and drops the fields decoded so far.
@@ -210,8 +224,9 @@ impl List {
     #[inline]
     fn record(&mut self, start: usize, value_start: usize, validity: Validity) {
         let (end, is_pseudo) = (self.bytes.len(), self.bytes.get(start) == Some(&b':'));
-        self.is_malformed |= !(validity.name && validity.value) || is_pseudo && self.has_regular;
-        self.has_regular |= !is_pseudo;
+        self.is_malformed |=
+            !(validity.name && validity.value) || is_pseudo && self.pseudo < self.spans.len();
+        self.pseudo += usize::from(is_pseudo);
         self.size += end - start + super::FIELD_OVERHEAD_BYTES;
         let [start, split, end] = [start, value_start, end].map(|at| at as u32);
         self.spans.push((start..split, split..end));

@@ -54,7 +54,7 @@ const REPAIR: u8 = 48;
 const LACKS_MEMORY: u8 = 49;
 
 /// Encodes a message as a list of buffers.
-pub fn encode(message: &PeerMessage) -> Vec<Bytes> {
+pub fn encode(message: &PeerMessage) -> wire::Buffers {
     let mut out = Pieces::default();
     match message {
         PeerMessage::Log(shard, message) => wire::put(&mut out, shard.group(), message),

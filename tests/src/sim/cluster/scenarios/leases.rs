@@ -113,7 +113,7 @@ fn refusal_waits_for_a_revoke_that_takes_its_revision_later() {
                 leases.revoke(RevokeLease::by_node(LEASE)),
                 // This passes the revoke, which waits behind the put.
                 leases.grant(2, 100_000),
-                async { noted.set(cores[1].leader.decide(refuse, |_| true).await.is_err()) },
+                async { noted.set(cores[1].leader.decide(refuse(), |_| true).await.is_err()) },
                 client::ask(&cores, 1, put, &book),
             );
             revoked.and(leases.revoke(RevokeLease::by_node(granted?.id)).await)
