@@ -12,7 +12,7 @@ use proto::etcdserverpb::downgrade_request::DowngradeAction;
 
 use super::Api;
 use crate::auth::permission;
-use crate::grpc::{Metadata, Method, Status};
+use crate::grpc::{Metadata, Method, Service, Status};
 use crate::net::rejected;
 
 /// An audit record, logged when its call completes.
@@ -55,11 +55,11 @@ impl<E: Env> Api<E> {
     ) -> Option<AuditRecord> {
         let what = describe_cluster_action(method, message)
             .or_else(|| describe_auth_action(method, message))?;
-        // The leader may know a token whose login this member has yet to apply. If there is none,
-        // a call that does without must not wait for one.
-        let caller = match self.core.context().status.leader() {
-            Some(_) => self.late_caller(meta).await.ok(),
-            None => self.caller(meta).ok(),
+        // The leader may know a token whose login this member has yet to apply. A token that is
+        // ignored must not make a call wait for an election.
+        let caller = match self.is_auth_enabled() || self.core.context().status.leader().is_some() {
+            true => self.late_caller(meta).await.ok(),
+            false => self.caller(meta).ok(),
         };
         Some(AuditRecord {
             method,

@@ -111,7 +111,14 @@ fn audit_log_has_user_action_and_address() {
             tokio::spawn(async move { drop(connection.await) });
             // Use a token whose login this member has not applied when the first call arrives.
             target.process().signal(libc::SIGSTOP).unwrap();
-            let token = log_in(&targets[(follows + 1) % 3], name).await.unwrap();
+            let other = &targets[(follows + 1) % 3];
+            let root = with_token(other, log_in(other, "root").await.unwrap()).await;
+            for n in 0..8 {
+                root.put_pair(format!("backlog{n}"), vec![0; 1 << 20])
+                    .await
+                    .unwrap();
+            }
+            let token = log_in(other, name).await.unwrap();
             target.process().signal(libc::SIGCONT).unwrap();
             for (method, request, _) in calls() {
                 let path = format!("/etcdserverpb.{method}");

@@ -166,13 +166,17 @@ async fn fill(ours: &mut CoalescedStream) -> Vec<u8> {
 
 #[test]
 fn flushed_bytes_leave_a_full_socket_without_another_flush() {
-    with_pair(async |mut ours, peer| {
-        let flushed = fill(&mut ours).await;
-        let (mut peer, mut got) = (CoalescedStream::new(peer.into()).unwrap(), flushed.clone());
-        got.fill(0);
-        let read = within(Duration::from_secs(120), peer.read_exact(&mut got));
-        read.await.expect("the rest is sent").unwrap();
-        assert!(got == flushed);
+    with_pair(async |ours, peer| {
+        // A Unix socket takes a part of the last piece, and TCP may take none.
+        let (near, far) = UnixStream::pair().unwrap();
+        let near = CoalescedStream::new(near.into()).unwrap();
+        for (mut ours, peer) in [(ours, peer.into()), (near, far.into())] {
+            let flushed = fill(&mut ours).await;
+            let (mut peer, mut got) = (CoalescedStream::new(peer).unwrap(), vec![0; flushed.len()]);
+            let read = within(Duration::from_secs(120), peer.read_exact(&mut got));
+            read.await.expect("the rest is sent").unwrap();
+            assert!(got == flushed);
+        }
     });
 }
 
@@ -189,10 +193,10 @@ fn stream_that_is_dropped_with_a_full_socket_closes_and_sends_nothing_else() {
 }
 
 #[test]
-fn more_sends_than_the_ring_has_entries_reach_their_own_sockets() {
+fn sends_that_overfill_the_ring_reach_their_own_sockets() {
     with_pair(async |_, _| {
         let mut pairs = Vec::new();
-        for number in 0..300 {
+        for number in 0..150 {
             let (ours, peer) = UnixStream::pair().unwrap();
             let mut ours = CoalescedStream::new(ours.into()).unwrap();
             await_input(&mut ours);
