@@ -7,6 +7,7 @@ mod growth;
 mod idle;
 mod large_store;
 mod markdown;
+mod mem_etcd;
 mod migration;
 mod performance;
 mod played;
@@ -43,6 +44,7 @@ enum Command {
     Growth(growth::Args),
     Idle(idle::Args),
     LargeStore(large_store::Args),
+    MemEtcd(mem_etcd::Args),
     Migration(migration::Args),
     Performance(performance::Args),
     Played(played::Args),
@@ -60,6 +62,7 @@ fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
         Command::Growth(args) => ("growth", growth::run(&args)),
         Command::Idle(args) => ("idle", idle::run(&args)),
         Command::LargeStore(args) => ("large_store", large_store::run(&args)),
+        Command::MemEtcd(args) => ("mem_etcd", mem_etcd::run(&args)),
         Command::Migration(args) => ("migration", migration::run(&args)),
         Command::Performance(args) => ("performance", performance::run(&args)),
         Command::Played(args) => ("played", played::run(&args)),
