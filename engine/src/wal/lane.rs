@@ -17,7 +17,7 @@ use super::{
     segment_files,
 };
 use crate::env::signal::Signal;
-use crate::env::{Disk, DiskFile, OpenMode};
+use crate::env::{Disk, DiskFile, Env, OpenMode};
 use crate::ids::LaneId;
 use crate::limits::{BLOCK_BYTES, WAL_FILL_BYTES};
 
@@ -391,6 +391,11 @@ impl<D: Disk> Lane<D> {
     /// Calls `observer` at the start and end of each round, for measuring latency.
     pub fn observe(&self, observer: Observer) {
         *self.0.observer.borrow_mut() = Some(observer);
+    }
+
+    /// Gives frames priority over the filling of spare segments from now on.
+    pub fn pace_fills<E: Env>(&self) {
+        self.0.timer.set(Some(Timer::of::<E>()));
     }
 
     pub fn bypass(&self) -> OwnBypass<'_, D> {

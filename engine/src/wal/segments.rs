@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::batch::{Segment, State};
 use super::error::IoContext;
+use super::lane::pace::Pacer;
 use super::lane::stall::Task;
 use super::segment_files::{fill, mode};
 use super::{Lane, Room, WalError, names};
@@ -120,7 +121,8 @@ impl<D: Disk> Lane<D> {
             true => 0,
             false => (self.0.left_free.borrow())(),
         };
-        let pause = self.fill_pause();
+        let mut pacer = Pacer::new(self);
+        let pause = async || pacer.next_write().await;
         let filled = fill(&self.0.disk, &self.0.dir, number, options, left_free, pause).await;
         if is_urgent {
             self.0.state.borrow_mut().is_urgent = false;

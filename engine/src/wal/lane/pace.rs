@@ -9,6 +9,7 @@ use futures::future::{LocalBoxFuture, select};
 use super::Lane;
 use crate::env::{Disk, Env};
 use crate::limits::WAL_FILL_BYTES;
+use crate::wal::Lsn;
 
 /// A pause takes this many times as long as the write before it.
 const PAUSE_TIMES: u32 = 16;
@@ -26,54 +27,66 @@ pub(in crate::wal) struct Timer {
     sleep: fn(Duration) -> LocalBoxFuture<'static, ()>,
 }
 
-impl<D: Disk> Lane<D> {
-    /// Gives frames priority over the filling of spare segments from now on.
-    pub fn pace_fills<E: Env>(&self) {
-        self.0.timer.set(Some(Timer {
+impl Timer {
+    pub(super) fn of<E: Env>() -> Self {
+        Self {
             now_ns: E::now_ns,
             sleep: |time| Box::pin(E::sleep(time)),
-        }));
+        }
+    }
+}
+
+/// Paces the writes of one fill.
+pub(in crate::wal) struct Pacer<'a, D: Disk> {
+    lane: &'a Lane<D>,
+    timer: Option<Timer>,
+    /// When the previous write began.
+    began_ns: Option<u64>,
+    /// The lane's next LSN before the previous pause.
+    next: Lsn,
+}
+
+impl<'a, D: Disk> Pacer<'a, D> {
+    pub fn new(lane: &'a Lane<D>) -> Self {
+        Self {
+            lane,
+            timer: lane.0.timer.get(),
+            began_ns: None,
+            next: lane.next(),
+        }
     }
 
-    /// Returns what a fill that begins now awaits before each write, and which gives its size.
-    pub(in crate::wal) fn fill_pause(&self) -> impl AsyncFnMut() -> usize {
-        let timer = self.0.timer.get();
-        let mut began_ns = None::<u64>;
-        let mut next = self.next();
-        async move || {
-            let Some(timer) = timer else {
-                return WAL_FILL_BYTES;
-            };
-            let is_busy = std::mem::replace(&mut next, self.next()) != next;
-            let (is_slow, parts) = match self.can_fill_slowly() {
-                true if self.is_fill_early() => (true, EARLY_PARTS),
-                can => (can && is_busy, 1),
-            };
-            if let Some(began_ns) = began_ns.filter(|_| is_slow) {
-                let took = Duration::from_nanos((timer.now_ns)() - began_ns);
-                let pause = (timer.sleep)((took * PAUSE_TIMES * parts).min(PAUSE_MAX));
-                let has_time = || self.can_fill_slowly() && (parts == 1 || self.is_fill_early());
-                select(
-                    pause,
-                    pin!(self.0.upkeep.until(|| (!has_time()).then_some(()))),
-                )
-                .await;
-            }
-            began_ns = Some((timer.now_ns)());
-            WAL_FILL_BYTES / parts as usize
+    /// Waits until the next write of zeros is due, and returns its size.
+    pub async fn next_write(&mut self) -> usize {
+        let Some(timer) = self.timer else {
+            return WAL_FILL_BYTES;
+        };
+        let is_busy = std::mem::replace(&mut self.next, self.lane.next()) != self.next;
+        let (is_slow, parts) = match self.can_be_slow() {
+            true if self.is_early() => (true, EARLY_PARTS),
+            can => (can && is_busy, 1),
+        };
+        if let Some(began_ns) = self.began_ns.filter(|_| is_slow) {
+            let took = Duration::from_nanos((timer.now_ns)() - began_ns);
+            let pause = (timer.sleep)((took * PAUSE_TIMES * parts).min(PAUSE_MAX));
+            let has_time = || self.can_be_slow() && (parts == 1 || self.is_early());
+            let hurry = self.lane.0.upkeep.until(|| (!has_time()).then_some(()));
+            select(pause, pin!(hurry)).await;
         }
+        self.began_ns = Some((timer.now_ns)());
+        WAL_FILL_BYTES / parts as usize
     }
 
     /// Whether the fill replaces a spare that frames have only begun to use. Those of a new lane
     /// are filled at once.
-    fn is_fill_early(&self) -> bool {
-        let half = self.segment_bytes() / 2;
-        self.stats().bytes >= half && self.left_bytes() > 3 * half
+    fn is_early(&self) -> bool {
+        let half = self.lane.segment_bytes() / 2;
+        self.lane.stats().bytes >= half && self.lane.left_bytes() > 3 * half
     }
 
     /// Whether nothing waits for the fill, or soon will.
-    fn can_fill_slowly(&self) -> bool {
-        let state = self.0.state.borrow();
+    fn can_be_slow(&self) -> bool {
+        let state = self.lane.0.state.borrow();
         let is_ample = state.left_bytes() > state.options.segment_bytes / 4 * 3;
         is_ample && !state.awaits_segment() && !state.starved && state.releasable().is_none()
     }
