@@ -44,23 +44,21 @@ impl<E: Env> Writer<E> {
 
     /// The hot path: no list of operations is built.
     pub(super) fn put(&self, request: &PutRequest) -> Result<PutReply, Stop> {
-        let store = self.data.store.borrow();
-        let (put, prev) = self.plan_put(request, store.index.at(&request.key, HEAD).as_deref())?;
-        drop(store);
-        let revision = self.commit_put(&request.key, put);
-        Ok(PutReply { revision, prev })
+        let reply = self.put_if(None, request)?;
+        Ok(reply.expect("there is no compare to fail"))
     }
 
-    /// The same, if the key satisfies `compare`, which is not on its value.
+    /// The same, unless the key fails `compare`, which is not on its value.
     pub fn put_if(
         &self,
-        compare: &Compare,
+        compare: Option<&Compare>,
         request: &PutRequest,
     ) -> Result<Option<PutReply>, Stop> {
         let (put, prev) = {
             let store = self.data.store.borrow();
             let before = store.index.at(&request.key, HEAD);
-            if !conclude_pairs(compare, before.iter().map(|it| fields(&[], it, &[]))) {
+            let pairs = before.iter().map(|it| fields(&[], it, &[]));
+            if compare.is_some_and(|compare| !conclude_pairs(compare, pairs)) {
                 return Ok(None);
             }
             self.plan_put(request, before.as_deref())?

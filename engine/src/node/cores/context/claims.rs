@@ -30,6 +30,15 @@ impl Claims {
 
     /// `None` if a write with this footprint may be evaluated and staged now, without yielding.
     pub fn claim_if_taken(&self, footprint: impl FnOnce() -> Footprint) -> Option<Claim> {
+        Some(self.claim(self.if_taken(footprint)?))
+    }
+
+    /// Whether a write with this footprint would have to wait.
+    pub fn is_taken(&self, footprint: impl FnOnce() -> Footprint) -> bool {
+        self.if_taken(footprint).is_some()
+    }
+
+    fn if_taken(&self, footprint: impl FnOnce() -> Footprint) -> Option<Footprint> {
         let footprint = (!self.0.borrow().entries.is_empty()).then(footprint)?;
         footprint.0.iter().find_map(|(resource, access)| {
             let queues = &self.0.borrow().queues;
@@ -38,7 +47,7 @@ impl Claims {
                 Resource::Lease(id) => queues.on_lease(*id, *access, u64::MAX),
             }
         })?;
-        Some(self.claim(footprint))
+        Some(footprint)
     }
 
     #[cfg(any(test, feature = "testing"))]

@@ -37,14 +37,11 @@ fn swap<E: Env>(shards: &Shards<E>, txn: &RunTxn) -> Option<Result<Committed, Ha
     Preconditions::begin(context, txn.stamp).ok()?;
     if shard.has_backpressure()
         || shard.lane.room.left_bytes().is_some()
-        || context
-            .claims
-            .claim_if_taken(|| Footprint::of_put(put))
-            .is_some()
+        || context.claims.is_taken(|| Footprint::of_put(put))
     {
         return None;
     }
-    let reply = match shard.writer.put_if(compare, put) {
+    let reply = match shard.writer.put_if(Some(compare), put) {
         Ok(reply) => reply?,
         Err(Stop::Refused(_, error)) => return Some(Err(error.into())),
         Err(_) => return None,
