@@ -116,6 +116,17 @@ pub struct LogEnd {
 }
 
 impl LogMessage {
+    /// Whether a group that receives this message may need ticks. Answering a heartbeat leaves
+    /// nothing to repeat.
+    pub(crate) fn ends_receivers_rest(&self) -> bool {
+        !matches!(self, Self::Heartbeat { .. })
+    }
+
+    /// The same for the group that sends it.
+    pub(crate) fn ends_senders_rest(&self) -> bool {
+        !matches!(self, Self::Heard { .. })
+    }
+
     /// The token of an answer.
     pub(super) fn answers(&self) -> Option<u64> {
         match self {

@@ -37,7 +37,6 @@ use crate::env::raft_runtime::within;
 use crate::env::task::next_period;
 use crate::error::Error;
 use crate::group::DeliveryWatch;
-use crate::group::message::LogMessage;
 use crate::ids::{CoreId, MemberId, ShardId};
 use crate::node::cluster::services::Services;
 use crate::node::cores::context::CoreContext;
@@ -344,8 +343,7 @@ impl<E: Env> Core<E> {
         };
         match (message, &self.services) {
             (PeerMessage::Log(_, message), _) => {
-                // Answering one leaves nothing to repeat.
-                if !matches!(message, LogMessage::Heartbeat { .. }) {
+                if message.ends_receivers_rest() {
                     self.context.group_traffic.notify();
                 }
                 shard.group.inbound.receive(from, message);

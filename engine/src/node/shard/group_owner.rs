@@ -42,7 +42,7 @@ impl<E: Env> Owner for GroupOwner<E> {
     }
 
     fn send(&self, member: MemberId, message: LogMessage) {
-        if !matches!(message, LogMessage::Heard { .. }) {
+        if message.ends_senders_rest() {
             self.data.context.group_traffic.notify();
         }
         let message = PeerMessage::Log(self.data.id, message);
