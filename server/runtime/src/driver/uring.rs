@@ -7,6 +7,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::rc::{Rc, Weak};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use io_uring::squeue::{Entry, Flags};
@@ -77,7 +78,8 @@ impl Uring {
             messages,
             outgoing: None,
         };
-        if messages && uring.reports_short_sends().unwrap_or(false) {
+        static CAN_SEND: OnceLock<bool> = OnceLock::new();
+        if messages && *CAN_SEND.get_or_init(|| uring.reports_short_sends().unwrap_or(false)) {
             uring.outgoing = Some(RefCell::default());
         }
         Ok(uring)
