@@ -16,7 +16,7 @@ use crate::grpc::{Metadata, Method, Service, Status};
 use crate::net::rejected;
 
 /// An audit record, logged when its call completes.
-pub(super) struct AuditRecord {
+struct AuditRecord {
     method: Method,
     what: String,
     /// The caller's user name. Empty if authentication is disabled.
@@ -46,38 +46,50 @@ pub(super) fn is_audited(method: Method) -> bool {
 }
 
 impl<E: Env> Api<E> {
-    /// Builds the audit record of a call. Returns `None` for a read-only or undecodable request.
-    pub(super) async fn audit_begin(
+    /// Runs `call` and logs its outcome, unless its request is read-only or undecodable.
+    pub(super) async fn audited<T>(
         &self,
         method: Method,
         message: &Bytes,
         meta: &Metadata,
-    ) -> Option<AuditRecord> {
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
         let what = describe_cluster_action(method, message)
-            .or_else(|| describe_auth_action(method, message))?;
-        // The leader may know a token whose login this member has yet to apply. A token that is
-        // ignored must not make a call wait for an election.
-        let caller = match self.is_auth_enabled() || self.core.context().status.leader().is_some() {
-            true => self.late_caller(meta).await.ok(),
-            false => self.caller(meta).ok(),
+            .or_else(|| describe_auth_action(method, message));
+        let Some(what) = what else {
+            return call.await;
         };
-        Some(AuditRecord {
+        let login = self.wait_for_user(method, meta).await;
+        let record = AuditRecord {
             method,
             what,
-            by: caller
-                .flatten()
-                .map(|it| it.user.to_string())
-                .unwrap_or_default(),
+            by: self.user_of(meta).unwrap_or_default().to_string(),
             from: meta.from.map(|from| from.to_string()).unwrap_or_default(),
             is_answered: false,
-        })
+        };
+        let answer = match login {
+            // With authentication disabled, the token is ignored.
+            Err(status) if self.is_auth_enabled() => Err(status),
+            _ => call.await,
+        };
+        end(record, &answer);
+        answer
+    }
+
+    /// The leader may know a token whose login this member has yet to apply.
+    async fn wait_for_user(&self, method: Method, meta: &Metadata) -> Result<(), Status> {
+        self.check_leader(method, meta)?;
+        // A token that is ignored must not make a call wait for an election.
+        if self.is_auth_enabled() || self.core.context().status.leader().is_some() {
+            self.wait_for_login(meta).await?;
+        }
+        Ok(())
     }
 }
 
 /// Logs a call's outcome. Failures are rate-limited so that anonymous clients cannot fill the
 /// disk.
-pub(super) fn end<T>(record: Option<AuditRecord>, answer: &Result<T, Status>) {
-    let Some(mut record) = record else { return };
+fn end<T>(mut record: AuditRecord, answer: &Result<T, Status>) {
     record.is_answered = true;
     let AuditRecord { by, from, what, .. } = &record;
     let is_login = record.method == Method::Authenticate;

@@ -40,10 +40,15 @@ impl<E: Env> Api<E> {
 
     /// Retries [`Api::caller`], catching up first if the token's login has not replicated here yet.
     pub(super) async fn late_caller(&self, meta: &Metadata) -> Result<Option<Caller>, Error> {
+        self.wait_for_login(meta).await?;
+        Ok(self.caller(meta)?)
+    }
+
+    pub(super) async fn wait_for_login(&self, meta: &Metadata) -> Result<(), Error> {
         if meta.token().is_some_and(|token| self.is_early(token)) {
             self.core.leader.catch_up().await?;
         }
-        Ok(self.caller(meta)?)
+        Ok(())
     }
 
     /// Whether `token` is a simple token from a login that this member has yet to see.

@@ -301,10 +301,8 @@ impl<E: Env> Api<E> {
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        let record = self.audit_begin(method, &message, meta).await;
-        let answer = self.ask(method, message, meta).await;
-        audit::end(record, &answer);
-        answer
+        let call = Box::pin(self.ask(method, message.clone(), meta));
+        self.audited(method, &message, meta, call).await
     }
 
     /// Serves a call locally or forwards it to the leader.
@@ -355,10 +353,8 @@ impl<E: Env> Api<E> {
             Method::LeaseKeepAlive => keep_alive::serve(self, inbound, outbound, meta).await,
             Method::ElectionObserve => self.observe(inbound, outbound, meta).await,
             Method::Snapshot => {
-                let record = Box::pin(self.audit_begin(method, &Bytes::new(), meta)).await;
-                let sent = Box::pin(self.snapshot(inbound, outbound, meta)).await;
-                audit::end(record, &sent);
-                sent
+                let call = Box::pin(self.snapshot(inbound, outbound, meta));
+                Box::pin(self.audited(method, &Bytes::new(), meta, call)).await
             }
             Method::HealthWatch => health::watch(inbound, outbound).await,
             _ => Err(unserved(method)),

@@ -1,7 +1,9 @@
 //! The member that receives an administrative call logs who changed what.
 
+use std::pin::pin;
 use std::time::Instant;
 
+use futures::future::{Either, select};
 use prost::Message;
 use serde_json::Value;
 use testkit::call::{call, framed};
@@ -157,4 +159,38 @@ fn audit_log_has_user_action_and_address() {
     for target in &targets {
         assert!(!target.process().log_text().contains("unsaid"));
     }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn audited_call_that_requires_a_leader_does_not_wait_for_an_unknown_login() {
+    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &["--bcrypt-cost", "4"]).unwrap();
+    run(async {
+        secure(&connect(&targets[0]).await).await;
+        let root = with_token(&targets[0], log_in(&targets[0], "root").await.unwrap()).await;
+        root.get("k", "").await.unwrap();
+        targets[1..].iter_mut().for_each(Target::kill);
+        let deadline = Deadline::start();
+        while root.status(&pb::StatusRequest {}).await.unwrap().leader != 0 {
+            deadline.check();
+        }
+        let stranger = connect(&targets[0]).await;
+        let stranger = stranger.with_metadata(&[("token", "x.999999"), ("hasleader", "true")]);
+        let refusals = async {
+            // Two calls that each waited for a leader would outlast the get.
+            for name in ["first", "second"] {
+                let add = pb::AuthRoleAddRequest { name: name.into() };
+                let added = ask::<_, pb::AuthRoleAddResponse>(&stranger, "RoleAdd", add).await;
+                assert_eq!(added.unwrap_err().message, "etcdserver: no leader");
+            }
+        };
+        if let Either::Right((got, _)) = select(pin!(refusals), pin!(root.get("k", ""))).await {
+            panic!("the calls outlasted a get that waited for a leader: {got:?}");
+        }
+    });
+    let refused = [
+        ("msg", "admin request failed"),
+        ("why", "etcdserver: no leader"),
+    ];
+    wait_for(&targets[0], &refused);
 }
