@@ -47,6 +47,8 @@ impl Index {
             return false;
         };
         self.sizes.staged_bytes -= value.len() as u64;
+        // Spares `prune_staged` a second search for this version.
+        self.staged.pop_front_if(|first| *first == change);
         true
     }
 

@@ -29,6 +29,8 @@ struct Staged<'a, D: Disk> {
     taken: Vec<Unsealed>,
     /// Remaining byte budget.
     left: usize,
+    /// Records in the previous page. The next has about as many.
+    last_records: usize,
 }
 
 impl<D: Disk> Source for Staged<'_, D> {
@@ -38,7 +40,7 @@ impl<D: Disk> Source for Staged<'_, D> {
         }
         let store = self.store.borrow();
         let after = self.taken.last().copied();
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let (mut records, mut bytes) = (Vec::with_capacity(self.last_records), 0);
         store
             .index
             .unsealed(after, self.upto, |place, key, version| {
@@ -51,6 +53,7 @@ impl<D: Disk> Source for Staged<'_, D> {
                 self.taken.push(place);
                 ControlFlow::Continue(())
             });
+        self.last_records = records.len();
         self.left = self.left.saturating_sub(bytes);
         if !records.is_empty() {
             make(&Vec::from_iter(
@@ -121,6 +124,7 @@ async fn seal_some<E: Env>(shard: &ShardData<E>, upto: i64) -> Result<bool, Page
         store: &shard.store,
         upto,
         taken: Vec::new(),
+        last_records: 0,
         left: SEAL_STEP_BYTES.min(shard.memory.queue_bytes() as usize),
     };
     let began_ns = shard.context.clock.now_ns();
