@@ -21,8 +21,8 @@ pub struct Args {
     #[arg(long, default_value = "30s", value_parser = crate::measured_time)]
     duration: Duration,
     /// Measures only clusters of three, with this many executors in each Stoa member; a number
-    /// above the CPUs is also etcd's GOMAXPROCS
-    #[arg(long, requires = "shards", value_parser = value_parser!(u16).range(1..))]
+    /// above the CPUs is also etcd's GOMAXPROCS; needs --shards
+    #[arg(long, requires = "shards", value_parser = value_parser!(u16).range(1..=1024))]
     executors: Option<u16>,
     /// Stoa's shards in that cluster
     #[arg(long, requires = "executors", value_parser = value_parser!(u16).range(1..))]

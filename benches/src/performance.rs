@@ -116,7 +116,8 @@ impl Args {
             Part::Rates => {
                 let loads = "--only get-steady,put-steady --rates 200,500,1000,1500";
                 let time = time(3, 5000);
-                format!("side_by_side {time} {LARGE_HOSTS} {loads} --connections 24")
+                // New members fill their WAL segments at first.
+                format!("side_by_side {time} --warm-up 2s {LARGE_HOSTS} {loads} --connections 24")
             }
             Part::Distance => {
                 let loads = "--only get-steady,put-steady,grant-steady,renew-steady";

@@ -107,7 +107,7 @@ enum Part {
     Timed,
     /// Instructions, allocations and messages
     Counted,
-    /// Bytes copied, on one executor
+    /// Bytes copied, on one executor whatever --counted says
     Copied,
 }
 

@@ -193,6 +193,14 @@ fn counts_the_kernels_work_at_each_offered_rate() {
         let row = format!("| put-steady at {rate} | stoa |");
         assert!(shown.contains(&row), "{shown}");
     }
+    let is_in_ticks = |(at, side): (usize, &str)| {
+        let sample = &json["disks"][0]["loads"][at]["rounds"][0][side];
+        let each = sample["server_cpu_us_per_operation"].as_f64();
+        let operations = sample["operations"].as_f64().unwrap();
+        each.is_some_and(|each| (each * operations).round() % 10_000.0 == 0.0)
+    };
+    let samples = [(1, "stoa"), (2, "stoa"), (1, "etcd")];
+    assert!(!samples.into_iter().all(is_in_ticks), "{json:#}");
     // A busy machine may complete none of a steady load in time, but a closed loop always counts.
     for side in ["stoa", "etcd"] {
         let sample = &json["disks"][0]["loads"][0]["rounds"][0][side];
@@ -309,6 +317,8 @@ fn bad_arguments_give_one_line_error() {
         (&["--before", "/nowhere/at/all"][..], "--before /nowhere"),
         (&["--shards=1,2,3", "--executors=1,2"][..], "one for each"),
         (&["--distance", "2ms"][..], "need --nodes"),
+        (&["--rates", "50,50"][..], "names 50 twice"),
+        (&["--rates=50", "--only=put-1"][..], "needs a steady load"),
         (&["--json", "-"][..], "--json takes a file"),
         (&["--json", "/nowhere/at/all"][..], "/nowhere/at/all"),
     ] {

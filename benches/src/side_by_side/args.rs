@@ -1,5 +1,6 @@
 //! Turns the `side_by_side` command line into a plan.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -131,6 +132,7 @@ impl Args {
         if self.nodes == 1 && (self.follower_only || self.distance.is_some()) {
             return Err("--follower-only and --distance need --nodes 2 or more".to_owned());
         }
+        self.check_rates()?;
         let distance = self.distance.map(Distance::calibrate).transpose();
         let dir = self.dir.clone().unwrap_or_else(disk_dir);
         let dir = dir
@@ -173,6 +175,18 @@ impl Args {
         };
         self.add_sides(&mut plan)?;
         Ok(plan)
+    }
+
+    fn check_rates(&self) -> Result<(), String> {
+        let mut seen = BTreeSet::new();
+        if let Some(rate) = self.rates.iter().find(|rate| !seen.insert(**rate)) {
+            return Err(format!("--rates names {rate} twice"));
+        }
+        let mut loads = self.disk.iter().flat_map(|disk| self.loads(*disk));
+        match self.rates == [STEADY_RATE] || loads.any(|load| load.rate().is_some()) {
+            true => Ok(()),
+            false => Err("--rates needs a steady load, such as --only put-steady".to_owned()),
+        }
     }
 
     fn loads(&self, disk: Disk) -> Vec<Workload> {
