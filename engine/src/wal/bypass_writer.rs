@@ -38,9 +38,9 @@ pub struct BypassWriter<D: Disk> {
 #[derive(Debug)]
 pub enum Bypassed {
     Durable,
-    /// It is durable, and the lane waits for [`Lane::resume`](super::Lane::resume).
+    /// It is durable, and the lane waits for `OwnBypass::resume`.
     Awaited,
-    /// The lane waits for [`Lane::take_over`](super::Lane::take_over).
+    /// The lane waits for `OwnBypass::take_over`.
     Failed(FailedWrite),
 }
 
