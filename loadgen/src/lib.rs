@@ -18,6 +18,7 @@ mod guard;
 pub mod kubernetes;
 pub mod machine;
 pub mod measured;
+mod model;
 mod objective;
 pub mod progress;
 pub mod report;

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::kubernetes::model::{EVENT_TTL, Model, Resource};
+use crate::model::{EVENT_TTL, Model, Resource};
 
 /// Assumed length of a key below `/registry/`.
 const REGISTRY_KEY_BYTES: f64 = 50.0;

@@ -35,7 +35,7 @@ use workload::Name;
 
 use crate::client::Options;
 use crate::guard::{Safety, Scope};
-use crate::kubernetes::model::{Model, Resource};
+use crate::model::{Model, Resource};
 use crate::objective::Objective;
 use crate::report::Outputs;
 use crate::shape::Shape;

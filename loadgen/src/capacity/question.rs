@@ -1,6 +1,6 @@
 //! Parses capacity questions such as `5000 nodes, 150000 pods, 200 changes a second`.
 
-use crate::kubernetes::model::Model;
+use crate::model::Model;
 
 const HELP: &str = "expected a question such as \"5000 nodes, 150000 pods, 200 changes a \
                     second\"; pods and changes are optional";

@@ -6,7 +6,7 @@ use super::Args;
 use super::run::{AllFound, Found};
 use super::trial::Limit;
 use super::workload::Name;
-use crate::kubernetes::model::Model;
+use crate::model::Model;
 use crate::report::{Tone, number};
 
 pub struct Verdict {

@@ -16,7 +16,7 @@ use rand::{RngExt, SeedableRng};
 use super::demand::objects;
 use crate::client::calls::{self, Values, op, paths, put};
 use crate::client::frame;
-use crate::kubernetes::model::{Model, Resource, Verb};
+use crate::model::{Model, Resource, Verb};
 use crate::session::{Called, Caller, Slot, Source};
 use crate::threads::Share;
 

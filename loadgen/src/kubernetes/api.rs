@@ -4,9 +4,9 @@ use bytes::Bytes;
 use proto::etcdserverpb::request_op::Request;
 use proto::{etcdserverpb as pb, mvccpb};
 
-use super::model::Verb;
 use crate::client::calls::{self, op, prefix_end, unchanged};
 use crate::guard::COMPACT_KEY;
+use crate::model::Verb;
 
 /// The key that an apiserver's health check reads.
 pub const HEALTH_KEY: &str = "/registry/health";

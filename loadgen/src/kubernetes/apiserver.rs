@@ -13,11 +13,11 @@ use super::api;
 use super::cache::Cache;
 use super::cluster::Cluster;
 use super::connection::{Connection, RETRY_DELAY};
-use super::model::{IDLE_RESOURCES, Resource};
 use super::record::Kind;
 use crate::client::{Options, Status, calls};
 use crate::guard::COMPACT_KEY;
 use crate::guard::REGISTRY;
+use crate::model::{IDLE_RESOURCES, Resource};
 use crate::threads::Share;
 
 /// Events are served by two API groups, and each counts them.

@@ -16,9 +16,9 @@ use super::api;
 use super::cluster::Cluster;
 use super::connection::{Connection, RETRY_DELAY};
 use super::list::{List, hash, version};
-use super::model::Resource;
 use super::record::Kind;
 use crate::client::Status;
+use crate::model::Resource;
 
 /// Interval between progress requests while a read waits.
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use super::connection::retry;
 use super::list::{List, hash};
-use super::model::Resource;
 use super::objects::Id;
 use super::worker::Worker;
 use crate::client::Status;
 use crate::client::lazy::CALL_LIMIT;
+use crate::model::Resource;
 use crate::progress::Progress;
 use crate::threads::Threads;
 

@@ -10,10 +10,10 @@ use tokio::sync::watch;
 
 use super::Args;
 use super::connection::Connection;
-use super::model::{EVENT_LEASE_OBJECTS, EVENT_LEASE_SECONDS, EVENT_TTL, Model, Storm};
 use super::objects::Objects;
 use super::record::Record;
 use crate::client::Status;
+use crate::model::{EVENT_LEASE_OBJECTS, EVENT_LEASE_SECONDS, EVENT_TTL, Model, Storm};
 
 struct EventLease {
     id: i64,

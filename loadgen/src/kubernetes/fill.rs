@@ -13,10 +13,10 @@ use proto::etcdserverpb as pb;
 use super::api;
 use super::cluster::Cluster;
 use super::connection::{Connection, retry};
-use super::model::{EVENT_LEASE_OBJECTS, EVENT_LEASE_SECONDS, EVENT_TTL, Model, Resource};
 use super::objects::Id;
 use super::worker::Worker;
 use crate::client::Status;
+use crate::model::{EVENT_LEASE_OBJECTS, EVENT_LEASE_SECONDS, EVENT_TTL, Model, Resource};
 use crate::progress::Progress;
 use crate::threads::Threads;
 

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
-use super::model::{LEASE_JITTER, LEASE_SECONDS, Resource, STATUS_SECONDS, Verb};
 use super::objects::Id;
 use super::rollout::Rollouts;
 use super::worker::Worker;
 use crate::measured::note;
+use crate::model::{LEASE_JITTER, LEASE_SECONDS, Resource, STATUS_SECONDS, Verb};
 
 const HEALTH_SECONDS: f64 = 30.0;
 /// Beyond any run's end. A tiny rate must not overflow a `Duration`.

@@ -1,6 +1,5 @@
 //! `stoa-loadgen kubernetes`: simulates the etcd load of kube-apiservers serving many nodes.
 //!
-//! - `model`: a cluster's load. Also used by `capacity`.
 //! - `api`, `connection`, `write`, `list`, `cache`, `compactor`, `apiserver`: an apiserver's parts.
 //! - `objects`, `cluster`: what all threads share. `worker`: one thread and its writes.
 //! - `load`, `rollout`, `storm`: what kubelets and controllers do, and when.
@@ -19,7 +18,6 @@ mod fill;
 mod json;
 mod list;
 mod load;
-pub mod model;
 mod objects;
 mod outcome;
 mod record;
@@ -34,11 +32,11 @@ mod write;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use model::{CHANGES_PER_NODE, Model, Resource, Sizes, Storm};
 use outcome::Verdict;
 
 use crate::client::Options;
 use crate::guard::{COMPACT_KEY, REGISTRY, Safety, Scope};
+use crate::model::{CHANGES_PER_NODE, Model, Resource, Sizes, Storm};
 use crate::report::Outputs;
 use crate::threads::ThreadCount;
 use crate::{command, span};

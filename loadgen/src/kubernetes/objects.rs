@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tokio::sync::Mutex;
 
-use super::model::{Model, PODS_PER_APP, Resource};
+use crate::model::{Model, PODS_PER_APP, Resource};
 
 /// Half the Kubernetes limit of 2,000 deployments per namespace.
 const APPS_PER_NAMESPACE: usize = 1000;

@@ -7,10 +7,10 @@ use hdrhistogram::Histogram;
 use super::cache::CONSISTENT_READ_LIMIT;
 use super::check::Checked;
 use super::cluster::Cluster;
-use super::model::{LEASE_SECONDS, Model, Verb};
 use super::record::{Kind, Measured, Series};
 use super::saturation::Saturation;
 use crate::measured;
+use crate::model::{LEASE_SECONDS, Model, Verb};
 use crate::server_process::Usage;
 
 /// Fewer have no p99.
@@ -329,8 +329,8 @@ impl Outcome {
 mod tests {
     use super::*;
     use crate::kubernetes::Args;
-    use crate::kubernetes::model::{Resource, Storm};
     use crate::kubernetes::record::{Record, Window};
+    use crate::model::{Resource, Storm};
 
     /// A checked step with a thousand quick writes, and then `change`.
     fn step(change: impl FnOnce(&mut Record, &mut Outcome)) -> Outcome {

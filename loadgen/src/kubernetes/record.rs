@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use super::model::{Resource, Storm, Verb};
 use crate::client::Status;
 use crate::measured::{self, Errors, histogram, note};
+use crate::model::{Resource, Storm, Verb};
 
 /// Number of recent revisions whose acknowledgement is kept: over a minute of 100,000 nodes.
 const ACKS: i64 = 1 << 20;

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use super::model::{PODS_PER_APP, Resource, Verb};
 use super::objects::{APP_RESOURCES, Id, Object};
 use super::worker::Worker;
+use crate::model::{PODS_PER_APP, Resource, Verb};
 
 /// Pods to try before skipping a replacement because all are being replaced.
 const TRIES: usize = 256;

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
-use super::model::{PODS_PER_APP, Resource, Verb};
 use super::objects::Id;
 use super::rollout;
 use super::worker::Worker;
+use crate::model::{PODS_PER_APP, Resource, Verb};
 
 /// The time over which a storm's work arrives. Kubelets sync their status this often.
 const SPREAD: Duration = Duration::from_secs(10);

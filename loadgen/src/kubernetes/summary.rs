@@ -2,11 +2,11 @@
 
 use hdrhistogram::Histogram;
 
-use super::model::Resource;
 use super::outcome::{Found, Objective, Outcome, Verdict};
 use super::record::{Counts, Kind, Second};
 use super::{Args, api, json};
 use crate::measured;
+use crate::model::Resource;
 use crate::report::{self, Part, Plot, Report, Table, Tone, number};
 
 /// The generator's p99 delay above which the report warns.

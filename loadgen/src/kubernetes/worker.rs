@@ -11,13 +11,13 @@ use super::api;
 use super::apiserver::Apiserver;
 use super::cache::Cache;
 use super::cluster::Cluster;
-use super::model::{Resource, Verb};
 use super::objects::{Id, Object};
 use super::record::Kind;
 use super::saturation::Saturation;
 use super::write::Write;
 use crate::client::Options;
 use crate::client::calls::Values;
+use crate::model::{Resource, Verb};
 use crate::threads::Share;
 
 pub struct Worker {

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::capacity::footprint::{Growth, Memory, Sample};
-use crate::kubernetes::model::Model;
+use crate::model::Model;
 
 /// 1,000 writes of 1,000 bytes to a store of 1 MB.
 fn growth(revision: i64, store_bytes: i64) -> Growth {
