@@ -27,8 +27,15 @@ pub struct Usage {
 /// Reads the usage of a process. `who` is `self` or a PID.
 pub fn usage(who: &str) -> Option<Usage> {
     let stat = Stat::from_file(format!("/proc/{who}/stat")).ok()?;
-    Some(Usage {
-        cpu_us: (stat.utime + stat.stime) * 1_000_000 / procfs::ticks_per_second(),
+    // The times in `stat` have steps of 10 ms, which are too coarse for a light load.
+    let (mut clock, mut time) = (0, libc::timespec::default());
+    // SAFETY: each call only writes to the variable that it is given.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(stat.pid, &raw mut clock) == 0
+            && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    is_read.then(|| Usage {
+        cpu_us: (time.tv_sec * 1_000_000 + time.tv_nsec / 1000) as u64,
         rss_bytes: stat.rss * procfs::page_size(),
         cache_bytes: None,
     })

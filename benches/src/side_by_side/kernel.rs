@@ -17,7 +17,6 @@ pub const MEASURING: &str = "measuring";
 /// Sums over the members.
 #[derive(Clone, Copy, Debug)]
 pub struct Counts {
-    pub cpu_ns: u64,
     pub wake_ups: u64,
     pub system_calls: Option<u64>,
     pub page_faults: u64,
@@ -64,7 +63,6 @@ fn count_until(end: &Receiver<()>, pids: &[u32], mut perf: Option<Perf>) -> io::
     }
     schedstat.read()?;
     Ok(Counts {
-        cpu_ns: schedstat.total().cpu_ns,
         wake_ups: schedstat.total().wake_ups,
         page_faults: page_faults(pids)? - faults_before,
         system_calls: perf.map(Perf::finish).transpose()?,

@@ -378,14 +378,7 @@ impl Turn<'_> {
         if self.stop.is_set() {
             return Err(Early::Stopped);
         }
-        let (mut outcome, counts) = outcome.map_err(named)?;
-        // A process's own CPU time has steps of 10 ms, which are too coarse for a light load.
-        if workload.rate().is_some()
-            && settings.only.is_none()
-            && let (Some(server), Some(counts)) = (&mut outcome.server, counts)
-        {
-            server.cpu_us = counts.cpu_ns / 1000;
-        }
+        let (outcome, counts) = outcome.map_err(named)?;
         drop(progress);
         crate::repeat::check(&outcome.results).map_err(named)?;
         if workload.shape == Shape::Usual && load.needs_keys() {
