@@ -5,14 +5,21 @@ use std::process::Command;
 use std::time::Duration;
 
 use clap::{ValueEnum, value_parser};
+use loadgen::client::Options;
 use loadgen::report::Table;
+use serde_json::Value;
 use testkit::cgroup::Cgroup;
+use testkit::client::{Client, pb, run as wait};
 use testkit::node;
-use testkit::process::peak_of;
+use testkit::process::{Process, peak_of};
 use testkit::target::{Kind, Launch, Target};
 
 use crate::rationed::Disks;
+use crate::side_by_side::tls::Tls;
 use crate::{Failure, cache_bytes, disk_bytes, markdown};
+
+/// How long a killed leader stays down.
+const OUTAGE: Duration = Duration::from_secs(10);
 
 /// Finds the largest played Kubernetes cluster that each server holds, and prints Markdown.
 #[derive(clap::Args)]
@@ -38,6 +45,13 @@ pub struct Args {
     /// Each member's quota
     #[arg(long, default_value_t = 1 << 20, value_parser = value_parser!(u32).range(1..))]
     quota_mib: u32,
+    /// Uses mutual TLS for clients and peers
+    #[arg(long)]
+    tls: bool,
+    /// Kills the leader as the first compaction begins, and starts it again 10 s later. Calls may
+    /// then fail, if their retries meet the objectives
+    #[arg(long)]
+    kill_leader: bool,
     /// Measured time of each run
     #[arg(long, default_value = "60s", value_parser = crate::measured_time)]
     duration: Duration,
@@ -75,11 +89,25 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The command that plays a cluster of `nodes` on `members`.
-pub fn player(members: &[Target], nodes: u32, time: Duration) -> std::io::Result<Command> {
-    let endpoints = Vec::from_iter(members.iter().map(Target::endpoint)).join(",");
+/// The options to reach all `members` without TLS.
+pub fn plain(members: &[Target]) -> Options {
+    Options {
+        endpoints: members.iter().map(Target::endpoint).collect(),
+        ..Options::default()
+    }
+}
+
+/// The command that plays a cluster of `nodes`.
+pub fn player(options: &Options, nodes: u32, time: Duration) -> std::io::Result<Command> {
     let mut command = Command::new(node::loadgen()?);
-    command.args(["kubernetes", "--keep-keys", "--endpoints", &endpoints]);
+    command.args(["kubernetes", "--endpoints", &options.endpoints.join(",")]);
+    for (flag, file) in [
+        ("cacert", &options.cacert),
+        ("cert", &options.cert),
+        ("key", &options.key),
+    ] {
+        command.args(file.iter().map(|it| format!("--{flag}={}", it.display())));
+    }
     command.args([
         format!("--nodes={nodes}"),
         format!("--duration={}ms", time.as_millis()),
@@ -87,8 +115,11 @@ pub fn player(members: &[Target], nodes: u32, time: Duration) -> std::io::Result
     Ok(command)
 }
 
-/// The server's name, and its stopped members.
-fn prepare(args: &Args, server: Server) -> Result<(&'static str, Vec<Target>), Failure> {
+/// The server's name, its stopped members and their certificates.
+fn prepare(
+    args: &Args,
+    server: Server,
+) -> Result<(&'static str, Vec<Target>, Option<Tls>), Failure> {
     let quota_bytes = u64::from(args.quota_mib) << 20;
     let mut flags = vec![format!("--quota-backend-bytes={quota_bytes}")];
     let (name, kind) = match server {
@@ -100,15 +131,77 @@ fn prepare(args: &Args, server: Server) -> Result<(&'static str, Vec<Target>), F
         Server::Etcd => ("etcd", Kind::EtcdAt(crate::find_etcd()?.path)),
     };
     let flags = Vec::from_iter(flags.iter().map(String::as_str));
-    let members = Target::prepare_cluster_as(&kind, args.members.into(), &flags, &Launch::bound())?;
-    Ok((name, members))
+    let (count, launch) = (args.members.into(), Launch::bound());
+    if args.tls {
+        let (members, tls) = Tls::prepare(&kind, count, &flags, launch)?;
+        return Ok((name, members, Some(tls)));
+    }
+    let members = Target::prepare_cluster_as(&kind, count, &flags, &launch)?;
+    Ok((name, members, None))
+}
+
+/// Returns the leader's place, and its CPU time and peak memory until it died. `None` if the play
+/// ended before its first compaction.
+fn kill_leader(
+    members: &mut [Target],
+    player: &mut Process,
+) -> Result<Option<(usize, u64, u64)>, Failure> {
+    let request = pb::RangeRequest {
+        key: "compact_rev_key".into(),
+        ..Default::default()
+    };
+    let compactions = async || {
+        let client = Client::connect(members[0].addr()).await.ok()?;
+        Some(client.range(&request).await.ok()?.count)
+    };
+    while wait(compactions()) < Some(1) {
+        if player.wait_exit(Duration::from_millis(500)).is_ok() {
+            return Ok(None);
+        }
+    }
+    let at = wait(Target::leader(members));
+    let process = members[at].process();
+    let used = (at, process.usage()?.cpu_ns, peak_of(process.pid())?);
+    members[at].kill();
+    std::thread::sleep(OUTAGE);
+    members[at].restart()?;
+    Ok(Some(used))
+}
+
+/// Whether the cluster was held, and the words for that.
+fn verdict(report: &Value, was_killed: bool) -> (bool, String) {
+    let all = report["objectives"].as_array().into_iter().flatten();
+    let missed = all.filter(|it| it["held"] != true && it["name"] != "failed calls");
+    let show = |it: &Value| {
+        let [name, unit] = ["name", "unit"].map(|key| it[key].as_str().unwrap_or_default());
+        format!(
+            "{name}: {:.0} {unit}",
+            it["measured"].as_f64().unwrap_or(0.0)
+        )
+    };
+    let missed = Vec::from_iter(missed.map(show));
+    let is_whole = report["verdict"] == "missed" && report["caches_equal"] == true;
+    match missed.first() {
+        _ if report["held"] == true => (true, "met".to_owned()),
+        None if was_killed && is_whole => {
+            (true, format!("met, but {} calls failed", report["errors"]))
+        }
+        Some(worst) if is_whole => (false, format!("{} missed; {worst}", missed.len())),
+        _ => (
+            false,
+            report["summary"]["verdict"]
+                .as_str()
+                .unwrap_or("the player failed")
+                .to_owned(),
+        ),
+    }
 }
 
 fn measure(args: &Args, server: Server, nodes: u32) -> Result<(bool, Vec<String>), Failure> {
     // The cgroups must outlive the members.
     let disks = args.iops.map(|iops| Disks::new(args.members.into(), iops));
     let (disks, mut limits) = (disks.transpose()?, Vec::new());
-    let (name, mut members) = prepare(args, server)?;
+    let (name, mut members, tls) = prepare(args, server)?;
     if let Some(mib) = args.memory_mib {
         for member in &mut members {
             let limit = Cgroup::new(mib.into())
@@ -121,9 +214,17 @@ fn measure(args: &Args, server: Server, nodes: u32) -> Result<(bool, Vec<String>
     if let Some(disks) = &disks {
         disks.ration(&mut members)?;
     }
-    let output = player(&members, nodes, args.duration)?.output()?;
-    let said = String::from_utf8([output.stderr, output.stdout].concat())?;
-    eprintln!("{said}");
+    let all = Vec::from_iter(0..members.len());
+    let options = tls.as_ref().map_or(plain(&members), |it| it.options(&all));
+    let [json, log] = ["play.json", "play.log"].map(|name| members[0].home().join(name));
+    let mut player = player(&options, nodes, args.duration)?;
+    let mut player = Process::spawn(player.args(["--keep-keys", "--json"]).arg(&json), &log)?;
+    let killed = args
+        .kill_leader
+        .then(|| kill_leader(&mut members, &mut player));
+    let killed = killed.transpose()?.flatten();
+    player.wait_exit(args.duration + Duration::from_secs(3600))?;
+    eprintln!("{}", player.log_text());
     let mut row = vec![name.to_owned(), nodes.to_string()];
     let (mut cpu_ns, mut peaks) = (0, Vec::new());
     for process in members.iter().map(Target::process) {
@@ -133,6 +234,9 @@ fn measure(args: &Args, server: Server, nodes: u32) -> Result<(bool, Vec<String>
         };
         cpu_ns += process.usage()?.cpu_ns;
         peaks.push(peak);
+    }
+    if let Some((at, cpu_before, peak_before)) = killed {
+        (cpu_ns, peaks[at]) = (cpu_ns + cpu_before, peaks[at].max(peak_before));
     }
     let largest = peaks.iter().fold(0, |most, peak| most.max(*peak));
     let figures = [
@@ -146,13 +250,8 @@ fn measure(args: &Args, server: Server, nodes: u32) -> Result<(bool, Vec<String>
             .sum::<Result<u64, Failure>>()?,
     ];
     row.extend(figures.map(|it| (it / 1_000_000).to_string()));
-    row.push(match output.status.success() {
-        true => "met".to_owned(),
-        false => said
-            .lines()
-            .last()
-            .unwrap_or_default()
-            .replace("verdict: ", ""),
-    });
-    Ok((output.status.success(), row))
+    let report = serde_json::from_slice(&std::fs::read(json).unwrap_or_default());
+    let (is_held, words) = verdict(&report.unwrap_or_default(), killed.is_some());
+    row.push(words);
+    Ok((is_held, row))
 }

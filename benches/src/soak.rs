@@ -13,7 +13,7 @@ use testkit::process::{Process, done};
 use testkit::target::{Kind, Launch, Target};
 
 use crate::NO_QUOTA;
-use crate::played::player;
+use crate::played::{plain, player};
 use crate::{Failure, cache_bytes, disk_bytes, markdown, wait};
 
 const FIGURES: [&str; 3] = ["memory without cache, MB", "disk, MB", "descriptors"];
@@ -52,7 +52,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     ]);
     let mut backup = Process::spawn(backup.arg(home.join("backup")), &home.join("backup.log"))?;
     backup.wait_for_line("archiving changes", 0, WAIT_TIMEOUT)?;
-    let mut player = player(&members, args.nodes, args.period * args.periods)?;
+    let mut player = player(&plain(&members), args.nodes, args.period * args.periods)?;
+    player.arg("--keep-keys");
     player.arg(format!("--compact-every={}ms", millis / 2));
     player.arg(format!("--restart-apiserver-every={millis}ms"));
     let mut player = Process::spawn(&mut player, &home.join("player.log"))?;

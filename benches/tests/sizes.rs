@@ -31,6 +31,18 @@ fn played_bench_measures_both_servers() {
 
 #[test]
 #[ignore = "tests/run release"]
+fn played_bench_kills_a_leader_behind_tls() {
+    let rows = table("played --nodes 20 --duration 20s --servers stoa --tls --kill-leader");
+    let words = rows[0].last().unwrap();
+    // Whether the retries were in time depends on the machine.
+    assert!(
+        words.contains("calls failed") || words.contains(" missed;"),
+        "{words}"
+    );
+}
+
+#[test]
+#[ignore = "tests/run release"]
 fn growth_bench_measures_both_sizes() {
     let rows = table("growth --keys 5000");
     assert!(rows.len() > 10, "{rows:?}");

@@ -1,6 +1,6 @@
 //! Plays Kubernetes with `stoa-loadgen`, and reads a sample from its report.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use loadgen::client::Options;
@@ -34,30 +34,19 @@ struct Report {
 }
 
 pub fn play(options: &Options, cluster: Cluster, duration: Duration) -> Result<Sample, Failure> {
-    let endpoints = options.endpoints.join(",");
-    let duration = format!("{}ms", duration.max(DURATION_MIN).as_millis());
-    let files = [
-        ("cacert", &options.cacert),
-        ("cert", &options.cert),
-        ("key", &options.key),
-    ];
-    let files = files.map(|(flag, file)| Some(format!("--{flag}={}", file.as_ref()?.display())));
-    let output = Command::new(testkit::node::loadgen()?)
-        .args(["kubernetes", "--endpoints", &endpoints, "--json", "-"])
-        .args(["--nodes", &cluster.nodes.to_string()])
+    let output = crate::played::player(options, cluster.nodes, duration.max(DURATION_MIN))?
+        .args(["--json", "-"])
         .args(["--apiservers", &cluster.apiservers.to_string()])
-        .args(["--duration", &duration])
         .args((!cluster.relists).then_some("--restart-apiserver-every=0s"))
         // The store may hold the keys of other loads.
         .args(["--compact-every", "0s"])
-        .args(files.iter().flatten())
         .stdin(Stdio::null())
         .output()?;
     if !matches!(output.status.code(), Some(0 | MISSED | INCONCLUSIVE)) {
         return Err(String::from_utf8_lossy(&output.stderr).into());
     }
     let report: Report = serde_json::from_slice(&output.stdout)?;
-    if report.errors > 0 || report.ended_early {
+    if report.errors > 0 || report.operations == 0 || report.ended_early {
         return Err(String::from_utf8_lossy(&output.stderr).into());
     }
     Ok(Sample {

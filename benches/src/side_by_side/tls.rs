@@ -19,6 +19,18 @@ impl Tls {
         kind: &Kind,
         count: usize,
         extra: &[&str],
+        launch: Launch,
+    ) -> io::Result<(Vec<Target>, Self)> {
+        let (mut all, tls) = Tls::prepare(kind, count, extra, launch)?;
+        Target::restart_all(&mut all)?;
+        Ok((all, tls))
+    }
+
+    /// The same, but leaves all members stopped.
+    pub fn prepare(
+        kind: &Kind,
+        count: usize,
+        extra: &[&str],
         mut launch: Launch,
     ) -> io::Result<(Vec<Target>, Self)> {
         let authority = TestCa::new();
@@ -47,7 +59,6 @@ impl Tls {
             target.set_extra(&[extra, &flags].concat());
             urls.push(url);
         }
-        Target::restart_all(&mut targets)?;
         Ok((targets, Self { authority, urls }))
     }
 
