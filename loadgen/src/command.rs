@@ -9,9 +9,6 @@ use crate::guard::{Guard, Safety, Scope};
 use crate::progress::Stop;
 use crate::report::{Outputs, Report};
 
-/// Exit code of a run that ended before there was a verdict.
-pub const NO_VERDICT: u8 = 5;
-
 /// Runs `measure` under a [`Guard`] and publishes its report. Returns the exit code from `verdict`,
 /// or prints the error to stderr and returns 1.
 pub fn run<T>(

@@ -1,8 +1,31 @@
-//! Models the load a Kubernetes cluster puts on etcd: object counts, sizes and change rates.
-//! `kubernetes` simulates it and `capacity` uses it for sizing. The sources of the figures are in
-//! `docs/reference/loadgen.md`, and a test compares them with a real kube-apiserver's requests.
+//! What a Kubernetes cluster asks of its store: objects, their sizes and rates of change, and the
+//! latency objectives. `kubernetes` plays it, and `capacity` and `disk` plan for it. The sources
+//! are in `docs/reference/loadgen.md`, and a test compares the figures with a real
+//! kube-apiserver's.
 
 use std::fmt;
+use std::time::Duration;
+
+use crate::shape::Written;
+
+pub const NODES_MAX: u32 = 100_000;
+pub const APISERVERS: u32 = 2;
+
+/// The p99 of writes and gets. Like the next two it is the default of a flag, and so is text.
+pub const WRITE_OBJECTIVE: &str = "1s";
+pub const LAG_OBJECTIVE: &str = "1s";
+pub const LIST_OBJECTIVE: &str = "30s";
+
+/// What a compaction discards at kube-apiserver's default interval.
+pub const HISTORY: Duration = Duration::from_secs(300);
+/// The time over which a storm's work arrives. Kubelets sync their status this often.
+pub const STORM_SPREAD: Duration = Duration::from_secs(10);
+/// A cluster usually spans three zones.
+pub const ZONES: usize = 3;
+/// Updates of a node that fails or returns: its conditions and two taints.
+pub const NODE_UPDATES: usize = 3;
+/// The mean length of a key.
+const KEY_BYTES: usize = 50;
 
 /// An object type that the model writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -109,6 +132,15 @@ pub enum Storm {
 }
 
 impl Storm {
+    /// The time in which its writes are due. A restart takes as long as its lists.
+    pub fn length(self) -> Option<Duration> {
+        match self {
+            Storm::Create => Some(STORM_SPREAD),
+            Storm::Zone => Some(2 * STORM_SPREAD),
+            Storm::Restart => None,
+        }
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Storm::Create => "mass creation",
@@ -192,7 +224,7 @@ impl Sizes {
 }
 
 /// A cluster's size and churn.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Model {
     pub nodes: usize,
     pub pods: usize,
@@ -266,13 +298,63 @@ impl Model {
         self.replacements() * GETS_PER_REPLACEMENT
     }
 
-    /// Value bytes written per second. Each watching apiserver also receives them.
-    pub fn bytes_per_second(&self) -> f64 {
-        let of = |(resource, verb, rate): &(Resource, Verb, f64)| match verb {
-            Verb::Delete => 0.0,
-            _ => rate * self.sizes.of(*resource) as f64,
+    pub fn operations_per_second(&self) -> f64 {
+        self.writes_per_second() + self.gets_per_second()
+    }
+
+    /// Writes per second of one resource.
+    pub fn rate(&self, resource: Resource) -> f64 {
+        let own = self.writes().into_iter().filter(|of| of.0 == resource);
+        own.map(|of| of.2).sum()
+    }
+
+    /// The objects of a type in a cluster that has run for `age`.
+    pub fn objects_at(&self, age: Duration, resource: Resource) -> usize {
+        let seconds = age.as_secs_f64().min(EVENT_TTL as f64);
+        match resource {
+            Resource::Events => (self.rate(resource) * seconds) as usize,
+            _ => self.objects(resource),
+        }
+    }
+
+    /// The current objects of a cluster that has run for `age`.
+    pub fn live(&self, age: Duration) -> Written {
+        self.sum(Resource::ALL.map(|of| (of, self.objects_at(age, of) as f64)))
+    }
+
+    /// What the steady load writes in `time`.
+    pub fn history(&self, time: Duration) -> Written {
+        let add = |sum, (resource, verb, rate): (Resource, Verb, f64)| {
+            let value = self.sizes.of(resource) * usize::from(verb != Verb::Delete);
+            sum + Written::of(rate * time.as_secs_f64(), KEY_BYTES + value)
         };
-        self.writes().iter().map(of).sum()
+        self.writes().into_iter().fold(Written::default(), add)
+    }
+
+    /// About what a storm writes.
+    pub fn storm(&self, storm: Storm) -> Written {
+        let twice = |objects: usize| (2 * objects / ZONES) as f64;
+        match storm {
+            // Besides its events, a new pod takes ten writes of about its size.
+            Storm::Create => self.sum([(Resource::Pods, 10.0 * self.nodes as f64)]),
+            Storm::Zone => self.sum([
+                (Resource::Nodes, twice(NODE_UPDATES * self.nodes)),
+                (Resource::Pods, twice(self.pods)),
+                (Resource::Deployments, twice(3 * self.apps())),
+            ]),
+            Storm::Restart => Written::default(),
+        }
+    }
+
+    fn sum<const N: usize>(&self, counts: [(Resource, f64); N]) -> Written {
+        let add = |sum, (of, count)| sum + Written::of(count, KEY_BYTES + self.sizes.of(of));
+        counts.into_iter().fold(Written::default(), add)
+    }
+
+    /// The mean value of a write.
+    pub fn value_bytes(&self) -> usize {
+        let all = self.history(HISTORY);
+        (all.bytes / all.versions) as usize - KEY_BYTES
     }
 }
 

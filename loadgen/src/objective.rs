@@ -5,6 +5,8 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
+use crate::judge::{Judge, Verdict};
+use crate::measured::{self, Errors};
 use crate::span;
 
 const HELP: &str = "expected an objective such as \"p99<10ms,errors=0\": p50, p90, p99, p999 or \
@@ -39,34 +41,37 @@ impl Objective {
         &self.text
     }
 
-    /// The limits that these successes and `errors` miss, as they were typed. Unless errors have a
-    /// limit of their own, a failed operation counts as too slow.
-    pub fn missed(&self, latencies: &Histogram<u64>, errors: u64) -> Vec<&str> {
-        let (good, all) = (latencies.len() as f64, (latencies.len() + errors) as f64);
+    /// The verdict on each limit, with its text as it was typed. Unless errors have a limit of
+    /// their own, a failed operation counts as too slow.
+    pub fn verdicts(
+        &self,
+        judge: Judge<'_>,
+        latencies: &Histogram<u64>,
+        errors: &Errors,
+    ) -> Vec<(Verdict, &str)> {
+        let (failed, timeouts) = (measured::errors_total(errors), measured::timeouts(errors));
         let limits_errors = self.limits.iter().any(|it| matches!(it, Limit::Errors(_)));
-        let is_met = |limit: Limit| match limit {
-            _ if latencies.is_empty() => false,
-            Limit::Latency(quantile, most) => {
-                let quantile = quantile * if limits_errors { 1.0 } else { all / good };
-                quantile <= 1.0
-                    && Duration::from_nanos(latencies.value_at_quantile(quantile)) < most
-            }
-            Limit::Errors(most) => errors as f64 / all <= most,
-        };
-        let limits = self.text.split(',').zip(&self.limits);
-        limits
-            .filter(|(_, limit)| !is_met(**limit))
-            .map(|(text, _)| text.trim())
-            .collect()
+        let samples = (latencies, if limits_errors { 0 } else { failed });
+        let all = (latencies.len() + failed) as f64;
+        let verdicts = self.limits.iter().map(|limit| match *limit {
+            Limit::Latency(quantile, most) => judge.percentile(samples, quantile, most),
+            Limit::Errors(most) => judge.failures(failed, timeouts, (all * most) as u64),
+        });
+        verdicts.zip(self.text.split(',').map(str::trim)).collect()
     }
 
     /// The fewest operations that test every percentile: 100 for a p99.
     pub fn samples_min(&self) -> u64 {
-        let needs = |limit: &Limit| match limit {
-            Limit::Latency(quantile @ ..1.0, _) => (1.0 / (1.0 - quantile)).round() as u64,
-            _ => 1,
-        };
-        self.limits.iter().map(needs).max().unwrap_or(1)
+        let needs = self.latencies().map(|it| measured::samples_min(it.0));
+        needs.max().unwrap_or(1)
+    }
+
+    /// The quantile and the duration of each limit on latency.
+    pub fn latencies(&self) -> impl Iterator<Item = (f64, Duration)> {
+        self.limits.iter().filter_map(|limit| match *limit {
+            Limit::Latency(quantile, most) => Some((quantile, most)),
+            Limit::Errors(_) => None,
+        })
     }
 }
 

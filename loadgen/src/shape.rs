@@ -14,6 +14,29 @@ pub enum Product {
     Etcd,
 }
 
+/// Versions of keys, and the bytes of their keys and values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd)]
+pub struct Written {
+    pub bytes: f64,
+    pub versions: f64,
+}
+
+impl Written {
+    pub fn of(versions: f64, bytes_each: usize) -> Written {
+        let bytes = versions * bytes_each as f64;
+        Written { bytes, versions }
+    }
+}
+
+impl std::ops::Add for Written {
+    type Output = Written;
+
+    fn add(self, other: Written) -> Written {
+        let (bytes, versions) = (self.bytes + other.bytes, self.versions + other.versions);
+        Written { bytes, versions }
+    }
+}
+
 /// The JSON key `server`. What the server does not tell is `None`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Shape {
@@ -90,6 +113,12 @@ impl Shape {
             shape.shards = Some(1);
         }
         shape
+    }
+
+    /// Estimates how much of the quota `written` takes. etcd leaves its pages partly empty.
+    pub fn store_bytes(&self, Written { bytes, versions }: Written) -> f64 {
+        let slack = (0.3 * bytes).min(1024.0 * versions);
+        bytes + 32.0 * versions + slack * f64::from(self.product == Some(Product::Etcd))
     }
 
     /// A default number of connections, the same on each of `threads`. Stoa serves a connection on

@@ -144,6 +144,20 @@ fn very_slow_disk_is_inconclusive_within_duration() {
     assert!(is_empty(dir.path()), "left something behind");
 }
 
+#[test]
+#[ignore = "tests/run system"]
+fn rationed_reads_limit_the_rating() {
+    let dir = dir_on_disk();
+    let throttle = Throttle::of_both(dir.path(), 150).unwrap();
+    // The program's own pages must not wait for the limit.
+    fs::read(loadgen().unwrap()).unwrap();
+    let (_, disk) = qualify(throttle.command(&loadgen().unwrap()), dir.path(), "20s");
+    let mut numbers = disk["stoa"]["numbers"].as_array().unwrap().iter();
+    let reads = numbers.find(|one| one["what"] == "random reads").unwrap();
+    assert!(reads["nodes"].as_u64().unwrap() < 1000, "{reads}");
+    assert!(disk["nodes"].as_u64() < Some(1000), "{disk:#}");
+}
+
 /// An overlay whose upper directory is in `home`, unmounted on drop.
 struct Overlay(std::path::PathBuf);
 
@@ -271,7 +285,7 @@ fn ordinary_run_has_few_patterns_and_one_figure_for_each() {
         is_listed && disk[server]["commits_alone"] == *judged
     };
     let found = (measurements.len(), ["etcd", "stoa"].map(has_one_figure));
-    assert!(matches!(found, (..=12, [true, true])), "{found:?}");
+    assert!(matches!(found, (..=14, [true, true])), "{found:?}");
 }
 
 #[test]

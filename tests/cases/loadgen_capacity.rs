@@ -3,9 +3,11 @@
 #![allow(clippy::unwrap_used)]
 
 use std::process::Command;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 use testkit::node::loadgen;
+use testkit::proxy::Proxy;
 use testkit::target::{Kind, Target};
 
 use crate::loadgen_guard::{self as guard, keys, keys_at, put, status, with_small_quota};
@@ -55,10 +57,10 @@ fn reported_rate_passed_its_hold_trial() {
 #[ignore = "tests/run system"]
 fn unreachable_objective_exits_with_3() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
-    let args = "--trial 1s --objective max<1us --first-rate 4 --question 1~node";
+    let args = "--hold 1s --objective max<1us --first-rate 4 --question 1~node --keys 9";
     let json = capacity(&target, args, 3, "does not fit");
     assert_eq!(json["searches"][0]["operations_per_second"], 0.0);
-    // A rate may be retried if the load generator itself fell behind.
+    // The first and the last failure are confirmed.
     let steps = json["searches"][0]["steps"].as_array().unwrap().iter();
     let mut rates: Vec<f64> = steps.map(|step| step["rate"].as_f64().unwrap()).collect();
     rates.dedup();
@@ -174,4 +176,65 @@ fn bad_arguments_give_clear_errors() {
         assert!(text.contains(words), "{args:?}: {text}");
         assert!(!text.contains("panicked"), "{text}");
     }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn one_pause_does_not_decide_a_search() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let args = "capacity --keys 9 --value-size 30000 --objective max<8s --first-rate 10 \
+                --max-rate 20 --trial 4s --hold 5s";
+    let mut process = guard::start(&target, args);
+    // Filling the store takes one revision.
+    guard::wait_until(&mut process, || {
+        status(&target).header.unwrap().revision > 2
+    });
+    target.process().signal(libc::SIGSTOP).unwrap();
+    std::thread::sleep(Duration::from_secs(10));
+    target.process().signal(libc::SIGCONT).unwrap();
+    let json = ended(&target, process, 0, "at least 20/s");
+    let steps = json["searches"][0]["steps"].as_array().unwrap();
+    assert!(steps.iter().any(|step| step["met"] == false));
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_plan_passes_only_if_its_rate_was_met_and_its_store_fits() {
+    let target = with_small_quota(Kind::Stoa(1));
+    for (plan, code, words) in [
+        ("--plan-rate 20", 0, "fits with at least 50%"),
+        ("--plan-rate 50", 5, "50/s were not tested"),
+        ("--plan-rate 20 --plan-keys 150000", 3, "too little room"),
+    ] {
+        capacity(
+            &target,
+            &format!("{QUICK} --keys 9 --max-rate 40 --plan-history 9s {plan}"),
+            code,
+            words,
+        );
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_question_is_judged_as_the_play_is() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let relay = Proxy::start(target.addr(), Duration::from_millis(10)).unwrap();
+    let run = |words| {
+        guard::end(guard::start_at(&relay.addr().to_string(), &target, words));
+        guard::report(&target)
+    };
+    let limits = |json: &Value| {
+        let all = json["objectives"].as_array().unwrap().iter();
+        let of_pods = all.filter(|it| it["name"].to_string().contains("of pods"));
+        let limit = |it: &Value| format!("{} {}", it["name"], it["limit"]);
+        std::collections::BTreeSet::from_iter(of_pods.map(limit))
+    };
+    let played = run("kubernetes --nodes 5 --duration 1s");
+    // A real cluster's keys are in no question's way.
+    let revision = put(&target, "/registry/minions/node-000001");
+    let asked = run("capacity --question 5~nodes --hold 1s --max-rate 100");
+    assert_eq!(asked["objective"], "p99<1s,errors=0");
+    assert_eq!(limits(&asked["question"]), limits(&played));
+    assert_eq!(keys(&target), keys_at(&target, revision));
 }

@@ -190,6 +190,7 @@ fn other_files_are_refused_with_the_cause() {
         (good[..40].to_owned(), "cut short"),
         (" ".repeat(17 << 20), "larger than 16 MiB"),
         (bench(json!({ "version": 2 })), "format version 2"),
+        (bench(json!({ "version": "1" })), "not a number"),
         (
             bench(json!({ "command": "disk" })),
             "of bench and b.json one of disk",

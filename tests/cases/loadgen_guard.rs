@@ -29,6 +29,11 @@ pub fn closed_endpoint() -> (tokio::net::TcpSocket, String) {
 
 /// A `~` stands for a space within an argument.
 pub fn start(target: &Target, words: &str) -> Process {
+    start_at(&target.endpoint(), target, words)
+}
+
+/// The same through another `endpoint`, such as a relay's.
+pub fn start_at(endpoint: &str, target: &Target, words: &str) -> Process {
     let (log, json) = (
         target.home().join("run.log"),
         target.home().join("run.json"),
@@ -38,7 +43,7 @@ pub fn start(target: &Target, words: &str) -> Process {
     let mut command = Command::new("env");
     command.arg("--default-signal=HUP").arg(loadgen().unwrap());
     command.args(words.split_whitespace().map(|word| word.replace('~', " ")));
-    command.args(["--endpoints", &target.endpoint()]);
+    command.args(["--endpoints", endpoint]);
     Process::spawn(command.arg("--json").arg(json), &log).unwrap()
 }
 
@@ -222,14 +227,13 @@ fn kept_keys_require_wipe() {
 }
 
 /// Runs that would each write many times the quota.
-fn greedy_runs() -> [String; 4] {
+fn greedy_runs() -> [String; 3] {
     let large = "--value-size 100000";
     [
         format!("{BENCH} --workload put {large} --duration 20s"),
         format!("{CAPACITY} {large} --first-rate 400 --trial 20s --compact-every 0s"),
-        "kubernetes --nodes 1000 --duration 1s".to_owned(),
         // Deleting these keys takes as much space as putting them.
-        "bench --workload get --keys 2000 --key-size 20000 --value-size 0 --duration 1s".to_owned(),
+        "bench --workload put --keys 2000 --key-size 20000 --value-size 0 --duration 1h".to_owned(),
     ]
 }
 
@@ -250,6 +254,35 @@ fn commands_stop_below_quota_and_free_space() {
             assert_eq!(keys(&target), [""; 0], "{words}");
             assert!(after.db_size < QUOTA / 4, "{words}: {}", after.db_size);
         }
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_quota_that_is_too_small_is_named_before_anything_is_written() {
+    let target = with_small_quota(Kind::Stoa(1));
+    let quick = "capacity --value-size 1000 --max-rate 9 --trial 1s --hold 1s";
+    for (words, exit, quota) in [
+        ("kubernetes --nodes 1000".to_owned(), 3, "512 MiB"),
+        // This fits the quota, but not the part that a run may use.
+        ("kubernetes --nodes 75".to_owned(), 5, "256 MiB"),
+        (format!("{quick} --question 800~nodes"), 3, "512 MiB"),
+        (
+            format!("{quick} --plan-rate 500 --plan-keys 150000"),
+            3,
+            "1 GiB",
+        ),
+        (format!("{quick} --plan-keys 150000"), 3, "512 MiB"),
+        (format!("{quick} --keys 150000"), 1, "512 MiB"),
+        ("capacity --sweep --keys 5000".to_owned(), 1, "256 MiB"),
+        ("bench --workload get --keys 99999".to_owned(), 1, "256 MiB"),
+    ] {
+        let (code, said) = end(start(&target, &words));
+        let names_it = said
+            .replace('\n', " ")
+            .contains(&format!("a quota of {quota}"));
+        assert!(code == Some(exit) && names_it, "{words}: {code:?} {said}");
+        assert_eq!(status(&target).header.unwrap().revision, 1, "{words}");
     }
 }
 

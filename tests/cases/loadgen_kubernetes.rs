@@ -259,3 +259,37 @@ fn bad_arguments_give_clear_errors() {
         expect(&json, json!({"exit": exit}), words);
     }
 }
+
+/// One write after the other, the failure of a node with 300 pods would take 30 s, and its return
+/// twice that.
+#[test]
+#[ignore = "tests/run system"]
+fn a_distant_server_gets_the_whole_storm_in_time() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let delay = std::time::Duration::from_millis(50);
+    let relay = testkit::proxy::Proxy::start(target.addr(), delay).unwrap();
+    let flags = "--nodes 1 --pods-per-node 300 --changes 0 --duration 1s --storm zone";
+    let json = Run::start(&relay.addr().to_string(), flags).end();
+    assert_eq!(sum(&json["by_resource"], "pods,update", "count"), 600);
+    assert!(sum(&json["storms"], "", "seconds") < 80);
+    assert_eq!(sum(&json["objectives"], "overrun", "limit"), 5000);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_report_leads_with_few_figures_and_names_the_storms_that_never_ran() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let played = play(&target, "--duration 1h --storm zone,create").under_load(&target);
+    played.0.signal(libc::SIGINT).unwrap();
+    let json = played.end();
+    let (left_out, said) = (json["left_out"].to_string(), json["said"].as_str().unwrap());
+    let lead = said.lines().skip_while(|it| !it.starts_with("objective"));
+    let mut lists = said.lines().filter(|it| it.starts_with("list of pods "));
+    let found = (
+        left_out.contains(r#""zone failure","mass creation""#),
+        (2..=6).contains(&lead.take_while(|it| !it.is_empty()).count()),
+        // Two lists have neither a p99 nor a p99.9.
+        lists.next().unwrap().matches('–').count(),
+    );
+    assert_eq!(found, (true, true, 2), "{said}");
+}

@@ -164,3 +164,27 @@ fn generators_together_stop_below_the_quota() {
         assert_eq!([keys(&target), keys_at(&target, revision)], [["theirs"]; 2]);
     }
 }
+
+#[test]
+#[ignore = "tests/run compat"]
+fn runs_that_a_wrong_clock_kept_apart_do_not_add_up() {
+    for kind in Kind::Stoa(1).and_etcd() {
+        let target = Target::start(kind, &[]).unwrap();
+        let at = UNIX_EPOCH.elapsed().unwrap().as_secs() + 15;
+        let both = [("+0", 1), ("-4", 2)].map(|(error, share)| {
+            let words = format!(
+                "bench --workload get --keys 2 --rate 9 --warmup 0s --duration 2s --start-at {at} \
+                 --share {share}/2 --json {share}.json --endpoints {}",
+                target.endpoint()
+            );
+            let mut command = Command::new("faketime");
+            command.args(["--exclude-monotonic", "-f", error]);
+            command.arg(loadgen().unwrap()).args(words.split(' '));
+            let log = target.home().join(error);
+            Process::spawn(command.current_dir(target.home()), &log).unwrap()
+        });
+        assert_eq!(both.map(|one| end(one).0), [Some(0); 2]);
+        let (code, said) = end(start(&target, "sum", "merge 1.json 2.json"));
+        assert!(code == Some(1) && said.contains("s apart"), "{said}");
+    }
+}

@@ -111,7 +111,7 @@ fn no_member_is_stopped_if_the_operator_stops_none() {
     let three = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
     assert!(refusal(&three[..2], "--member-down").contains("each of the 3 voting members"));
     assert!(refusal(&three, "--member-down --workload put,get").contains("one workload"));
-    let words = format!("{QUICK} --plan-rate 100 --plan-history 24h --member-down 200ms");
+    let words = format!("{QUICK} --plan-rate 100 --plan-history 9s --member-down 200ms");
     let (said, json) = finish(start(&three, &words), &three);
     assert!(said.contains("no single member was stopped"), "{said}");
     let spare = &json["searches"][0]["plan"]["member_down_spare"];
@@ -119,7 +119,5 @@ fn no_member_is_stopped_if_the_operator_stops_none() {
         json!([spare["value"], spare["basis"]]),
         json!([0.5, "estimated"])
     );
-    let verdict = json["summary"]["verdict"].as_str().unwrap();
-    assert!(verdict.contains("exceeds the quota of 2 GiB"), "{verdict}");
     assert!(three.iter().all(|member| run(member.status()).is_ok()));
 }

@@ -139,3 +139,21 @@ fn layout_check_detects_broken_pages() {
     let twice = ".wide { display: none; }";
     sees(broken(twice, ""), "too small");
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_page_rates_only_an_objective_and_its_command_can_be_pasted() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let words = "bench --workload put --duration 0m0.5s --warmup 0s --clients 1 --endpoints";
+    let page = |more: &[&str]| {
+        let mut command = Command::new(loadgen().unwrap());
+        command.args(words.split(' ')).arg(target.endpoint());
+        command.args(["--html", "my page"]).args(more);
+        command.current_dir(target.home()).output().unwrap();
+        let html = std::fs::read_to_string(target.home().join("my page")).unwrap();
+        html.replace("&#39;", "'").replace("&#60;", "<")
+    };
+    let quoted = "--html 'my page' --objective 'p99<5s'</pre>";
+    let is_quoted = page(&["--objective", "p99<5s"]).contains(quoted);
+    assert_eq!((is_quoted, page(&[]).contains("Good:")), (true, false));
+}

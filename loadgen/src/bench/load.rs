@@ -86,6 +86,13 @@ impl fmt::Display for Operation {
 pub struct Mix(pub Vec<(Operation, u32)>);
 
 impl Mix {
+    /// The fraction of all operations that are `operation`.
+    pub fn share(&self, operation: Operation) -> f64 {
+        let weight = |it: &(Operation, u32)| f64::from(it.1);
+        let own = self.0.iter().filter(|it| it.0 == operation);
+        own.map(weight).sum::<f64>() / self.0.iter().map(weight).sum::<f64>()
+    }
+
     /// Clap value parser for `put=1,get=9`.
     pub fn parse(text: &str) -> Result<Mix, String> {
         let mut mix = Vec::new();

@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 
 use super::run::Run;
 use super::show;
-use super::verdict::Verdict;
-use crate::command::{self, NO_VERDICT};
+use super::verdict::Conclusion;
+use crate::command;
 use crate::guard::Notes;
+use crate::judge::{Doubt, Verdict};
 use crate::objective::Objective;
 use crate::report::number::{self, Unit};
 use crate::report::saved::Saved;
@@ -18,17 +19,11 @@ use crate::report::{self, Outputs, Part, Report, Table};
 use crate::shape::Shape;
 use crate::threads::Share;
 
+/// The part of their duration by which generators may begin apart.
+const APART_MAX: f64 = 0.05;
+
 /// The fields of a load in which generators may differ.
-const MAY_DIFFER: [&str; 8] = [
-    "share",
-    "threads",
-    "clients",
-    "conns",
-    "schedule",
-    "seed",
-    "watchers",
-    "objective",
-];
+const MAY_DIFFER: &str = "share threads clients conns schedule seed watchers objective";
 
 /// Options of `stoa-loadgen merge`.
 #[derive(Debug, clap::Args)]
@@ -76,11 +71,12 @@ fn merge(args: &Args) -> Result<u8, String> {
         one.run.load.objective.clone_from(&args.objective);
     }
     let mut sum = all[0].run.clone();
-    for (before, one) in all.iter().zip(&all[1..]) {
-        let added = before
-            .check_beside(one)
-            .and_then(|()| add(&mut sum, &one.run));
-        added.map_err(|why| format!("{} and {} {why}", before.file, one.file))?;
+    for (number, one) in all.iter().enumerate().skip(1) {
+        let both = |other: &Generator, why| format!("{} and {} {why}", other.file, one.file);
+        for other in &all[..number] {
+            other.check_beside(one).map_err(|why| both(other, why))?;
+        }
+        add(&mut sum, &one.run).map_err(|why| both(&all[0], why))?;
     }
     let shares = std::mem::replace(&mut sum.load.share, Share::WHOLE).count();
     let gap = |share: Share| match all.iter().find(|one| one.run.load.share == share) {
@@ -94,20 +90,15 @@ fn merge(args: &Args) -> Result<u8, String> {
     report(&sum, &all)
         .publish(&args.outputs)
         .map_err(|e| e.to_string())?;
-    Ok(match Verdict::of(&sum).exit_code {
-        0 if !sum.gaps.is_empty() => NO_VERDICT,
+    Ok(match Conclusion::of(&sum).exit_code {
+        0 if !sum.gaps.is_empty() => Verdict::Inconclusive(Doubt::Incomplete).exit_code(),
         code => code,
     })
 }
 
 impl Generator {
-    fn of(
-        Saved {
-            name,
-            command,
-            mut json,
-        }: Saved,
-    ) -> Result<Generator, String> {
+    fn of(saved: Saved) -> Result<Generator, String> {
+        let (name, command, mut json) = (saved.name, saved.command, saved.json);
         if command != "bench" {
             return Err(format!(
                 "{name} is a report of {command}; only those of bench add up"
@@ -134,12 +125,13 @@ impl Generator {
         let [a, b] = [self, other].map(|one| &one.run.load);
         let (ours, theirs) = (json!(a), json!(b));
         for (name, value) in ours.as_object().into_iter().flatten() {
-            if theirs[name] != *value && !MAY_DIFFER.contains(&name.as_str()) {
+            if theirs[name] != *value && !MAY_DIFFER.split(' ').any(|it| it == name) {
                 let flag = name.replace('_', "-").replace("mix", "workload or --mix");
                 return Err(format!("are not of one run: they differ in --{flag}"));
             }
         }
         let clusters = [self, other].map(|one| one.server.cluster_id.as_ref());
+        let apart = super::start::apart(&self.run.began, &other.run.began);
         if a.share == b.share {
             Err(format!(
                 "are both share {}, which would count twice",
@@ -152,6 +144,11 @@ impl Generator {
             ))
         } else if matches!(clusters, [Some(ours), Some(theirs)] if ours != theirs) {
             Err("are of different clusters".to_owned())
+        } else if apart > a.duration.as_secs_f64() * APART_MAX {
+            Err(format!(
+                "did not run at the same time: by the server's clock they began {apart:.1} s \
+                 apart; set the machines' clocks, and run again"
+            ))
         } else if a.objective != b.objective {
             Err("differ in --objective; give one for their sum".to_owned())
         } else {
@@ -165,7 +162,7 @@ impl Generator {
             self.run.load.share.to_string(),
             self.file.clone(),
             number::rate(results.per_second()),
-            number::latency(results.latencies().value_at_quantile(0.99)),
+            number::percentile(&results.latencies(), 0.99),
             number::count(results.errors_total()),
             outcome.threads.to_string(),
             Unit::Fraction.show(outcome.effort.running),
@@ -233,5 +230,8 @@ fn report(sum: &Run, all: &[Generator]) -> Report {
     report.json["generators"] = all.iter().map(describe).collect();
     let mut notes = all[0].target.clone();
     all.iter().for_each(|one| notes.add(&one.target));
+    if all.iter().any(|one| one.run.began.is_empty()) {
+        notes.warn("A report lacks the server's time, so the runs may not have overlapped.");
+    }
     notes.add_to(report)
 }

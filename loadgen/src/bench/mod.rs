@@ -22,13 +22,14 @@ use clap::ArgGroup;
 
 use crate::client::Options;
 use crate::command;
-use crate::guard::Safety;
+use crate::guard::{Guard, Safety};
 use crate::progress::Progress;
 use crate::report::Outputs;
 use crate::session::schedule::{self, Schedule};
+use crate::shape::Written;
 use crate::threads::ThreadCount;
 use load::{Load, Mix, Operation, at_least_one};
-use verdict::Verdict;
+use verdict::Conclusion;
 
 /// Options of `stoa-loadgen bench`.
 #[derive(Debug, clap::Args)]
@@ -121,12 +122,15 @@ pub fn main(args: &Args) -> ExitCode {
         &args.outputs,
         (&args.server, &args.safety, load.scope()),
         async |guard, stop| {
+            check_room(&load, guard)?;
             let total = u64::try_from(load.duration.as_millis()).unwrap_or(u64::MAX);
             let progress = Progress::new("connecting", total);
             if args.conns.is_none() {
                 load.conns = guard.shape.connections(8, load.threads).min(load.clients);
             }
-            run::run(&load, &guard.options, stop, &progress).await
+            let mut run = run::run(&load, &guard.options, stop, &progress).await?;
+            run.outcome.was_held_back = guard.take_held_back();
+            Ok(run)
         },
         |run| {
             let mut report = show::report(run);
@@ -135,6 +139,21 @@ pub fn main(args: &Args) -> ExitCode {
             }
             report
         },
-        |run| Verdict::of(run).exit_code,
+        |run| Conclusion::of(run).exit_code,
     )
+}
+
+/// Refuses keys that the quota has no room for, and warns if it will end a schedule of puts early.
+fn check_room(load: &Load, guard: &Guard) -> Result<(), String> {
+    let puts = |count| Written::of(count, load.key_size + load.value_size);
+    let keys = puts(load.keys as f64 * f64::from(load.needs_keys()));
+    if let Some(shortage) = guard.shortage("the keys", keys) {
+        return Err(shortage.text);
+    }
+    let rate = load.schedule.least().unwrap_or(0.0) * load.mix.share(Operation::Put);
+    let all = keys + puts(rate * (load.warmup + load.duration).as_secs_f64());
+    if let Some(shortage) = guard.shortage("the whole run, unless the server compacts", all) {
+        guard.announce(&format!("The run may end early: {}.", shortage.text));
+    }
+    Ok(())
 }

@@ -31,6 +31,9 @@ pub struct Run {
     pub check: Option<Checked>,
     /// Why a part of the load did not run, if so.
     pub gaps: Vec<String>,
+    /// Empty without `--start-at`.
+    #[serde(default)]
+    pub began: start::Began,
 }
 
 /// Runs a load. The caller's `LocalSet` is its first thread.
@@ -81,6 +84,7 @@ pub async fn run(
         endpoints: options.endpoints.clone(),
         outcome,
         check: finish_check(&session).await,
+        began: start::began(options, when.begin.filter(|_| !is_cut)).await,
         gaps: Vec::from_iter(is_cut.then(|| "the run was interrupted".to_owned())),
     })
 }

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::load::{Load, Operation};
 use super::run::Run;
-use super::verdict::Verdict;
+use super::verdict::Conclusion;
+use crate::judge::Verdict;
 use crate::measured::{errors_json, nanos};
 use crate::report::{self, Latency, Part, Plot, Report, Table, number};
 use crate::session::results::{Interval, Results, Stall, Step};
@@ -17,13 +18,13 @@ use crate::threads::Share;
 const MARKS_MAX: usize = 50;
 
 pub(super) fn report(run: &Run) -> Report {
-    let (results, verdict) = (&run.outcome.results, Verdict::of(run));
+    let (results, verdict) = (&run.outcome.results, Conclusion::of(run));
     let mut parts: Vec<Part> = warnings(run).into_iter().map(Part::Warning).collect();
     parts.push(Part::Heading("Latency".to_owned()));
     parts.push(Part::Table(latencies(results)));
     parts.push(Part::Plot(percentiles(results)));
     parts.extend(steps_parts(&steps(run)));
-    parts.extend(errors(results));
+    parts.extend(report::errors(&results.errors));
     parts.push(Part::Heading("Over time".to_owned()));
     parts.extend(timelines(results).map(Part::Plot));
     parts.push(Part::Heading("Costs".to_owned()));
@@ -141,25 +142,13 @@ fn warnings(run: &Run) -> Vec<String> {
 fn latencies(results: &Results) -> Table {
     let mut rows = Vec::new();
     for (name, tally) in &results.by_operation {
-        let at = |quantile| number::latency(tally.latencies.value_at_quantile(quantile));
+        let at = |quantile| number::percentile(&tally.latencies, quantile);
         let rate = number::rate(results.rate_of(tally.completed));
         let counts = [name.to_string(), number::count(tally.latencies.len()), rate];
         rows.push([&counts[..], &[0.5, 0.9, 0.99, 0.999, 1.0].map(at)].concat());
     }
-    Table::new(
-        "Latency by operation",
-        [
-            "operation",
-            "count",
-            "rate",
-            "p50",
-            "p90",
-            "p99",
-            "p99.9",
-            "max",
-        ],
-        rows,
-    )
+    let columns = "operation count rate p50 p90 p99 p99.9 max".split(' ');
+    Table::new("Latency by operation", columns, rows)
 }
 
 fn percentiles(results: &Results) -> Plot {
@@ -169,15 +158,6 @@ fn percentiles(results: &Results) -> Plot {
         title: "Latency by percentile".to_owned(),
         series: series.collect(),
     }
-}
-
-fn errors(results: &Results) -> Option<Part> {
-    let errors = &results.errors;
-    let rows = errors
-        .iter()
-        .map(|(name, (count, last))| vec![(*name).to_owned(), number::count(*count), last.clone()]);
-    let table = Table::new("Errors by code", ["code", "count", "last message"], rows);
-    (!errors.is_empty()).then_some(Part::Table(table))
 }
 
 fn marks(results: &Results) -> Vec<(f64, f64, String)> {
@@ -244,7 +224,7 @@ fn costs(outcome: &Outcome) -> Table {
     )
 }
 
-fn json(run: &Run, verdict: &Verdict) -> Value {
+fn json(run: &Run, verdict: &Conclusion) -> Value {
     let (load, outcome, results) = (&run.load, &run.outcome, &run.outcome.results);
     let by_operation = results.by_operation.iter();
     let by_operation = by_operation.map(|(name, tally)| (name, Latency::from(&*tally.latencies)));
@@ -281,7 +261,7 @@ fn json(run: &Run, verdict: &Verdict) -> Value {
         "steps": steps(run).iter().map(step_json).collect::<Value>(),
         "generator": outcome.generator_json(),
         "objective": load.objective,
-        "met": verdict.is_met,
+        "met": verdict.objective.and_then(Verdict::is_met),
         "complete": run.gaps.is_empty(),
         "client_cpu_us_per_operation": results.each(outcome.client_cpu_us),
         "lateness_us": Latency::from(&*results.lateness),
@@ -339,19 +319,20 @@ fn steps_parts(steps: &[Begun<'_>]) -> Vec<Part> {
     let (mut rows, mut series) = (Vec::new(), Vec::new());
     for begun in steps {
         let latencies = &*begun.step.tally.latencies;
-        let at = |quantile| number::latency(latencies.value_at_quantile(quantile));
         let counts = [
             format!("{:.1} s", begun.at_seconds),
             number::rate(begun.target),
             number::rate(begun.reached),
             number::count(begun.step.errors),
         ];
-        rows.push([counts, [0.5, 0.99, 0.999, 1.0].map(at)].concat());
+        rows.push(number::percentiles(&counts, latencies));
         series.push((number::rate(begun.target), latencies.clone()));
     }
     let columns = [
-        "start", "target", "reached", "errors", "p50", "p99", "p99.9", "max",
-    ];
+        ["start", "target", "reached", "errors"],
+        number::PERCENTILES,
+    ]
+    .concat();
     let table = Table::new("Latency by step", columns, rows);
     let plot = Plot::Percentiles {
         title: "Latency by percentile and target rate".to_owned(),

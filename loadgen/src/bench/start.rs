@@ -1,9 +1,15 @@
-//! The time at which several generators start together.
+//! The time at which several generators start together, and the check that they did.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+
+use crate::client::{Options, metrics};
+
+/// The earliest and the latest second since 1970 at which a run began, by each member's clock.
+pub type Began = BTreeMap<String, [f64; 2]>;
 
 /// A later start is more likely a slip than a plan.
 const AHEAD_MAX: Duration = Duration::from_secs(3600);
@@ -44,4 +50,33 @@ pub fn instant(at: SystemTime) -> Result<Instant, String> {
             late.duration()
         )),
     }
+}
+
+/// Dates `begin` by the members' clocks, which all generators share.
+pub async fn began(options: &Options, begin: Option<Instant>) -> Began {
+    let by_member = async |number| {
+        let (begin, asked, mut range) = (begin?, Instant::now(), [f64::MIN, f64::MAX]);
+        let header = crate::shape::status(options, number).await.ok()?.header?;
+        // HTTP tells whole seconds, so the range narrows when the next one begins.
+        loop {
+            let sent = begin.elapsed().as_secs_f64();
+            let date = metrics::date(options, number).await?.as_secs_f64();
+            range[0] = range[0].max(date - begin.elapsed().as_secs_f64());
+            range[1] = range[1].min(date + 1.0 - sent);
+            if range[1] - range[0] < 0.1 || asked.elapsed().as_secs_f64() > 1.2 {
+                return Some((format!("{:x}", header.member_id), range));
+            }
+            tokio::time::sleep(Duration::from_millis(25)).await;
+        }
+    };
+    let all = futures::future::join_all((0..options.endpoints.len()).map(by_member));
+    all.await.into_iter().flatten().collect()
+}
+
+/// The seconds by which two runs certainly began apart, by a member that both asked if there is
+/// one.
+pub fn apart(a: &Began, b: &Began) -> f64 {
+    let shared = a.iter().find_map(|(id, ours)| Some((ours, b.get(id)?)));
+    let both = shared.or(a.values().zip(b.values()).next());
+    both.map_or(0.0, |(a, b)| (a[0] - b[1]).max(b[0] - a[1]))
 }

@@ -1,97 +1,82 @@
-//! Judges a run: its one-line conclusion and its exit code.
+//! A run's one-line conclusion and its exit code.
 
 use super::run::Run;
-use crate::command::NO_VERDICT;
+use crate::judge::{Doubt, Verdict};
+use crate::objective::Objective;
 use crate::report::{Tone, number};
 
+/// Released builds gave a violation this code here, and 4 in the other commands.
 const EXIT_FAULT: u8 = 2;
-/// No operation succeeded, or the objective was missed.
-const EXIT_MISSED: u8 = 3;
 
-pub(super) struct Verdict {
+pub(super) struct Conclusion {
     pub tone: Tone,
     pub text: String,
     pub exit_code: u8,
-    /// Whether the objective was met. `None` without one, or if that is open.
-    pub is_met: Option<bool>,
+    /// The verdict on the objective, if there is one.
+    pub objective: Option<Verdict>,
 }
 
-impl Verdict {
-    pub fn of(run: &Run) -> Verdict {
+impl Conclusion {
+    pub fn of(run: &Run) -> Conclusion {
         let (outcome, results) = (&run.outcome, &run.outcome.results);
-        let p99 = number::latency(results.latencies().value_at_quantile(0.99));
-        let rate = number::rate(results.per_second());
-        let mut verdict = Verdict {
-            tone: Tone::Good,
-            text: format!("{rate}, p99 {p99}"),
+        let p99 = number::percentile(&results.latencies(), 0.99);
+        let mut all = Conclusion {
+            tone: Tone::Plain,
+            text: format!("{}, p99 {p99}", number::rate(results.per_second())),
             exit_code: 0,
-            is_met: None,
+            objective: None,
         };
         if results.operations() == 0 {
-            verdict.text = format!("{rate}; no operation that was due succeeded");
-            (verdict.tone, verdict.exit_code) = (Tone::Bad, EXIT_MISSED);
+            all.add(Tone::Bad, "no operation that was due succeeded");
+            all.exit_code = Verdict::Missed.exit_code();
         }
         let errors = format!("{} errors", number::count(results.errors_total()));
+        let is_limit = outcome.is_generator_limit();
         let caveats = [
             (results.errors_total() > 0, errors.as_str()),
             (outcome.is_behind(), "below the target rate"),
-            (
-                outcome.is_generator_limit(),
-                "limited by the load generator",
-            ),
+            (is_limit, "limited by the load generator"),
             (!run.gaps.is_empty(), "incomplete"),
         ];
         for (_, caveat) in caveats.iter().filter(|(holds, _)| *holds) {
-            verdict.add(Tone::Fair, caveat);
+            all.add(Tone::Fair, caveat);
         }
-        verdict.judge_objective(run);
-        match run
-            .check
-            .as_ref()
-            .map(|check| (check.faults, check.compared))
-        {
+        if let Some(objective) = &run.load.objective {
+            all.judge(run, objective);
+        }
+        match run.check.as_ref().map(|it| (it.faults, it.compared)) {
             None => {}
-            Some((0, 0)) => verdict.add(Tone::Fair, "the check had no writes to verify"),
-            Some((0, _)) => verdict.add(Tone::Good, "the check found no fault"),
+            Some((0, 0)) => all.add(Tone::Fair, "the check had no writes to verify"),
+            Some((0, _)) => all.add(Tone::Plain, "the check found no fault"),
             Some((faults, _)) => {
                 let faults = number::count(faults);
-                verdict.add(Tone::Bad, &format!("the check found faults: {faults}"));
-                verdict.exit_code = EXIT_FAULT;
+                all.add(Tone::Bad, &format!("the check found faults: {faults}"));
+                all.exit_code = EXIT_FAULT;
             }
         }
-        verdict
+        all
     }
 
     fn add(&mut self, tone: Tone, text: &str) {
-        self.text = format!("{}; {text}", self.text);
-        if self.tone == Tone::Good || tone == Tone::Bad {
-            self.tone = tone;
-        }
+        (self.tone, self.text) = (self.tone.max(tone), format!("{}; {text}", self.text));
     }
 
-    fn judge_objective(&mut self, run: &Run) {
-        let (Some(objective), results) = (&run.load.objective, &run.outcome.results) else {
-            return;
-        };
-        let missed = objective.missed(&results.latencies(), results.errors_total());
+    fn judge(&mut self, run: &Run, objective: &Objective) {
         let (text, needed) = (objective.text(), objective.samples_min());
-        let (tone, says) = if !run.gaps.is_empty() {
-            (Tone::Fair, format!("no verdict on {text}"))
-        } else if !missed.is_empty() {
-            (Tone::Bad, format!("missed {}", missed.join(", ")))
-        } else if results.operations() < needed {
-            (
-                Tone::Fair,
-                format!("no verdict on {text}, which takes {needed} operations"),
-            )
-        } else {
-            (Tone::Good, format!("met {text}"))
+        let (verdict, deciding) = match run.outcome.verdict(objective) {
+            (_, it) if !run.gaps.is_empty() => (Verdict::Inconclusive(Doubt::Incomplete), it),
+            (_, it) if run.outcome.results.operations() == 0 => (Verdict::Missed, it),
+            judged => judged,
         };
-        self.add(tone, &says);
-        (self.is_met, self.exit_code) = match tone {
-            Tone::Good => (Some(true), 0),
-            Tone::Fair => (None, NO_VERDICT),
-            Tone::Bad => (Some(false), EXIT_MISSED),
+        let says = match verdict.doubt() {
+            Some(Doubt::FewSamples) => {
+                format!("no verdict on {text}, which takes {needed} operations")
+            }
+            Some(doubt) => format!("no verdict on {text}: {}", doubt.text()),
+            None if verdict == Verdict::Met => format!("met {text}"),
+            None => format!("missed {deciding}"),
         };
+        self.add(verdict.tone(false), &says);
+        (self.objective, self.exit_code) = (Some(verdict), verdict.exit_code());
     }
 }

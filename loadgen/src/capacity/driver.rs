@@ -12,13 +12,12 @@ use tokio::time::sleep;
 use super::Args;
 use super::compactor::Compactor;
 use super::footprint::{Footprint, Memory, SIZE_LAG, Sample, WRITTEN_BYTES_MIN};
-use super::search::Load;
-use super::trial::{BACKLOG_SLACK, Trial};
+use super::trial::Trial;
 use super::workload::Workload;
 use crate::client::{Options, Status, Stream, calls, within};
 use crate::guard::{self, Guard};
 use crate::progress::{Progress, Stop};
-use crate::session::{Schedule, Session, Slot, When, Worker};
+use crate::session::{BACKLOG_SLACK, Schedule, Session, Slot, When, Worker};
 
 /// Backlog, in seconds at the target rate, above which a trial is aborted.
 const BACKLOG_SECONDS: f64 = 2.0;
@@ -52,8 +51,15 @@ impl<'a> Driver<'a> {
         let _progress = Progress::new("filling the store", 0);
         guard.delete_keys().await?;
         guard.free_quota().await;
-        if args.keys.is_none() {
-            workload.fit(guard.key_room_bytes().await);
+        // The keys may take half of the quota. The rest of the room is for their history.
+        let bytes = guard.shape.store_bytes(workload.written());
+        let room = guard.key_room_bytes().await as f64;
+        if args.keys.is_none() && bytes > room * 0.63 {
+            let needed = crate::report::number::bytes(guard::quota_for(bytes) as u64);
+            guard.announce(&format!(
+                "Measuring with fewer keys: all need a quota of {needed} to themselves."
+            ));
+            workload.cut(room / bytes / 4.0);
         }
         let (workload, (threads, connections)) = (Arc::new(workload), args.spread(&guard.shape));
         let mut driver = Driver {
@@ -199,25 +205,24 @@ impl<'a> Driver<'a> {
             }
         };
         let ((outcome, events), compacted) = tokio::join!(load, compact);
-        let outcome = outcome.map_err(|status| status.to_string())?;
+        let mut outcome = outcome.map_err(|status| status.to_string())?;
         let is_gone = !self.stop.is_set() && self.observe().await.is_none();
         if is_gone && outcome.results.operations() == 0 {
             self.guard.abort("The server stopped answering.");
         }
         let each = self.workload.watched_share() * f64::from(self.args.apiservers);
+        let events_due = outcome.results.completed() as f64 * each;
+        outcome.is_overrun |= ((events + BACKLOG_SLACK) as f64) < events_due * 0.9;
+        outcome.was_held_back = self.guard.take_held_back();
         Ok(Trial {
             rate: rate.unwrap_or(outcome.results.per_second()),
-            events,
-            events_due: outcome.results.completed() as f64 * each,
             outcome,
-            was_held_back: self.guard.take_held_back(),
             unsteady: compacted.err(),
         })
     }
-}
 
-impl Load for Driver<'_> {
-    async fn hold(&mut self, rate: f64, span: Duration) -> Result<Trial, String> {
+    /// Runs at `rate` operations per second for `span`, or until interrupted.
+    pub async fn hold(&mut self, rate: f64, span: Duration) -> Result<Trial, String> {
         let what = format!("{}, {rate:.0} a second", self.workload.name);
         self.trial(&what, (Some(rate), 0), span).await
     }

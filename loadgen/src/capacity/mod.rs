@@ -1,9 +1,8 @@
 //! `stoa-loadgen capacity`: finds the highest rate that meets an objective, and whether a given
-//! Kubernetes cluster fits. Then it sizes the members for that load.
+//! Kubernetes cluster fits, which it plays as `kubernetes` does. Then it sizes the members.
 //!
 //! - `trial`: what one rate gave.
 //! - `question`: parses the cluster description.
-//! - `search`: doubles the rate, bisects, and confirms the result.
 //! - `driver`, `workload`, `compactor`: random operations and watches on a store of steady size.
 //! - `footprint`, `outage`: measure space and memory, and the cluster without one member.
 //! - `demand`, `sizing`, `answer`: the load to plan for, and what it needs.
@@ -18,7 +17,6 @@ mod footprint;
 mod outage;
 mod question;
 mod run;
-mod search;
 mod sizing;
 mod summary;
 pub(crate) mod sweep;
@@ -30,12 +28,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use sweep::Sweep;
-use verdict::Verdict;
+use verdict::Conclusion;
 use workload::Name;
 
 use crate::client::Options;
-use crate::guard::{Safety, Scope};
-use crate::model::{Model, Resource};
+use crate::guard::{CAPACITY, Safety, Scope};
+use crate::model::{self, Model, Resource};
 use crate::objective::Objective;
 use crate::report::Outputs;
 use crate::shape::Shape;
@@ -50,9 +48,10 @@ pub struct Args {
     #[command(flatten)]
     safety: Safety,
     /// Limits to meet: p50, p90, p99, p999 or max below a duration; errors=0 or errors<1%
-    #[arg(long, default_value = "p99<10ms,errors=0", value_parser = Objective::parse)]
-    objective: Objective,
-    /// How long the final rate must be sustained
+    /// [default: p99<10ms,errors=0; for kubernetes, p99<1s,errors=0]
+    #[arg(long, value_parser = Objective::parse)]
+    objective: Option<Objective>,
+    /// Duration of the trials that confirm a result, and of the play of --question
     #[arg(long, value_name = "SPAN", default_value = "60s", value_parser = span::parse)]
     hold: Duration,
     /// Duration of each trial of a search or a sweep
@@ -93,8 +92,8 @@ pub struct Args {
     #[arg(long, default_value_t = 3, requires = "sweep",
           value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// Checks whether a Kubernetes cluster fits, such as "5000 nodes, 150000 pods, 200 changes a
-    /// second"
+    /// Plays a Kubernetes cluster to see whether it fits, such as "5000 nodes, 150000 pods, 200
+    /// changes a second"
     #[arg(long, value_parser = question::parse)]
     question: Option<Model>,
     /// Operations per second to size the cluster for [default: what --question needs, or the
@@ -114,7 +113,8 @@ pub struct Args {
           value_parser = span::parse)]
     member_down: Option<Duration>,
     /// Number of kube-apiservers watching all objects in the kubernetes workload
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(0..=64))]
+    #[arg(long, default_value_t = model::APISERVERS,
+          value_parser = clap::value_parser!(u32).range(0..=64))]
     apiservers: u32,
     /// Number of connections [default: 4 for each core of the server]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000))]
@@ -158,6 +158,15 @@ impl Args {
         names.into_iter().flat_map(sized).collect()
     }
 
+    fn objective(&self, name: Name) -> Objective {
+        let limit = match name {
+            Name::Kubernetes => model::WRITE_OBJECTIVE,
+            _ => "10ms",
+        };
+        let usual = Objective::parse(&format!("p99<{limit},errors=0")).expect("it is valid");
+        self.objective.clone().unwrap_or(usual)
+    }
+
     fn model(&self) -> Model {
         self.question.unwrap_or_else(|| Model::of_nodes(5000))
     }
@@ -191,7 +200,7 @@ impl Args {
     fn scope(&self) -> Scope {
         let keys = |(name, _)| {
             let most = u64::from(self.keys.unwrap_or(self.planned_keys(name)));
-            let objects = |one| most.min(demand::objects(&self.model(), one) as u64);
+            let objects = |one| most.min(self.model().objects_at(Duration::MAX, one) as u64);
             match name {
                 Name::Kubernetes => Resource::ALL.map(objects).iter().sum(),
                 _ => most,
@@ -199,8 +208,8 @@ impl Args {
         };
         let smallest = self.value_size.iter().min().copied();
         Scope {
-            reserved: vec![workload::PREFIX.to_owned()],
-            written: vec![workload::PREFIX.to_owned()],
+            reserved: vec![CAPACITY.to_owned()],
+            written: vec![CAPACITY.to_owned()],
             needs_empty: true,
             compacts: false,
             part: None,
@@ -211,12 +220,7 @@ impl Args {
     }
 }
 
-/// No rate met the objective, or the cluster does not fit.
-const NOT_MET: u8 = 3;
-
-/// Runs the command. Exits with 0 if every search found a rate and the cluster fits, 1 if it could
-/// not run, 3 if no rate met the objective or the cluster does not fit, and 5 if the search ended
-/// without a verdict.
+/// Runs the command. It passes if every search found a rate, and the planned load fits.
 pub fn main(args: &Args) -> ExitCode {
     if args.trial.is_zero() || args.hold.is_zero() {
         return command::refuse("capacity", "--trial and --hold must be longer than 0s");
@@ -228,14 +232,10 @@ pub fn main(args: &Args) -> ExitCode {
         );
     }
     let target = (&args.client, &args.safety, args.scope());
-    let code = |is_met| match is_met {
-        None => command::NO_VERDICT,
-        Some(true) => 0,
-        Some(false) => NOT_MET,
-    };
     if args.sweep {
         let run = async |guard: &_, stop| Sweep::run(args, guard, stop).await;
-        let (report, code) = (|it: &Sweep| it.report(args), |it: &Sweep| code(it.is_met()));
+        let report = |it: &Sweep| it.report(args);
+        let code = |it: &Sweep| it.verdict().exit_code();
         return command::run("capacity", &args.outputs, target, run, report, code);
     }
     command::run(
@@ -244,6 +244,6 @@ pub fn main(args: &Args) -> ExitCode {
         target,
         async |guard, stop| run::run(args, guard, stop).await,
         |found| summary::report(args, found),
-        |found| code(Verdict::of(args, found).is_met),
+        |found| Conclusion::of(args, found).verdict.exit_code(),
     )
 }

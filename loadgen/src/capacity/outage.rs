@@ -9,9 +9,11 @@ use futures::future::join_all;
 use proto::etcdserverpb as pb;
 use tokio::time::{sleep, timeout};
 
-use super::search::{Load, SearchResult};
+use super::driver::Driver;
+use super::trial::Trial;
 use crate::client::{Channel, Options, calls, metrics, within};
 use crate::progress::Stop;
+use crate::search::Search;
 use crate::shape::{self, Shape};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -21,7 +23,7 @@ const START_SLACK_SECONDS: f64 = 2.0;
 pub struct Outage {
     /// The endpoint of the member that was down.
     pub endpoint: String,
-    pub searched: SearchResult,
+    pub searched: Search<Trial>,
     pub rejoin: Result<Rejoin, String>,
 }
 
@@ -59,7 +61,7 @@ async fn statuses(options: &Options) -> Vec<Option<pb::StatusResponse>> {
 /// that has caught up.
 async fn read(options: &Options, number: usize) -> Option<i64> {
     let channel = Channel::connect(options, number).await.ok()?;
-    let request = calls::read(super::workload::PREFIX);
+    let request = calls::read(crate::guard::CAPACITY);
     let answer = within(options.dial_limit(), channel.range(&request)).await;
     Some(answer.ok()?.header?.revision)
 }
@@ -166,7 +168,7 @@ impl Absent {
     /// Meanwhile `load` runs at `rate`.
     pub async fn rejoin(
         &self,
-        load: &mut impl Load,
+        load: &mut Driver<'_>,
         (rate, trial): (f64, Duration),
         limit: Duration,
         stop: Stop,

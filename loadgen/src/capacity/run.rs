@@ -8,18 +8,25 @@ use super::demand::Demand;
 use super::driver::Driver;
 use super::footprint;
 use super::outage::{self, Absent, Outage};
-use super::search::{Plan, SearchResult, search};
 use super::sizing::Sizing;
-use super::trial::Limit;
+use super::trial::Trial;
 use super::workload::{KEY_BYTES, Name, Workload};
-use crate::guard::Guard;
+use crate::guard::{Guard, Shortage};
+use crate::judge::{Doubt, Verdict};
+use crate::kubernetes;
+use crate::model::NODES_MAX;
 use crate::progress::Stop;
+use crate::search::{Plan, Search};
 
 pub struct Found {
     pub name: Name,
     /// For the kubernetes workload, the average.
     pub value_bytes: usize,
-    pub searched: SearchResult,
+    pub searched: Search<Trial>,
+    /// The cluster of `--question`, if it was played.
+    pub played: Option<kubernetes::Found>,
+    /// Set if the planned store exceeds the quota.
+    pub over_quota: Option<Shortage>,
     pub sizing: Sizing,
     /// The keys of a store of the planned size.
     pub planned_keys: u64,
@@ -33,7 +40,7 @@ impl Found {
     /// Why the rate was not measured in a steady state, if so.
     pub fn unsteady(&self) -> Option<&str> {
         let trial = self.searched.answer().or(self.searched.ceiling());
-        trial?.unsteady.as_deref()
+        trial?.trial.unsteady.as_deref()
     }
 }
 
@@ -41,25 +48,23 @@ pub struct AllFound {
     /// Never empty.
     pub all: Vec<Found>,
     pub is_cut: bool,
-    pub quota_bytes: Option<u64>,
 }
 
 pub async fn run(args: &Args, guard: &Rc<Guard>, stop: Stop) -> Result<AllFound, String> {
     if args.member_down.is_some() {
         outage::check(&guard.options, &guard.shape).await?;
     }
+    let case = |(name, size)| Case {
+        args,
+        guard,
+        name,
+        size,
+        stop,
+    };
+    let cases = Vec::from_iter(args.searches().into_iter().map(case));
+    cases.iter().try_for_each(Case::check_room)?;
     let mut all = Vec::new();
-    for (name, size) in args.searches() {
-        if stop.is_set() {
-            break;
-        }
-        let case = Case {
-            args,
-            guard,
-            name,
-            size,
-            stop,
-        };
+    for case in cases.iter().take_while(|_| !stop.is_set()) {
         match case.run().await {
             Ok(found) => all.push(found),
             Err(_) if stop.is_set() => {}
@@ -71,7 +76,6 @@ pub async fn run(args: &Args, guard: &Rc<Guard>, stop: Stop) -> Result<AllFound,
     }
     Ok(AllFound {
         all,
-        quota_bytes: guard.quota_bytes(),
         is_cut: stop.is_set(),
     })
 }
@@ -86,73 +90,145 @@ struct Case<'a> {
 }
 
 impl Case<'_> {
+    fn workload(&self, keys: Option<u32>) -> Workload {
+        let args = self.args;
+        let keys = keys.unwrap_or(args.planned_keys(self.name)) as usize;
+        match self.name {
+            Name::Kubernetes => Workload::kubernetes(&args.model(), keys, args.seed),
+            name => Workload::simple(name, keys, self.size, args.seed),
+        }
+    }
+
+    /// With `--keys` a small store stands in for the planned one, and is measured in any case.
+    fn check_room(&self) -> Result<(), String> {
+        let keys = self
+            .args
+            .keys
+            .map(|_| self.workload(self.args.keys).written());
+        if let Some(shortage) = keys.and_then(|keys| self.guard.shortage("the keys", keys)) {
+            return Err(shortage.text);
+        }
+        let takes_long = keys.is_some() || self.args.searches().len() > 1;
+        if let Some(Shortage { text, .. }) = self.unmeasured().over_quota.filter(|_| takes_long) {
+            self.guard
+                .announce(&format!("The plan will not fit: {text}."));
+        }
+        Ok(())
+    }
+
+    /// Unless the user gave the rate, only the planned keys count, if any.
+    fn over_quota(&self, sizing: &Sizing) -> Option<Shortage> {
+        let (guard, what) = (self.guard, "the planned store");
+        let has_keys = self.args.plan_keys.is_some() && self.name != Name::Kubernetes;
+        let shortage = match sizing.demand.given {
+            true => guard.shortage_of(what, sizing.store_bytes()),
+            false => guard.shortage(what, has_keys.then(|| self.demand(0.0).written())?),
+        };
+        shortage.filter(|it| it.verdict == Verdict::Missed)
+    }
+
+    fn unmeasured(&self) -> Found {
+        let sizing = Sizing {
+            shape: self.guard.shape.clone(),
+            demand: self.demand(0.0),
+            highest: 0.0,
+            limit: None,
+            footprint: Default::default(),
+            copy_speed: Err("the run ended before it was measured".to_owned()),
+            outage: None,
+        };
+        Found {
+            name: self.name,
+            value_bytes: match self.name {
+                Name::Kubernetes => self.args.model().value_bytes(),
+                _ => self.size,
+            },
+            searched: Search::new(self.plan()),
+            played: None,
+            over_quota: self.over_quota(&sizing),
+            sizing,
+            planned_keys: self.workload(None).keys(),
+        }
+    }
+
     async fn run(&self) -> Result<Found, String> {
-        let (options, model) = (&self.guard.options, &self.args.model());
-        let (args, planned) = (self.args, self.demand(0.0));
-        let workload = |keys: u32| match self.name {
-            Name::Kubernetes => Workload::kubernetes(model, keys as usize, args.seed),
-            name => Workload::simple(name, keys as usize, self.size, args.seed),
-        };
-        let keys = args.planned_keys(self.name);
-        // No run can show that a store above the quota fits, so its history is not worth the time.
-        let fits = planned.bytes() < self.guard.quota_bytes().unwrap_or(u64::MAX) as f64;
-        let history = planned.history() * if fits { planned.write_bytes } else { 0.0 };
-        let measured = workload(args.keys.unwrap_or(keys));
-        let driver = Driver::new(args, self.guard, measured, history, self.stop).await;
+        let (args, mut found) = (self.args, self.unmeasured());
+        let (workload, has_room) = (self.workload(args.keys), found.over_quota.is_none());
+        if has_room && workload.keys() >= found.planned_keys {
+            found.played = self.play().await?;
+        }
+        let is_refuted = found.played.iter().any(|it| !it.verdict().is_within());
+        if is_refuted || !has_room && args.keys.is_none() {
+            return Ok(found);
+        }
+        let sizing = &mut found.sizing;
+        let history = sizing.demand.history() * sizing.demand.write_bytes * f64::from(has_room);
+        let driver = Driver::new(args, self.guard, workload, history, self.stop).await;
         let mut driver = driver.map_err(|status| format!("cannot fill the store: {status}"))?;
-        let searched = self.search(&mut driver).await?;
-        let footprint = driver.footprint;
-        let copy_speed = tokio::select! {
+        found.searched = self.search(&mut driver).await?;
+        (sizing.highest, sizing.limit) = (found.searched.size(), found.searched.limit());
+        (sizing.demand, sizing.footprint) = (self.demand(sizing.highest), driver.footprint);
+        tokio::select! {
             biased;
-            () = self.stop.wait() => Err(Limit::EarlyEnd.text().to_owned()),
-            speed = footprint::copy_speed(options) => speed,
+            () = self.stop.wait() => {}
+            speed = footprint::copy_speed(&self.guard.options) => sizing.copy_speed = speed,
         };
-        let demand = self.demand(searched.rate());
-        let outage = match self.args.member_down {
-            Some(_) if self.stop.is_set() => Some(Err(Limit::EarlyEnd.text().to_owned())),
-            Some(limit) => Some(self.outage(driver, &demand, limit).await),
+        sizing.outage = match args.member_down {
+            Some(_) if self.stop.is_set() => Some(Err(Doubt::EarlyEnd.text().to_owned())),
+            Some(limit) => Some(self.outage(driver, &sizing.demand, limit).await),
             None => None,
         };
         self.guard.set_absent(None);
-        let mean = model.bytes_per_second() / model.writes_per_second().max(1e-9);
-        Ok(Found {
-            name: self.name,
-            value_bytes: if self.name == Name::Kubernetes {
-                mean as usize
-            } else {
-                self.size
-            },
-            planned_keys: workload(keys).keys(),
-            sizing: Sizing {
-                shape: self.guard.shape.clone(),
-                demand,
-                highest: searched.rate(),
-                limit: searched.limit,
-                footprint,
-                copy_speed,
-                outage,
-            },
-            searched,
-        })
+        found.over_quota = self.over_quota(sizing);
+        Ok(found)
     }
 
-    async fn search(&self, driver: &mut Driver<'_>) -> Result<SearchResult, String> {
-        let args = self.args;
-        let plan = Plan {
-            first: f64::from(args.first_rate),
-            most: f64::from(args.max_rate),
-            needed: self.demand(0.0).operations_per_second,
-            near: f64::from(args.within) / 100.0,
-            trial: args.trial.min(args.hold),
-            hold: args.hold,
+    /// Plays the cluster of `--question`. An `--objective` that is laxer than the model's counts
+    /// here too; a stricter one is left to the search.
+    async fn play(&self) -> Result<Option<kubernetes::Found>, String> {
+        let (args, objective) = (self.args, self.args.objective(self.name));
+        let model = args.question.filter(|it| it.nodes <= NODES_MAX as usize);
+        let Some(model) = model.filter(|_| self.name == Name::Kubernetes) else {
+            return Ok(None);
         };
-        search(driver, &args.objective, plan, || self.stop.is_set()).await
+        let floor = objective.latencies().map(|it| it.1).max();
+        let spans = [args.hold, floor.unwrap_or_default()];
+        let play = kubernetes::Args::for_capacity(spans, args.apiservers, args.threads, args.seed);
+        kubernetes::try_out(&play, model, self.guard, self.stop)
+            .await
+            .map(Some)
+    }
+
+    fn plan(&self) -> Plan {
+        Plan {
+            first: self.args.first_rate.into(),
+            least: 1.0,
+            most: self.args.max_rate.into(),
+            needed: self.demand(0.0).operations_per_second,
+            near: f64::from(self.args.within) / 100.0,
+            is_count: false,
+            has_short: self.args.trial < self.args.hold,
+        }
+    }
+
+    async fn search(&self, driver: &mut Driver<'_>) -> Result<Search<Trial>, String> {
+        let (args, mut search) = (self.args, Search::new(self.plan()));
+        while let Some(next) = search.next().filter(|_| !self.stop.is_set()) {
+            let span = if next.is_full { args.hold } else { args.trial };
+            let trial = driver.hold(next.size, span).await?;
+            let (verdict, _) = trial.outcome.verdict(&args.objective(self.name));
+            // An interrupted trial shows nothing.
+            if !self.stop.is_set() {
+                search.add(next, verdict, trial);
+            }
+        }
+        Ok(search)
     }
 
     fn demand(&self, highest: f64) -> Demand {
         let (args, is_cluster) = (self.args, self.name == Name::Kubernetes);
         let asked = args.question.filter(|_| is_cluster);
-        let asked = asked.map(|model| model.writes_per_second() + model.gets_per_second());
+        let asked = asked.map(|model| model.operations_per_second());
         let given = asked.or(args.plan_rate.map(f64::from));
         let rate = given.unwrap_or(highest);
         let keys = f64::from(args.planned_keys(self.name));
@@ -188,7 +264,7 @@ impl Case<'_> {
             Err(status) => Err(status.to_string()),
         };
         let searched = match searched {
-            _ if self.stop.is_set() => Err(Limit::EarlyEnd.text().to_owned()),
+            _ if self.stop.is_set() => Err(Doubt::EarlyEnd.text().to_owned()),
             searched => searched,
         };
         let searched = searched.inspect_err(|_| absent.release())?;
@@ -197,7 +273,7 @@ impl Case<'_> {
             return Err(format!("{endpoint} came back before the search ended"));
         }
         let load = (
-            demand.operations_per_second.min(searched.rate()),
+            demand.operations_per_second.min(searched.size()),
             self.args.trial,
         );
         let rejoin = absent.rejoin(&mut driver, load, limit, self.stop).await;

@@ -5,13 +5,11 @@ use super::answer::{Answer, TOPICS};
 use super::demand::Demand;
 use super::footprint::Footprint;
 use super::outage::Outage;
-use super::trial::Limit;
+use crate::judge::Doubt;
 use crate::report::number::{self, Unit};
 use crate::shape::{Product, Shape};
 
 const MIB: f64 = (1 << 20) as f64;
-/// Quotas are rounded up to a multiple of this.
-const QUOTA_STEP: f64 = 256.0 * MIB;
 /// etcd keeps five WAL files of 64 MB, and prepares a sixth.
 const ETCD_WAL_BYTES: f64 = 6.0 * 64e6;
 /// Stoa's reserve and WALs. However many those are, they share the space of one.
@@ -26,7 +24,7 @@ pub struct Sizing {
     pub demand: Demand,
     /// The highest rate that met the objective, or 0.
     pub highest: f64,
-    pub limit: Option<Limit>,
+    pub limit: Option<Doubt>,
     pub footprint: Footprint,
     /// Bytes a second of a snapshot.
     pub copy_speed: Result<f64, String>,
@@ -42,7 +40,7 @@ impl Sizing {
     /// The answers, in the order of [`TOPICS`].
     pub fn answers(&self) -> [Answer; TOPICS.len()] {
         let all = [
-            self.store(),
+            Ok(self.store()),
             self.quota(),
             self.memory(),
             self.disk(),
@@ -54,36 +52,33 @@ impl Sizing {
         all.map(|answer| answer.unwrap_or_else(Answer::unknown))
     }
 
-    fn store(&self) -> Answered {
+    fn store(&self) -> Answer {
         let demand = &self.demand;
-        if demand.operations_per_second == 0.0 {
-            return Err("no rate was found to plan for; give --plan-rate".to_owned());
-        }
-        let factor = self.footprint.growth.factor().ok_or(
-            "the store's growth was not seen: the run wrote too little, others changed the store, \
-             or the server hides its size",
-        )?;
+        let (written, seen) = (demand.written(), self.footprint.growth.factor());
+        let factor = seen.unwrap_or(self.shape.store_bytes(written) / written.bytes);
         let from = format!(
-            "{} of current keys and values and {} of history, times the {factor:.2} bytes that \
-             the store grew for each byte written in this run",
+            "{} of current keys and values and {} of history, times the {factor:.2} bytes that {}",
             bytes(demand.live_bytes),
             bytes(demand.history() * demand.write_bytes),
+            seen.map_or(
+                "are assumed for each byte",
+                |_| "the store grew for each byte written in this run"
+            ),
         );
-        Ok(Answer::estimated((demand.bytes() * factor).round(), from))
+        Answer::estimated((written.bytes * factor).round(), from)
     }
 
-    pub fn store_bytes(&self) -> Result<f64, &'static str> {
-        let store = self.store().ok().and_then(|answer| answer.value);
-        store.ok_or("it depends on the store size")
+    pub fn store_bytes(&self) -> f64 {
+        self.store().value.unwrap_or_default()
     }
 
-    fn quota_bytes(&self) -> Result<f64, &'static str> {
-        Ok((2.0 * self.store_bytes()? / QUOTA_STEP).ceil() * QUOTA_STEP)
+    fn quota_bytes(&self) -> f64 {
+        crate::guard::quota_for(self.store_bytes())
     }
 
     fn quota(&self) -> Answered {
         let from = "twice the store size, for late compactions and bursts, rounded up to 256 MiB";
-        Ok(Answer::estimated(self.quota_bytes()?, from.to_owned()))
+        Ok(Answer::estimated(self.quota_bytes(), from.to_owned()))
     }
 
     fn product(&self) -> Result<Product, &'static str> {
@@ -102,7 +97,7 @@ impl Sizing {
     }
 
     fn memory(&self) -> Answered {
-        let (product, store) = (self.product()?, self.store_bytes()?);
+        let (product, store) = (self.product()?, self.store_bytes());
         let seen = self
             .footprint
             .memory
@@ -133,7 +128,7 @@ impl Sizing {
     }
 
     fn disk(&self) -> Answered {
-        let (product, quota) = (self.product()?, self.quota_bytes()?);
+        let (product, quota) = (self.product()?, self.quota_bytes());
         let (copies, why) = match (product, self.shape.members) {
             (Product::Etcd, _) => (2.0, "a copy to defragment or catch up"),
             (Product::Stoa, Some(1)) => (2.0, "as much garbage"),
@@ -163,7 +158,7 @@ impl Sizing {
     }
 
     fn copy(&self) -> Answered {
-        let (store, speed) = (self.store_bytes()?, self.copy_speed.clone()?);
+        let (store, speed) = (self.store_bytes(), self.copy_speed.clone()?);
         let from = format!(
             "the store size at the {} a second at which a snapshot reached this host; a \
              rough guide, since the member's network, disk and start are not measured",
@@ -188,7 +183,7 @@ impl Sizing {
     }
 
     fn member_down(&self) -> Answered {
-        let capped = |mut answer: Answer, limit: Option<Limit>| {
+        let capped = |mut answer: Answer, limit: Option<Doubt>| {
             answer.at_least = limit.is_some();
             answer
                 .from
@@ -196,9 +191,9 @@ impl Sizing {
             Ok(answer)
         };
         if let Some(Ok(outage)) = &self.outage {
-            let (rate, endpoint) = (outage.searched.rate(), &outage.endpoint);
+            let (rate, endpoint) = (outage.searched.size(), &outage.endpoint);
             let from = format!("a second search while {endpoint} was down");
-            return capped(Answer::measured(rate, from), outage.searched.limit);
+            return capped(Answer::measured(rate, from), outage.searched.limit());
         }
         let members = self
             .shape
@@ -242,38 +237,18 @@ impl Sizing {
         })
     }
 
-    /// Says so if the store for the given demand exceeds `quota`.
-    pub fn over_quota(&self, quota: Option<u64>) -> Option<String> {
-        let store = self.store_bytes().unwrap_or(self.demand.bytes());
-        let quota = quota.filter(|quota| self.demand.given && store > *quota as f64)?;
-        let (store, quota) = (bytes(store), number::bytes(quota));
-        Some(format!(
-            "The planned store of {store} exceeds the quota of {quota}."
-        ))
-    }
-
     /// Says so if the measured store lacked much of the given demand's history.
     pub fn short_history(&self) -> Option<String> {
-        let (held, planned) = (self.footprint.store_bytes? as f64, self.store_bytes().ok()?);
+        let (held, planned) = (self.footprint.store_bytes? as f64, self.store_bytes());
         let is_short = self.demand.given && held < 0.8 * planned;
         let (held, planned) = (bytes(held), bytes(planned));
         is_short.then(|| format!("The store held {held} of the planned {planned}."))
     }
 
-    /// What would keep the given rate from being served.
+    /// Says so if the given rate needs all members.
     pub fn shortfall(&self) -> Option<String> {
-        let asked = self.demand.operations_per_second;
-        if asked > self.highest {
-            let asked = number::rate(asked);
-            Some(match self.limit {
-                Some(_) => format!("The planned {asked} were not tested."),
-                None => format!("The planned {asked} are above the highest rate found."),
-            })
-        } else if self.headroom().is_ok_and(|answer| answer.value < Some(0.0)) {
-            Some("The planned rate may not be met with one member down.".to_owned())
-        } else {
-            None
-        }
+        let is_short = self.headroom().ok()?.value < Some(0.0);
+        is_short.then(|| "The planned rate may not be met with one member down.".to_owned())
     }
 }
 

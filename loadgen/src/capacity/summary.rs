@@ -5,32 +5,33 @@ use serde_json::{Value, json};
 use super::Args;
 use super::answer::{Answer, TOPICS, Topic};
 use super::run::{AllFound, Found};
-use super::search::SearchResult;
 use super::sizing::Sizing;
-use super::trial::{Limit, Trial};
-use super::verdict::Verdict;
+use super::trial::Trial;
+use super::verdict::Conclusion;
+use crate::judge::{Doubt, Verdict};
 use crate::measured::errors_json;
 use crate::report::{self, Latency, Part, Plot, Report, Table, number};
-
-fn percentile(trial: &Trial, quantile: f64) -> String {
-    number::latency(trial.latencies().value_at_quantile(quantile))
-}
+use crate::search::{Search, Step};
 
 pub fn report(args: &Args, found: &AllFound) -> Report {
-    let mut parts = warnings(found);
-    parts.push(Part::Table(rates(found)));
-    for one in &found.all {
+    let searched = || found.all.iter().filter(|it| !it.searched.steps.is_empty());
+    let (mut parts, has_trials) = (warnings(found), searched().next().is_some());
+    let played = found.all.iter().flat_map(|one| &one.played);
+    parts.extend(played.flat_map(|played| played.tables()));
+    parts.extend(has_trials.then(|| Part::Table(rates(found))));
+    parts.extend(found.all.iter().flat_map(plan));
+    parts.extend(has_trials.then(|| Part::Heading("Trials".to_owned())));
+    for one in searched() {
         parts.push(Part::Table(steps(args, one)));
         parts.push(curve(&name(one), &one.searched));
         if let Some(Ok(outage)) = &one.sizing.outage {
             parts.push(curve("one member down", &outage.searched));
         }
     }
-    parts.extend(plots(found));
-    parts.extend(found.all.iter().flat_map(plan));
-    let verdict = Verdict::of(args, found);
+    parts.extend(plots(found).into_iter().filter(|_| has_trials));
+    let verdict = Conclusion::of(args, found);
     let mut facts = args.facts(&found.all[0].sizing.shape);
-    facts.push(("objective", args.objective.text().to_owned()));
+    facts.push(("objective", args.objective(found.all[0].name).into()));
     facts.push(("final trial", format!("{:?}", args.hold)));
     Report {
         command: "capacity",
@@ -45,7 +46,8 @@ pub fn report(args: &Args, found: &AllFound) -> Report {
 /// The trial in which the generator limited a search, if any.
 fn generator_limit(found: &AllFound) -> Option<&Trial> {
     let mut all = found.all.iter().map(|one| &one.searched);
-    all.find(|it| it.limit == Some(Limit::Generator))?.ceiling()
+    let limited = all.find(|it| it.limit() == Some(Doubt::Generator))?;
+    Some(&limited.ceiling()?.trial)
 }
 
 fn warnings(found: &AllFound) -> Vec<Part> {
@@ -66,40 +68,36 @@ fn warnings(found: &AllFound) -> Vec<Part> {
 fn rates(found: &AllFound) -> Table {
     let row = |one: &Found| {
         let (searched, store) = (&one.searched, one.sizing.footprint);
-        let mut row = vec![
+        let row = [
             name(one),
             number::count(store.keys),
             store.store_bytes.map(number::bytes).unwrap_or_default(),
-            number::at_least(searched.limit.is_some(), &number::rate(searched.rate())),
+            number::at_least(searched.limit().is_some(), &number::rate(searched.size())),
         ];
-        let latencies = |trial| [0.5, 0.99, 0.999, 1.0].map(|at| percentile(trial, at));
-        row.extend(searched.answer().map(latencies).unwrap_or_default());
-        row
+        let latencies = searched.answer().map(|it| it.trial.latencies());
+        number::percentiles(&row, &latencies.unwrap_or_else(crate::measured::histogram))
     };
-    let columns = [
-        "workload", "keys", "store", "rate", "p50", "p99", "p99.9", "max",
-    ];
+    let columns = [["workload", "keys", "store", "rate"], number::PERCENTILES].concat();
     Table::new("Highest rates", columns, found.all.iter().map(row))
 }
 
 fn steps(args: &Args, one: &Found) -> Table {
-    let row = |(trial, is_met): &(Trial, bool)| {
+    let row = |Step { trial, .. }: &Step<Trial>| {
         [
             number::rate(trial.rate),
             number::plain(trial.outcome.results.measured.as_secs_f64()),
             number::count(trial.operations()),
             number::count(trial.errors()),
-            percentile(trial, 0.5),
-            percentile(trial, 0.99),
-            match trial.limit(&args.objective) {
-                _ if *is_met => "yes".to_owned(),
-                Some(limit) => format!("no, {}", limit.text()),
-                None if trial.fell_behind() => "no, fell behind".to_owned(),
-                None => "no".to_owned(),
+            number::percentile(&trial.latencies(), 0.5),
+            number::percentile(&trial.latencies(), 0.99),
+            match trial.outcome.verdict(&args.objective(one.name)) {
+                (verdict, _) if verdict.is_within() => "met".to_owned(),
+                (Verdict::Inconclusive(doubt), _) => doubt.text().to_owned(),
+                (_, limits) => format!("missed {limits}"),
             },
         ]
     };
-    let columns = ["rate", "seconds", "count", "errors", "p50", "p99", "met"];
+    let columns = ["rate", "seconds", "count", "errors", "p50", "p99", "result"];
     let title = format!("Rates tried: {}", name(one));
     Table::new(title, columns, one.searched.steps.iter().map(row))
 }
@@ -109,8 +107,8 @@ fn name(one: &Found) -> String {
 }
 
 /// Latency against rate, by the last trial of each rate.
-fn curve(name: &str, searched: &SearchResult) -> Part {
-    let mut trials: Vec<&Trial> = searched.steps.iter().rev().map(|(it, _)| it).collect();
+fn curve(name: &str, searched: &Search<Trial>) -> Part {
+    let mut trials: Vec<&Trial> = searched.steps.iter().rev().map(|it| &it.trial).collect();
     trials.retain(|it| !it.latencies().is_empty());
     trials.sort_by(|a, b| a.rate.total_cmp(&b.rate));
     trials.dedup_by_key(|it| it.rate);
@@ -172,8 +170,8 @@ fn plan_json(sizing: &Sizing) -> Value {
 }
 
 fn plots(found: &AllFound) -> Vec<Part> {
-    let curve = |one: &Found| Some((name(one), one.searched.answer()?.latencies()));
-    let rate = |one: &Found| ("per second".to_owned(), one.searched.rate());
+    let curve = |one: &Found| Some((name(one), one.searched.answer()?.trial.latencies()));
+    let rate = |one: &Found| ("per second".to_owned(), one.searched.size());
     let bar = |one| (name(one), vec![rate(one)]);
     vec![
         Part::Plot(Plot::Bars {
@@ -188,45 +186,46 @@ fn plots(found: &AllFound) -> Vec<Part> {
     ]
 }
 
-fn step_json((trial, is_met): &(Trial, bool)) -> Value {
+fn step_json(Step { trial, verdict, .. }: &Step<Trial>) -> Value {
     let results = &trial.outcome.results;
     json!({
-        "rate": trial.rate, "seconds": results.measured.as_secs_f64(), "met": is_met,
+        "rate": trial.rate, "seconds": results.measured.as_secs_f64(), "met": verdict.is_within(),
         "operations": trial.operations(), "errors": trial.errors(),
-        "errors_by_code": errors_json(&results.errors), "fell_behind": trial.fell_behind(),
+        "errors_by_code": errors_json(&results.errors), "fell_behind": trial.outcome.has_backlog(),
         "client_was_late": trial.outcome.late_ns().is_some(),
         "latency_us": Latency::from(&trial.latencies()),
         "lateness_us": Latency::from(&*results.lateness),
     })
 }
 
-fn all(args: &Args, found: &AllFound, verdict: &Verdict) -> Value {
+fn all(args: &Args, found: &AllFound, verdict: &Conclusion) -> Value {
     let searches = found.all.iter().map(|one| {
         let (searched, store) = (&one.searched, one.sizing.footprint);
-        let outcomes = || searched.steps.iter().map(|(trial, _)| &trial.outcome);
+        let outcomes = || searched.steps.iter().map(|it| &it.trial.outcome);
         let servers = || outcomes().filter_map(|it| it.server);
         json!({
             "workload": one.name.to_string(), "value_bytes": one.value_bytes,
             "keys": store.keys, "planned_keys": one.planned_keys, "store_bytes": store.store_bytes,
             "steady_state": !searched.steps.is_empty() && one.unsteady().is_none(),
-            "operations_per_second": searched.rate(), "limited_by": searched.limit,
-            "latency_us": searched.answer().map(|trial| Latency::from(&trial.latencies())),
-            "client_was_limit": searched.limit == Some(Limit::Generator),
+            "operations_per_second": searched.size(), "limited_by": searched.limit(),
+            "latency_us": searched.answer().map(|it| Latency::from(&it.trial.latencies())),
+            "client_was_limit": searched.limit() == Some(Doubt::Generator),
             "client_cpu_seconds": outcomes().map(|it| it.client_cpu_us).sum::<u64>() as f64 / 1e6,
             "server_cpu_seconds": servers().map(|it| it.cpu_us as f64 / 1e6).reduce(|a, b| a + b),
             "server_rss_bytes": servers().map(|it| it.rss_bytes).max(),
             "server_cache_bytes": servers().filter_map(|it| it.cache_bytes).max(),
-            "plan": plan_json(&one.sizing),
+            "objective": args.objective(one.name), "plan": plan_json(&one.sizing),
             "steps": searched.steps.iter().map(step_json).collect::<Value>(),
         })
     });
     let limit = generator_limit(found);
-    let trial = limit.or(found.all[0].searched.answer());
+    let trial = limit.or(found.all[0].searched.answer().map(|it| &it.trial));
     let mut generator = json!(trial.map(|trial| trial.outcome.generator_json()));
     generator["was_limit"] = limit.is_some().into();
     json!({
-        "objective": args.objective.text(), "hold_seconds": args.hold.as_secs_f64(),
+        "objective": args.objective(found.all[0].name), "hold_seconds": args.hold.as_secs_f64(),
         "searches": searches.collect::<Value>(), "question": verdict.question,
-        "met": verdict.is_met == Some(true), "ended_early": found.is_cut, "generator": generator,
+        "verdict": verdict.verdict.name(), "met": verdict.verdict == Verdict::Met,
+        "ended_early": found.is_cut, "generator": generator,
     })
 }

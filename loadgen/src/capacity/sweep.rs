@@ -8,15 +8,15 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::driver::Driver;
-use super::trial::Limit;
-use super::workload::{Name, Workload};
+use super::workload::{KEY_BYTES, Name, Workload};
 use super::{Args, verdict};
 use crate::guard::Guard;
+use crate::judge::{Doubt, Verdict};
 use crate::progress::Stop;
 use crate::report::number::{self, Unit};
 use crate::report::{self, HeatCell, Latency, Part, Report, Table, Tone};
 use crate::session::Outcome;
-use crate::shape::Shape;
+use crate::shape::{Shape, Written};
 
 /// A read percentage, a value size and a number of clients.
 type Point = [u32; 3];
@@ -28,7 +28,7 @@ struct Rounds {
     p99s_us: Vec<f64>,
     errors: u64,
     keys: u64,
-    limited_by: Option<Limit>,
+    limited_by: Option<Doubt>,
     steady_state: bool,
 }
 
@@ -59,6 +59,11 @@ impl Sweep {
     /// Each round visits all points, so that a passing disturbance spoils no point's median.
     pub async fn run(args: &Args, guard: &Rc<Guard>, stop: Stop) -> Result<Sweep, String> {
         let mut sweep = Sweep::default();
+        let largest = args.value_size.iter().fold(0, |a, b| a.max(*b)) as usize;
+        let keys = Written::of(args.keys.unwrap_or(0).into(), KEY_BYTES + largest);
+        if let Some(shortage) = guard.shortage("the keys", keys) {
+            return Err(shortage.text);
+        }
         for round in 1..=args.rounds {
             for size in args.value_size.iter().take_while(|_| !stop.is_set()) {
                 let keys = args.planned_keys(Name::Put) as usize;
@@ -97,8 +102,11 @@ impl Sweep {
         rounds.p99s_us.push(Latency::from(&trial.latencies()).p99);
         rounds.errors += trial.errors();
         rounds.keys = driver.footprint.keys;
-        rounds.limited_by = rounds.limited_by.or(trial.limit(&args.objective));
-        let bound = |limit: Limit| format!("≥ means at least: {}.", limit.text());
+        let judge = trial.outcome.judge();
+        rounds.limited_by = rounds
+            .limited_by
+            .or(judge.blame(judge.is_saturated).doubt());
+        let bound = |limit: Doubt| format!("≥ means at least: {}.", limit.text());
         let failed = |code| format!("* marks loads with errors: {code}.");
         caveats.extend(rounds.limited_by.map(bound));
         caveats.extend(trial.outcome.results.errors.keys().map(failed));
@@ -113,9 +121,13 @@ impl Sweep {
         Ok(())
     }
 
-    /// Whether every point has a rate. `None` after an early end.
-    pub fn is_met(&self) -> Option<bool> {
-        (!self.is_cut).then(|| self.points.values().all(|it| median(&it.rates) > 0.0))
+    /// Whether every point has a rate.
+    pub fn verdict(&self) -> Verdict {
+        match self.points.values().all(|it| median(&it.rates) > 0.0) {
+            _ if self.is_cut => Verdict::Inconclusive(Doubt::EarlyEnd),
+            true => Verdict::Met,
+            false => Verdict::Missed,
+        }
     }
 
     /// The lowest and the highest median.
@@ -142,10 +154,10 @@ impl Sweep {
 
     pub fn report(&self, args: &Args) -> Report {
         let [low, high] = self.range(|it| &it.rates).map(number::rate);
-        let (tone, lead) = match self.is_met() {
-            None => (Tone::Fair, "The run was ended early. "),
+        let (tone, lead) = match self.verdict().is_met() {
+            None => (Tone::Open, "The run was ended early. "),
             Some(false) => (Tone::Bad, "Some loads completed nothing. "),
-            Some(true) if self.caveats.is_empty() => (Tone::Good, ""),
+            Some(true) if self.caveats.is_empty() => (Tone::Plain, ""),
             Some(true) => (Tone::Fair, ""),
         };
         let mut text = format!("{lead}{} loads gave {low} to {high}.", self.points.len());

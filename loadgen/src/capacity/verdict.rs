@@ -1,67 +1,59 @@
-//! Judges the searches: the conclusion, the answer to `--question`, and the exit code.
+//! The conclusion from the searches, and whether the planned load fits.
 
 use serde_json::{Value, json};
 
 use super::Args;
 use super::run::{AllFound, Found};
-use super::trial::Limit;
 use super::workload::Name;
-use crate::model::Model;
+use crate::judge::{Doubt, Verdict};
+use crate::model::{Model, NODES_MAX};
 use crate::report::{Tone, number};
 
-pub struct Verdict {
-    /// Whether every search found a rate and the cluster, if any, fits. `None` if that is open.
-    pub is_met: Option<bool>,
+pub struct Conclusion {
+    pub verdict: Verdict,
     pub tone: Tone,
     pub text: String,
     /// The JSON key `question`.
     pub question: Value,
 }
 
-impl Verdict {
-    pub fn of(args: &Args, found: &AllFound) -> Verdict {
+impl Conclusion {
+    pub fn of(args: &Args, found: &AllFound) -> Conclusion {
         let (mut sentences, mut caveats, mut question) = (Vec::new(), Vec::new(), Value::Null);
-        let mut results = Vec::new();
+        let cut = found.is_cut.then_some(Doubt::EarlyEnd);
+        let mut verdict = cut.map_or(Verdict::Met, Verdict::Inconclusive);
         for one in &found.all {
-            let (mut is_met, sentence) = rate(args, one);
-            let over_quota = one.sizing.over_quota(found.quota_bytes);
+            let (fits, why) = fits(args, one);
+            let says = match fits.is_met() {
+                Some(true) => format!("fits{why}."),
+                Some(false) => format!("does not fit: {why}."),
+                None => format!("no verdict: {why}."),
+            };
             if let Some(model) = args.question.filter(|_| one.name == Name::Kubernetes) {
-                question = answer(&model, one, is_met, over_quota.is_some());
-                is_met = question["fits"].as_bool();
-                sentences.extend(question["answer"].as_str().map(str::to_owned));
+                let (nodes, pods, changes) =
+                    (model.nodes, model.pods, number::plain(model.changes));
+                let says =
+                    format!("{nodes} nodes, {pods} pods, {changes} changes a second: {says}");
+                question = answer(&model, one, fits, &says);
+                sentences.push(says);
+            } else if one.sizing.demand.given || one.over_quota.is_some() {
+                sentences.push(format!("Plan for {}: {says}", one.name));
             }
-            results.push(is_met);
-            sentences.push(sentence);
-            let could_fit = over_quota.is_none() && !one.searched.steps.is_empty();
-            caveats.extend(over_quota.into_iter().chain(one.sizing.shortfall()));
-            caveats.extend(one.unsteady().map(unsteady));
-            let failed = one.searched.answer().filter(|trial| trial.errors() > 0);
-            caveats.extend(failed.map(|it| format!("{} operations failed.", it.errors())));
-            if could_fit && !one.has_planned_keys() {
-                caveats.push(too_small(args, one.sizing.footprint.keys, one.planned_keys));
-            } else if could_fit {
-                caveats.extend(one.sizing.short_history());
+            verdict = verdict.max(fits);
+            if !one.searched.steps.is_empty() {
+                sentences.push(rate(args, one));
+                caveats.extend(caveats_of(args, one));
             }
         }
-        let is_limited = found.all.iter().any(|one| one.searched.limit.is_some());
-        let (is_met, tone) = if results.contains(&Some(false)) {
-            (Some(false), Tone::Bad)
-        } else if found.is_cut || results.contains(&None) {
-            sentences.insert(0, "No verdict.".to_owned());
-            (None, Tone::Fair)
-        } else if is_limited || !caveats.is_empty() {
-            (Some(true), Tone::Fair)
-        } else {
-            (Some(true), Tone::Good)
-        };
-        let mut text = sentences.join(" ");
-        for caveat in caveats {
-            if !text.contains(&caveat) {
-                text = format!("{text} {caveat}");
-            }
-        }
-        Verdict {
-            is_met,
+        caveats.extend(cut.map(|_| "The run was ended early.".to_owned()));
+        let is_limited = found.all.iter().any(|one| one.searched.limit().is_some());
+        let is_planned = found.all.iter().all(|one| one.sizing.demand.given);
+        let tone = verdict.tone(is_limited && !is_planned || !caveats.is_empty());
+        caveats.sort_unstable();
+        caveats.dedup();
+        let text = [sentences, caveats].concat().join(" ");
+        Conclusion {
+            verdict,
             tone,
             text,
             question,
@@ -79,49 +71,88 @@ pub fn too_small(args: &Args, keys: u64, planned: u64) -> String {
     format!("The store held only {keys} of the planned {planned} keys; {advice}.")
 }
 
-/// Whether the search found a rate, and a sentence on it.
-fn rate(args: &Args, one: &Found) -> (Option<bool>, String) {
-    let (name, objective, limit) = (one.name, args.objective.text(), one.searched.limit);
-    let why = limit.map_or(String::new(), |limit| format!("; {}", limit.text()));
-    let Some(trial) = one.searched.answer() else {
-        let text = match one.searched.steps.is_empty() {
-            true => format!("No trial of {name} was completed{why}."),
-            false => format!("No rate of {name} met {objective}{why}."),
-        };
-        return (limit.is_none().then_some(false), text);
-    };
-    let doubt = if limit == Some(Limit::EarlyEnd) {
-        " in a short trial"
-    } else if trial.operations() < args.objective.samples_min() {
-        " in too few operations for that percentile (raise --hold)"
-    } else {
-        ""
-    };
-    let (bound, rate) = (limit.map_or("", |_| "at least "), number::rate(trial.rate));
-    let text = format!("For {name}, {bound}{rate} met {objective}{doubt}{why}.");
-    (doubt.is_empty().then_some(true), text)
+fn caveats_of(args: &Args, one: &Found) -> Vec<String> {
+    let mut all = Vec::from_iter(one.sizing.shortfall());
+    all.extend(one.unsteady().map(unsteady));
+    let failed = one.searched.answer().map_or(0, |it| it.trial.errors());
+    all.extend((failed > 0).then(|| format!("{failed} operations failed.")));
+    all.extend(match one.has_planned_keys() {
+        _ if one.over_quota.is_some() => None,
+        true => one.sizing.short_history(),
+        false => Some(too_small(args, one.sizing.footprint.keys, one.planned_keys)),
+    });
+    all
 }
 
-fn answer(model: &Model, one: &Found, has_rate: Option<bool>, is_over_quota: bool) -> Value {
-    let (asked, rate) = (one.sizing.demand.operations_per_second, one.searched.rate());
-    let spare = if rate > 0.0 { 1.0 - asked / rate } else { -1.0 };
-    let fits = match one.searched.limit {
-        _ if is_over_quota => Some(false),
-        limit if spare < 0.0 => limit.is_none().then_some(false),
-        _ => has_rate.filter(|_| one.has_planned_keys()),
+/// The verdict on the planned load, with its reason or its headroom. Without a plan, the load is
+/// the rate that was found.
+fn fits(args: &Args, one: &Found) -> (Verdict, String) {
+    let (demand, played) = (one.sizing.demand, one.played.as_ref());
+    let is_cluster = args.question.is_some() && one.name == Name::Kubernetes;
+    let open = |why: String| (Verdict::Inconclusive(Doubt::Incomplete), why);
+    let asked = number::rate(demand.operations_per_second);
+    let bound = one.searched.limit().map_or("", |_| "at least ");
+    let headroom = match (spare(one) * 100.0).floor() {
+        ..0.0 => String::new(),
+        percent => format!(" with {bound}{percent}% to spare on its rate"),
     };
-    let (nodes, pods, changes) = (model.nodes, model.pods, number::plain(model.changes));
-    let cluster = format!("{nodes} nodes, {pods} pods, {changes} changes a second");
-    let bound = one.searched.limit.map_or("", |_| "at least ");
-    let percent = (spare * 100.0).floor();
-    let answer = fits.map(|fits| match fits {
-        true => format!("{cluster}: fits with {bound}{percent}% to spare."),
-        false => format!("{cluster}: does not fit."),
-    });
+    match (
+        &one.over_quota,
+        played.map(|it| (it.verdict(), it.deciding())),
+    ) {
+        (Some(shortage), _) => return (shortage.verdict, shortage.text.clone()),
+        (_, Some((verdict, step))) if !verdict.is_within() => return (verdict, step.reason()),
+        // The play has tested the rate too, by the same objective.
+        (_, Some((Verdict::Met, _))) if args.objective.is_none() => {
+            return (Verdict::Met, headroom);
+        }
+        _ => {}
+    }
+    // With --keys the user asks for an extrapolation, which says nothing of a cluster's lists.
+    let needs_keys = is_cluster || args.plan_keys.is_some() && args.keys.is_none();
+    match one.searched.verdict(demand.operations_per_second) {
+        Verdict::Met if needs_keys && !one.has_planned_keys() => open("too few keys".to_owned()),
+        Verdict::Met if is_cluster && played.is_none() => {
+            open(format!("over {NODES_MAX} nodes cannot be played"))
+        }
+        Verdict::Met => (Verdict::Met, headroom),
+        Verdict::Inconclusive(Doubt::FewSamples) => open("too few samples".to_owned()),
+        Verdict::Inconclusive(_) => open(format!("the planned {asked} were not tested")),
+        verdict => (verdict, format!("{asked} are above the highest rate")),
+    }
+}
+
+/// The share of the highest rate that the planned one leaves unused.
+fn spare(one: &Found) -> f64 {
+    let (asked, rate) = (one.sizing.demand.operations_per_second, one.searched.size());
+    if rate > 0.0 { 1.0 - asked / rate } else { -1.0 }
+}
+
+/// A sentence on the highest rate.
+fn rate(args: &Args, one: &Found) -> String {
+    let (name, limit) = (one.name, one.searched.limit());
+    let objective = String::from(args.objective(name));
+    let why = limit.map_or(String::new(), |limit| format!("; {}", limit.text()));
+    let doubt = match one.searched.answer() {
+        None => return format!("No rate of {name} met {objective}{why}."),
+        Some(step) if !step.attempt.is_full => " in a short trial",
+        Some(step) if step.verdict == Verdict::Met => "",
+        Some(_) => " in too few operations for that percentile (raise --hold)",
+    };
+    let bound = limit.map_or("", |_| "at least ");
+    let rate = number::rate(one.searched.size());
+    format!("For {name}, {bound}{rate} met {objective}{doubt}{why}.")
+}
+
+fn answer(model: &Model, one: &Found, verdict: Verdict, says: &str) -> Value {
+    let (fits, spare) = (verdict.is_met(), spare(one));
+    let has_spare = fits == Some(spare >= 0.0) && !one.searched.steps.is_empty();
+    let objectives = one.played.iter().flat_map(|it| &it.shown().objectives);
     json!({
-        "nodes": nodes, "pods": pods, "changes_per_second": model.changes,
-        "operations_per_second": asked, "writes_per_second": model.writes_per_second(),
-        "object_bytes": model.bytes(), "fits": fits, "answer": answer,
-        "spare": (fits.is_some() && !is_over_quota).then_some(spare),
+        "nodes": model.nodes, "pods": model.pods, "changes_per_second": model.changes,
+        "operations_per_second": model.operations_per_second(),
+        "writes_per_second": model.writes_per_second(), "object_bytes": model.bytes(),
+        "fits": fits, "answer": fits.map(|_| says), "spare": has_spare.then_some(spare),
+        "objectives": objectives.map(|one| one.json()).collect::<Value>(),
     })
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use proto::etcdserverpb as pb;
@@ -13,16 +13,16 @@ use proto::etcdserverpb::request_op::Request;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::demand::objects;
 use crate::client::calls::{self, Values, op, paths, put};
 use crate::client::frame;
+use crate::guard::CAPACITY;
 use crate::model::{Model, Resource, Verb};
 use crate::session::{Called, Caller, Slot, Source};
+use crate::shape::Written;
 use crate::threads::Share;
 
-pub const PREFIX: &str = "/stoa-loadgen/capacity/";
 /// The length of a key of the simple workloads.
-pub const KEY_BYTES: usize = PREFIX.len() + "keys/00000000".len();
+pub const KEY_BYTES: usize = CAPACITY.len() + "keys/00000000".len();
 /// Twice the largest value.
 const FILLER_BYTES: usize = 2 << 20;
 const RANGE_KEYS: i64 = 100;
@@ -101,7 +101,7 @@ impl Workload {
         };
         let only = Component {
             op,
-            prefix: format!("{PREFIX}keys/"),
+            prefix: format!("{CAPACITY}keys/"),
             keys,
             value_bytes,
             weight: 1.0,
@@ -113,10 +113,10 @@ impl Workload {
     pub fn kubernetes(model: &Model, keys: usize, seed: u64) -> Workload {
         let component = |op, resource: Resource, value_bytes, rate: f64| Component {
             op,
-            prefix: format!("{PREFIX}{}/", resource.name()),
-            keys: objects(model, resource).clamp(1, keys),
+            prefix: format!("{CAPACITY}{}/", resource.name()),
+            keys: model.objects_at(Duration::MAX, resource).clamp(1, keys),
             value_bytes,
-            weight: rate / (model.writes_per_second() + model.gets_per_second()),
+            weight: rate / model.operations_per_second(),
         };
         let write = |(resource, verb, rate)| match verb {
             // A delete logs only its key, so model it as a tiny write.
@@ -152,12 +152,16 @@ impl Workload {
         self.sets().map(|set| set.keys as u64).sum()
     }
 
-    /// Cuts the keys down to a quarter of `room_bytes` if they would take over half of it.
-    pub fn fit(&mut self, room_bytes: u64) {
-        let bytes = |set: &Component| set.keys * (2 * KEY_BYTES + set.value_bytes);
-        let times = room_bytes as f64 / self.sets().map(bytes).sum::<usize>() as f64;
-        for one in self.mix.iter_mut().filter(|_| times < 2.0) {
-            one.keys = 1 + (one.keys as f64 * times / 4.0) as usize;
+    /// Each key once.
+    pub fn written(&self) -> Written {
+        let of = |set: &Component| Written::of(set.keys as f64, KEY_BYTES + set.value_bytes);
+        self.sets().fold(Written::default(), |sum, it| sum + of(it))
+    }
+
+    /// Keeps only a `share` of the keys.
+    pub fn cut(&mut self, share: f64) {
+        for one in &mut self.mix {
+            one.keys = 1 + (one.keys as f64 * share) as usize;
         }
     }
 
@@ -165,7 +169,8 @@ impl Workload {
     pub fn watched(&self) -> Vec<String> {
         let is_watched = |one: &&Resource| self.name == Name::Kubernetes && one.is_cached();
         let all = Resource::ALL.iter().filter(is_watched);
-        all.map(|one| format!("{PREFIX}{}/", one.name())).collect()
+        all.map(|one| format!("{CAPACITY}{}/", one.name()))
+            .collect()
     }
 
     /// The share of the operations that an apiserver hears of.

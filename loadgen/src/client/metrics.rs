@@ -1,4 +1,4 @@
-//! Reads `/metrics` on a server's client port.
+//! Reads `/metrics` and the time on a server's client port.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -31,14 +31,27 @@ pub fn value(page: &str, name: &str) -> Option<f64> {
         .ok()
 }
 
+/// The whole seconds since 1970, by the clock of the endpoint that `number` selects.
+pub async fn date(options: &Options, number: usize) -> Option<std::time::Duration> {
+    let response = get(options, number, "/version").await?;
+    let mut headers = response.lines().filter_map(|line| line.split_once(": "));
+    let (_, date) = headers.find(|(name, _)| name.eq_ignore_ascii_case("date"))?;
+    let date = httpdate::parse_http_date(date).ok()?;
+    date.duration_since(std::time::UNIX_EPOCH).ok()
+}
+
 /// The whole response of the endpoint that `number` selects.
 pub async fn page(options: &Options, number: usize) -> Option<String> {
+    get(options, number, "/metrics").await
+}
+
+async fn get(options: &Options, number: usize, path: &str) -> Option<String> {
     let read = async {
         let dialler = client::Dialler::new(options.endpoint(number).ok()?, options).ok()?;
         let mut socket = dialler.socket::<OnTokio>(b"http/1.1").await.ok()?;
         // An HTTP/1.0 response is never chunked.
         let host = dialler.endpoint.authority();
-        let request = client::http1::head("GET /metrics HTTP/1.0", &[("Host", &*host)]);
+        let request = client::http1::head(&format!("GET {path} HTTP/1.0"), &[("Host", &*host)]);
         socket.write_all(&request).await.ok()?;
         socket.flush().await.ok()?;
         let mut page = Vec::new();

@@ -6,13 +6,10 @@ use serde::Serialize;
 
 use super::measure::Measurement;
 use super::priority::WAITED_MAX;
+use crate::judge::{self, Judge};
 
 /// Fewer rounds of I/O than this say nothing about a disk.
 const SAMPLES_MIN: u64 = 30;
-/// Fewer rounds than this do not show that a p99 is met.
-const P99_SAMPLES_MIN: u64 = 100;
-/// Fewer rounds above a latency limit than this may be pauses of the machine.
-const OUTLIERS_MIN: u64 = 3;
 
 /// Why a poor metric may not be the disk's fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -23,17 +20,25 @@ pub enum Doubt {
 }
 
 impl Doubt {
-    /// The doubt about a metric taken from `measured`. `limit` is the latency limit that it misses.
-    pub fn about(measured: &Measurement, limit: Option<Duration>) -> Option<Doubt> {
-        let waited = measured
-            .recorder
-            .waited
-            .filter(|_| measured.case.depth == 1);
-        if waited.is_some_and(|(waited, ran)| waited > ran.mul_f64(WAITED_MAX)) {
-            return Some(Doubt::BusyHost);
+    /// The doubt about a p99 that misses `limit`.
+    pub fn about_p99(of: &Measurement, limit: Duration) -> Option<Doubt> {
+        let verdict = judge(of).percentile((&of.recorder.histogram, 0), 0.99, limit);
+        Doubt::of(of, verdict.doubt())
+    }
+
+    /// The doubt about a rate that reaches only a `share` of its threshold.
+    pub fn about_rate(of: &Measurement, share: f64) -> Option<Doubt> {
+        let too_long = of.recorder.length().mul_f64(1.0 - share);
+        let one_pause = (of.max() > too_long).then_some(judge::Doubt::Outliers);
+        Doubt::of(of, judge(of).delay(too_long).doubt().or(one_pause))
+    }
+
+    fn of(measured: &Measurement, doubt: Option<judge::Doubt>) -> Option<Doubt> {
+        match doubt {
+            Some(judge::Doubt::Generator) => Some(Doubt::BusyHost),
+            None if samples(measured) >= SAMPLES_MIN => None,
+            _ => Some(Doubt::FewSamples),
         }
-        let is_outlier = limit.is_some_and(|limit| rounds_above(measured, limit) < OUTLIERS_MIN);
-        (is_outlier || samples(measured) < SAMPLES_MIN).then_some(Doubt::FewSamples)
     }
 
     pub fn remedy(self) -> &'static str {
@@ -47,20 +52,23 @@ impl Doubt {
     }
 }
 
+/// A thread with one operation in flight adds each wait for a CPU to a latency.
+pub fn judge(of: &Measurement) -> Judge<'static> {
+    let waited = of.recorder.waited.filter(|_| of.case.depth == 1);
+    Judge {
+        is_saturated: waited.is_some_and(|(waited, ran)| waited > ran.mul_f64(WAITED_MAX)),
+        ..Judge::default()
+    }
+}
+
 /// The rounds of I/O in `measured`. The entries of a log that share a sync are one round.
 pub fn samples(measured: &Measurement) -> u64 {
-    rounds_above(measured, Duration::ZERO)
+    match measured.case.pattern.is_log() {
+        true => measured.recorder.count / measured.case.depth as u64,
+        false => measured.recorder.count,
+    }
 }
 
 pub fn are_enough_to_pass(samples: u64, is_p99: bool) -> bool {
-    samples >= if is_p99 { P99_SAMPLES_MIN } else { SAMPLES_MIN }
-}
-
-fn rounds_above(measured: &Measurement, limit: Duration) -> u64 {
-    let limit = u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX);
-    let count = measured.recorder.histogram.count_between(limit, u64::MAX);
-    match measured.case.pattern.is_log() {
-        true => count / measured.case.depth as u64,
-        false => count,
-    }
+    samples >= SAMPLES_MIN && (!is_p99 || samples >= crate::measured::samples_min(0.99))
 }

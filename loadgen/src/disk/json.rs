@@ -49,6 +49,7 @@ fn disk(disk: &Judged) -> Value {
         "dir": results.dir.display().to_string(),
         "judged_for": results.server,
         "verdict": disk.class(),
+        "nodes": disk.nodes(),
         "inconclusive": disk.class().is_none(),
         "reason": disk.reason(),
         "complete": !results.is_partial && !results.is_late,

@@ -6,8 +6,9 @@ use super::findings::{self, Finding, Severity};
 use super::results::Results;
 use super::stalls::{self, Stalls};
 use super::timeouts::{self, Timeouts};
-use super::verdict::{self, Class, Judgement, metric_label};
-use crate::report::number::plain;
+use super::verdict::{self, Class, Judgement, Number, metric_label};
+use crate::judge::{Doubt, Verdict};
+use crate::report::number::count;
 
 #[derive(Debug)]
 pub struct Judged {
@@ -42,14 +43,21 @@ impl Judged {
         etcd.chain(self.stoa.iter().map(|one| ("Stoa", one)))
     }
 
-    /// The lowest class among the chosen servers, or unfit if acknowledged writes may be lost.
-    /// `None` if inconclusive.
-    pub fn class(&self) -> Option<Class> {
-        if self.is_below(Class::Small) {
-            return Some(Class::Unfit);
-        }
-        let [etcd, stoa] = [&self.etcd, &self.stoa].map(|one| one.as_ref()?.proven_class());
+    /// Every metric with its server, those first that allow the fewest nodes.
+    pub fn numbers(&self) -> Vec<(&'static str, &Number)> {
+        let all = self.servers();
+        let all = all.flat_map(|(name, one)| one.numbers.iter().map(move |it| (name, it)));
+        let mut all = Vec::from_iter(all);
+        all.sort_by_key(|(_, number)| (number.nodes, number.doubt.is_some()));
+        all
+    }
+
+    /// The fewest nodes among the chosen servers, or 0 if acknowledged writes may be lost. `None`
+    /// if inconclusive.
+    pub fn nodes(&self) -> Option<u32> {
+        let [etcd, stoa] = [&self.etcd, &self.stoa].map(|one| one.as_ref()?.proven_nodes());
         match self.results.server {
+            _ if self.is_below(1) => Some(0),
             _ if self.durability_finding().is_some() => None,
             Server::Both => etcd.min(stoa),
             Server::Etcd => etcd,
@@ -57,29 +65,32 @@ impl Judged {
         }
     }
 
-    /// Whether the disk is of class `least` or better. `None` if inconclusive.
-    pub fn meets(&self, least: Class) -> Option<bool> {
+    pub fn class(&self) -> Option<Class> {
+        self.nodes().map(Class::of)
+    }
+
+    /// Whether the disk is of class `least` or better.
+    pub fn verdict(&self, least: Class) -> Verdict {
         match self.class() {
-            Some(class) if class >= least => Some(true),
-            _ => self.is_below(least).then_some(false),
+            Some(class) if class >= least => Verdict::Met,
+            _ if self.is_below(least as u32) => Verdict::Missed,
+            _ => Verdict::Inconclusive(Doubt::Incomplete),
         }
     }
 
-    fn is_below(&self, class: Class) -> bool {
+    fn is_below(&self, nodes: u32) -> bool {
         let is_unfit = |finding: &Finding| finding.gravity == Severity::Unfit;
-        self.findings.iter().any(is_unfit) || self.servers().any(|(_, one)| one.is_below(class))
+        self.findings.iter().any(is_unfit) || self.servers().any(|(_, one)| one.is_below(nodes))
     }
 
-    /// Whether only metrics that are in doubt keep the disk from a higher class.
+    /// Whether only metrics that are in doubt keep the disk from a larger cluster.
     pub fn may_be_better(&self) -> bool {
-        let numbers = self.servers().flat_map(|(_, one)| &one.numbers);
-        let next = numbers.filter_map(|number| Some(number.missed()?.0)).min();
-        next.is_some_and(|next| !self.is_below(next))
+        matches!(self.numbers()[..], [(_, weakest), ..] if weakest.doubt.is_some())
     }
 
     /// The gravest finding that keeps the disk from passing at any speed.
     pub fn durability_finding(&self) -> Option<&Finding> {
-        let is_open = !self.results.has_passed_power_cut && !self.is_below(Class::Small);
+        let is_open = !self.results.has_passed_power_cut && !self.is_below(1);
         let mut findings = self.findings.iter();
         findings.find(|one| one.gravity == Severity::Unfit || is_open && one.needs_power_cut())
     }
@@ -89,24 +100,22 @@ impl Judged {
         if let Some(finding) = self.durability_finding() {
             return finding.text.clone();
         }
-        let servers = self.servers();
-        let numbers = servers.flat_map(|(name, one)| one.numbers.iter().map(move |n| (name, n)));
-        let weakest = numbers.min_by_key(|(_, number)| (number.class, number.doubt.is_some()));
+        let weakest = self.numbers().first().copied();
         let weakest = weakest.filter(|(_, n)| n.class == Class::Unfit || self.class().is_some());
         let Some((server, number)) = weakest else {
             return format!("too little was measured for a verdict; {}", self.gap());
         };
-        let Some((next, needed)) = number.missed() else {
+        let Some((next, needed)) = number.missed else {
             return "every metric meets its threshold".to_owned();
         };
-        let unit = format!(" {}", number.unit).replace(" 1/s", "/s");
         let doubt = number.doubt.map(|one| format!(", but {}", one.remedy()));
         format!(
-            "{} ({server}) is {}{unit}, and {next} needs at {} {}{unit}{}",
+            "{} ({server}) is {}, and {} nodes need at {} {}{}",
             metric_label(number.what),
-            plain(number.measured),
+            number.show(number.measured),
+            count(next.into()),
             if number.is_limit { "most" } else { "least" },
-            plain(needed),
+            number.show(needed),
             doubt.unwrap_or_default()
         )
     }

@@ -238,23 +238,22 @@ fn drive(
         Pattern::Wal | Pattern::WalWriteSync => {
             return Err(io::Error::other("the WAL has at least one executor"));
         }
-        Pattern::AppendFdatasync | Pattern::OverwriteFdatasync if depth == 1 => {
-            return write(file, block, places, true, interval);
-        }
-        Pattern::SequentialWrite if depth == 1 && check_io_uring().is_err() => {
-            return write(file, block, places, false, interval);
-        }
-        Pattern::DirectDsyncPwrite | Pattern::BufferedUnsynced => {
-            return write(file, block, places, false, interval);
-        }
         Pattern::AppendFdatasync
         | Pattern::OverwriteFdatasync
         | Pattern::OverwriteFdatasyncUring => Shape::WriteThenSync,
         Pattern::LinkedFsync => Shape::WriteLinkedSync,
         Pattern::SequentialRead | Pattern::RandomRead => Shape::Read,
-        Pattern::DirectDsync | Pattern::SequentialWrite | Pattern::RandomWrite => Shape::Write,
+        _ => Shape::Write,
     };
-    uring::run(file, shape, block, depth, places, interval)
+    let is_blocking = match case.pattern {
+        Pattern::DirectDsyncPwrite | Pattern::BufferedUnsynced => true,
+        Pattern::AppendFdatasync | Pattern::OverwriteFdatasync => depth == 1,
+        pattern => !pattern.is_durable() && depth == 1 && check_io_uring().is_err(),
+    };
+    match is_blocking {
+        true => blocking(file, shape, block, places, interval),
+        false => uring::run(file, shape, block, depth, places, interval),
+    }
 }
 
 /// Sequential block offsets for one pass over `bytes`.
@@ -275,12 +274,12 @@ fn random_offsets(block: usize, bytes: u64) -> impl Iterator<Item = u64> {
     std::iter::repeat_with(move || random.random_range(0..(bytes / block).max(1)) * block)
 }
 
-/// Writes blocks to `file`. With `sync`, an fdatasync follows each write and is timed with it.
-fn write(
+/// Reads or writes blocks with plain system calls. A sync is timed with its write.
+fn blocking(
     file: &File,
+    shape: Shape,
     block: usize,
     offsets: &mut dyn Iterator<Item = u64>,
-    sync: bool,
     interval: &Interval,
 ) -> io::Result<Recorder> {
     let mut recorder = Recorder::new(interval.zero);
@@ -292,8 +291,11 @@ fn write(
         }
         buf[..8].copy_from_slice(&(number as u64).to_le_bytes());
         let began = Instant::now();
-        file.write_all_at(&buf, offset)?;
-        if sync {
+        match shape {
+            Shape::Read => file.read_exact_at(&mut buf, offset)?,
+            _ => file.write_all_at(&buf, offset)?,
+        }
+        if matches!(shape, Shape::WriteThenSync) {
             file.sync_data()?;
         }
         recorder.record(began, Instant::now());

@@ -1,4 +1,4 @@
-//! `stoa-loadgen disk`: measures durable writes, rates a disk by the cluster size it can support,
+//! `stoa-loadgen disk`: measures writes and reads, rates a disk by the cluster size it can support,
 //! and recommends settings.
 //!
 //! `plan` selects the `case`s, and `measure` runs them with plain system calls, `uring`, `wal` or
@@ -8,6 +8,7 @@
 mod advice;
 mod background;
 mod case;
+mod demand;
 mod doubt;
 mod etcd;
 mod exhaust;
@@ -51,12 +52,6 @@ use crate::span;
 const EXIT_FAILED: u8 = 1;
 /// Invalid command line.
 const EXIT_USAGE: u8 = 2;
-/// The disk is unfit or below the `--require` class.
-const EXIT_UNFIT: u8 = 3;
-/// An acknowledged record was lost in the power-cut test.
-const EXIT_LOST: u8 = 4;
-/// The run ended without a verdict.
-const EXIT_NO_VERDICT: u8 = 5;
 const SHORTEST: Duration = Duration::from_secs(2);
 
 /// Options of `stoa-loadgen disk`.
@@ -71,11 +66,10 @@ pub struct Args {
     /// Time for each directory, such as 5s or 2m
     #[arg(long, value_name = "SPAN", default_value = "60s", value_parser = span::parse)]
     duration: Duration,
-    /// The server to measure and judge the disk for; with both, the lower class counts
+    /// The server to measure and judge the disk for; with both, the lower rating counts
     #[arg(long, value_enum, default_value = "both")]
     server: case::Server,
-    /// Also measures every block size, depth and number of logs, and reads; takes about three
-    /// times as long
+    /// Also measures every block size, depth and number of logs; takes about three times as long
     #[arg(long)]
     survey: bool,
     /// Accepts syncs that a cache acknowledges, since the disks passed `disk power-cut`
@@ -209,7 +203,7 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
     if let Some(least) = args.require {
         for disk in &disks {
             let dir = disk.results.dir.display();
-            let text = match disk.meets(least) {
+            let text = match disk.verdict(least).is_met() {
                 Some(true) => continue,
                 Some(false) => format!("{dir} is below --require {least}"),
                 None => format!("whether {dir} meets --require {least} is inconclusive"),
@@ -225,7 +219,7 @@ fn write_profile(path: &std::path::Path, disks: &[Judged]) -> io::Result<()> {
     let best = disks
         .iter()
         .rev()
-        .max_by_key(|disk| (disk.class() != Some(Class::Unfit), disk.class()));
+        .max_by_key(|disk| (disk.class() != Some(Class::Unfit), disk.nodes()));
     let advice = best.and_then(|disk| Some((disk, disk.advice.as_ref()?)));
     let Some((disk, advice)) = advice else {
         let text = format!("{}: too little was measured for a profile", path.display());
@@ -237,12 +231,6 @@ fn write_profile(path: &std::path::Path, disks: &[Judged]) -> io::Result<()> {
 /// The worst disk determines the exit code.
 fn exit_code(disks: &[Judged], require: Option<Class>) -> ExitCode {
     let least = require.unwrap_or(Class::Small).max(Class::Small);
-    let met: Vec<Option<bool>> = disks.iter().map(|disk| disk.meets(least)).collect();
-    if met.contains(&Some(false)) {
-        return ExitCode::from(EXIT_UNFIT);
-    }
-    match met.contains(&None) {
-        true => ExitCode::from(EXIT_NO_VERDICT),
-        false => ExitCode::SUCCESS,
-    }
+    let worst = disks.iter().map(|disk| disk.verdict(least)).max();
+    ExitCode::from(worst.map_or(0, crate::judge::Verdict::exit_code))
 }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use super::files::named;
-use super::{EXIT_LOST, EXIT_NO_VERDICT};
+use crate::judge::{self, Doubt};
 use crate::progress::Stop;
 
 use record::{FILE, Record, RecordFile, Sync, UNIT_BYTES};
@@ -168,8 +168,14 @@ fn announce(prefix: &str, verdict: Verdict) -> ExitCode {
     let unfit = "the disk, or a layer above it, ignores syncs and is unfit for a WAL";
     let (code, text) = match verdict {
         Verdict::Passed(text) => (0, format!("passed: {text}")),
-        Verdict::Lost(text) => (EXIT_LOST, format!("LOST: {text}: {unfit}")),
-        Verdict::Inconclusive(text) => (EXIT_NO_VERDICT, format!("inconclusive: {text}")),
+        Verdict::Lost(text) => (
+            judge::Verdict::Violation.exit_code(),
+            format!("LOST: {text}: {unfit}"),
+        ),
+        Verdict::Inconclusive(text) => (
+            judge::Verdict::Inconclusive(Doubt::Incomplete).exit_code(),
+            format!("inconclusive: {text}"),
+        ),
     };
     say(&format!("{prefix}{text}"));
     ExitCode::from(code)

@@ -8,7 +8,7 @@ use tuning::device::Device;
 use tuning::{Choice, DurableWrites, Profile};
 
 use super::case::{Case, Pattern, Server};
-use super::doubt::Doubt;
+use super::doubt;
 use super::exhaust::Exhaustion;
 use super::measure::Measurement;
 use super::priority::CpuContention;
@@ -106,8 +106,11 @@ impl Results {
         let Some(known) = all.find(|known| known.case == round.case) else {
             return self.measurements.push(round);
         };
-        let has_slowed = round.per_second() < SLOWED * known.per_second();
-        if has_slowed && Doubt::about(&round, None) != Some(Doubt::BusyHost) {
+        // One pause is no slowdown.
+        let unpaused = round.recorder.length().saturating_sub(round.max());
+        let expected = known.per_second() * unpaused.as_secs_f64();
+        let has_slowed = (round.recorder.count as f64) < SLOWED * expected;
+        if has_slowed && !doubt::judge(&round).is_saturated {
             self.slowed.push((round.case, known.per_second()));
             *known = round;
         } else {

@@ -11,7 +11,7 @@ use super::case::{Case, Pattern, Server};
 use super::files::{self, WorkDir, named};
 use super::recorder::Interval;
 use super::results::{Failure, Results};
-use super::{exhaust, measure, plan, priority};
+use super::{exhaust, measure, plan, priority, verdict};
 use crate::progress::{Progress, Stop};
 
 /// Filling one file may take `1 / SETUP_PARTS` of the duration.
@@ -65,7 +65,7 @@ pub fn directory(dir: &Path, zero: Instant, settings: &Settings) -> io::Result<R
     let mut survey = plan::survey(settings.server, settings.logs_max());
     if !settings.has_survey {
         survey.clear();
-        let text = "other block sizes, depths and numbers of logs, and reads (give --survey)";
+        let text = "other block sizes, depths and numbers of logs (give --survey)";
         results.left_out.push(text.to_owned());
     }
     let total = settings.time + settings.time / SURVEY_PARTS * survey.len() as u32;
@@ -175,7 +175,7 @@ impl Run<'_> {
 
 /// The serial cases again, since a disk may slow down, weighted in thousandths of the time that is
 /// `left`. Each WAL gets a quarter, or what it needs for [`plan::SYNCS_WANTED`] and a margin. The
-/// baselines get the rest, if that is worth measuring.
+/// baselines get the rest, if that is worth measuring. What limits a verdict is confirmed too.
 fn second_round(results: &Results, left: Duration) -> Vec<(Case, u32)> {
     let share = |case| {
         let measured = results.get(results.as_server(case))?;
@@ -191,6 +191,14 @@ fn second_round(results: &Results, left: Duration) -> Vec<(Case, u32)> {
             cases.push((Case::new(pattern), rest.min(500) / 2));
         }
     }
+    for judged in [verdict::by_stoa(results), verdict::by_etcd(results)] {
+        let numbers = judged.into_iter().flat_map(|it| it.numbers);
+        let weakest = numbers.min_by_key(|it| it.nodes).and_then(|it| it.case);
+        // `as_server` is its own inverse.
+        let weakest = weakest.map(|case| results.as_server(case));
+        let new = weakest.filter(|case| cases.iter().all(|known| known.0 != *case));
+        cases.extend(new.map(|case| (case, 500)));
+    }
     cases
 }
 
@@ -200,12 +208,13 @@ mod tests {
     use crate::disk::world;
 
     #[test]
-    fn wals_that_lack_syncs_get_the_whole_second_round() {
+    fn the_second_round_goes_to_wals_that_lack_syncs_and_to_the_limit() {
         let mut results = world::disk(tuning::device::Kind::Nvme, 2000, 2000);
         let left = Duration::from_secs(25);
-        assert_eq!(second_round(&results, left).len(), 4);
+        assert_eq!(second_round(&results, left).len(), 5);
         let [wal, etcd] = [Pattern::Wal, Pattern::Etcd].map(Case::new);
         world::replace(&mut results, etcd, &[2000; 2000]);
-        assert_eq!(second_round(&results, left), [(wal, 250), (etcd, 800)]);
+        let cases = [(wal, 250), (etcd, 800), (wal.depth(plan::GROUPED), 500)];
+        assert_eq!(second_round(&results, left), cases);
     }
 }

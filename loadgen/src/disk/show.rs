@@ -19,6 +19,7 @@ pub fn report(disks: &[Judged], runtime: Runtime, interrupted: bool) -> Report {
         let text = "The run was ended early; results are partial.";
         parts.push(Part::Warning(text.to_owned()));
     }
+    parts.push(Part::Table(numbers("The tightest figures", disks, 3)));
     for disk in disks {
         summary(disk, disks.len() > 1, &mut parts);
     }
@@ -27,11 +28,7 @@ pub fn report(disks: &[Judged], runtime: Runtime, interrupted: bool) -> Report {
         parts.push(Part::Table(facts_table(disks)));
     }
     parts.push(Part::Heading("Basis of the verdict".to_owned()));
-    parts.push(Part::Table(numbers(disks)));
-    let classes = "The classes are the cluster sizes of etcd's hardware guide: small is 50 \
-        Kubernetes nodes or 200 requests a second, medium 250 or 1,000, large 1,000 or 10,000, and \
-        xlarge 3,000 nodes.";
-    parts.push(Part::Text(classes.to_owned()));
+    parts.push(Part::Table(numbers("All figures", disks, usize::MAX)));
     parts.push(Part::Heading("Measurements".to_owned()));
     parts.push(Part::Plot(plots::percentiles(disks)));
     parts.push(Part::Plot(plots::rates(disks)));
@@ -71,7 +68,8 @@ fn name(disk: &Judged) -> String {
 fn verdict(disks: &[Judged]) -> (Tone, String) {
     let worst = disks.iter().map(Judged::class).min().flatten();
     let tone = match worst {
-        None | Some(Class::Unfit) => Tone::Bad,
+        _ if disks.iter().any(|disk| disk.nodes() == Some(0)) => Tone::Bad,
+        None | Some(Class::Unfit) => Tone::Open,
         Some(Class::Small | Class::Medium) => Tone::Fair,
         Some(Class::Large | Class::Xlarge) => Tone::Good,
     };
@@ -84,13 +82,15 @@ fn verdict(disks: &[Judged]) -> (Tone, String) {
 
 fn describe(disk: &Judged, several: bool) -> String {
     let reason = disk.reason();
-    let words = match disk.class() {
+    let bound = if disk.may_be_better() {
+        "at least "
+    } else {
+        ""
+    };
+    let words = match disk.nodes() {
         None => format!("inconclusive: {reason}"),
-        Some(Class::Unfit) => format!("unfit for a WAL: {reason}"),
-        Some(class) if disk.may_be_better() => {
-            format!("fit for at least {}: {reason}", class.cluster())
-        }
-        Some(class) => format!("fit for {}: {reason}", class.cluster()),
+        Some(0) => format!("unfit for a WAL: {reason}"),
+        Some(nodes) => format!("fit for {bound}{}: {reason}", cluster(nodes)),
     };
     match several {
         true => format!("{}: {words}", name(disk)),
@@ -98,7 +98,12 @@ fn describe(disk: &Judged, several: bool) -> String {
     }
 }
 
-/// Findings and advice for one disk, before any table.
+fn cluster(nodes: u32) -> String {
+    let (class, nodes) = (Class::of(nodes), number::count(nodes.into()));
+    format!("{nodes} Kubernetes nodes (class {class})")
+}
+
+/// Findings and advice for one disk.
 fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
     if several {
         parts.push(Part::Heading(name(disk)));
@@ -112,8 +117,8 @@ fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
     // Speed means nothing while syncs may not be durable.
     if disk.durability_finding().is_none() {
         parts.extend(disk.servers().map(commits).map(Part::Text));
-        if matches!((&disk.etcd, &disk.stoa), (Some(a), Some(b)) if a.class != b.class) {
-            let text = "The verdict is the lower class; --server judges for etcd or Stoa alone.";
+        if matches!((&disk.etcd, &disk.stoa), (Some(a), Some(b)) if a.nodes != b.nodes) {
+            let text = "The verdict is the lower rating; --server judges for etcd or Stoa alone.";
             parts.push(Part::Text(text.to_owned()));
         }
     }
@@ -148,10 +153,10 @@ fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
 }
 
 fn commits((server, judgement): (&str, &Judgement)) -> String {
-    let class = match judgement.proven_class() {
+    let class = match judgement.proven_nodes() {
         None => "inconclusive".to_owned(),
-        Some(Class::Unfit) => "too slow for any cluster".to_owned(),
-        Some(class) => format!("fast enough for {}", class.cluster()),
+        Some(0) => "too slow for any cluster".to_owned(),
+        Some(nodes) => format!("fast enough for {}", cluster(nodes)),
     };
     let grouped = match judgement.commits_grouped {
         0.0 => String::new(),
@@ -233,9 +238,8 @@ fn measurements(disks: &[Judged]) -> Table {
     for disk in disks {
         for one in &disk.results.measurements {
             let (case, histogram) = (one.case, &one.recorder.histogram);
-            let mut row = vec![case.to_string(), name(disk), plain(one.per_second())];
-            let latency = |quantile| number::latency(histogram.value_at_quantile(quantile));
-            row.extend([0.5, 0.99, 0.999, 1.0].map(latency));
+            let cells = [case.to_string(), name(disk), plain(one.per_second())];
+            let mut row = number::percentiles(&cells, histogram);
             row.push(plain(one.recorder.length().as_secs_f64()));
             rows.push((case, row));
         }
@@ -260,32 +264,33 @@ fn facts_table(disks: &[Judged]) -> Table {
     Table::new("", columns, names.enumerate().map(row))
 }
 
-fn numbers(disks: &[Judged]) -> Table {
+/// The `most` metrics of each disk that allow the fewest nodes.
+fn numbers(title: &str, disks: &[Judged], most: usize) -> Table {
     let mut rows = Vec::new();
     for disk in disks {
-        for (server, judgement) in disk.servers() {
-            for number in &judgement.numbers {
-                let metric = format!("{server}: {}", metric_label(number.what));
-                rows.push([vec![metric, name(disk)], cells(number)].concat());
-            }
+        for (server, number) in disk.numbers().into_iter().take(most) {
+            let metric = format!("{server}: {}", metric_label(number.what));
+            rows.push([vec![metric, name(disk)], cells(number)].concat());
         }
     }
-    let columns = [
-        "metric", "disk", "unit", "measured", "small", "medium", "large", "xlarge", "class",
-    ];
-    let title = "Thresholds by class; the lowest class counts";
+    let columns = ["metric", "disk", "measured", "nodes", "next size", "needs"];
     table(disks, title, &columns, rows)
 }
 
-fn cells(number: &Number) -> Vec<String> {
-    let sign = if number.is_limit { "≤" } else { "≥" };
-    let mut cells = vec![number.unit.to_owned(), plain(number.measured)];
-    cells.extend(number.needed.map(|need| format!("{sign} {}", plain(need))));
-    cells.push(match (number.class, number.doubt) {
-        (Class::Unfit, Some(_)) => "inconclusive".to_owned(),
-        (class, _) if class > Class::Unfit && number.lacks_samples() => "inconclusive".to_owned(),
-        (class, _) => class.to_string(),
-    });
+fn cells(one: &Number) -> Vec<String> {
+    let nodes = match (one.nodes, one.lacks_samples(), one.doubt) {
+        (0, _, Some(_)) | (1.., true, _) => "–".to_owned(),
+        (nodes, _, doubt) => number::at_least(doubt.is_some(), &plain(nodes.into())),
+    };
+    let sign = if one.is_limit { "≤" } else { "≥" };
+    let mut cells = vec![one.show(one.measured), nodes];
+    let next = |(nodes, need)| {
+        [
+            plain(f64::from(nodes)),
+            format!("{sign} {}", one.show(need)),
+        ]
+    };
+    cells.extend(one.missed.map(next).unwrap_or_default());
     cells
 }
 

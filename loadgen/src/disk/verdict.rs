@@ -1,5 +1,5 @@
-//! Rates a disk by the cluster size it can support, under etcd's operational guidelines and under
-//! Stoa's requirements. Every rating traces back to a measured metric.
+//! Rates a disk by the largest cluster whose `demand` it meets, for etcd also by etcd's operational
+//! guidelines. Every rating traces back to a measured metric.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,49 +7,45 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::case::{Case, Pattern};
+use super::demand::Demand;
 use super::doubt::{self, Doubt};
 use super::measure::Measurement;
 use super::plan::{self, GROUPED};
 use super::results::Results;
+use crate::model::NODES_MAX;
 
-/// The largest cluster a disk supports, using the sizes in etcd's hardware guide.
+/// The numbers of nodes that a disk is rated for. The estimate is too rough for finer steps.
+const SIZES: [u32; 13] = [
+    50, 100, 250, 500, 1000, 2000, 3000, 5000, 10_000, 20_000, 30_000, 50_000, NODES_MAX,
+];
+const CLASSES: [Class; 4] = [Class::Small, Class::Medium, Class::Large, Class::Xlarge];
+
+/// The cluster sizes of etcd's hardware guide, with their nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Class {
     /// Not suitable for a write-ahead log.
-    Unfit,
-    /// Up to 100 clients and 200 requests per second; 50 Kubernetes nodes.
-    Small,
-    /// Up to 500 clients and 1,000 requests per second; 250 nodes.
-    Medium,
-    /// Up to 1,500 clients and 10,000 requests per second; 1,000 nodes.
-    Large,
-    /// Anything larger; 3,000 nodes.
-    Xlarge,
+    Unfit = 0,
+    /// 50 Kubernetes nodes.
+    Small = 50,
+    /// 250 nodes.
+    Medium = 250,
+    /// 1,000 nodes.
+    Large = 1000,
+    /// 3,000 nodes or more.
+    Xlarge = 3000,
 }
 
 impl Class {
-    /// The cluster of this class, with its size.
-    pub fn cluster(self) -> &'static str {
-        match self {
-            Class::Unfit => "no cluster",
-            Class::Small => "a small cluster (50 Kubernetes nodes)",
-            Class::Medium => "a medium cluster (250 Kubernetes nodes)",
-            Class::Large => "a large cluster (1,000 Kubernetes nodes)",
-            Class::Xlarge => "an xlarge cluster (3,000 Kubernetes nodes)",
-        }
+    pub fn of(nodes: u32) -> Class {
+        let reached = CLASSES.into_iter().rfind(|class| *class as u32 <= nodes);
+        reached.unwrap_or(Class::Unfit)
     }
 }
 
 impl fmt::Display for Class {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Class::Unfit => "unfit",
-            Class::Small => "small",
-            Class::Medium => "medium",
-            Class::Large => "large",
-            Class::Xlarge => "xlarge",
-        })
+        self.serialize(f)
     }
 }
 
@@ -77,10 +73,17 @@ pub struct Number {
     pub needed: [f64; 4],
     /// True if the thresholds are upper bounds, false if they are lower bounds.
     pub is_limit: bool,
+    /// The largest cluster whose threshold is met, and its class.
+    pub nodes: u32,
     pub class: Class,
-    /// The rounds of I/O behind the metric, if it comes from particular cases.
+    /// The next larger cluster and its threshold.
+    #[serde(skip)]
+    pub missed: Option<(u32, f64)>,
+    /// The case that the metric comes from, if one, and its rounds of I/O.
+    #[serde(skip)]
+    pub case: Option<Case>,
     pub samples: Option<u64>,
-    /// Why the disk may deserve a higher class than this metric gives it.
+    /// Why the disk may deserve a larger cluster than this metric gives it.
     pub doubt: Option<Doubt>,
 }
 
@@ -90,15 +93,15 @@ impl Number {
         !self.samples.is_none_or(are_enough)
     }
 
-    /// The next higher class and its threshold.
-    pub fn missed(&self) -> Option<(Class, f64)> {
-        let mut all = CLASSES.into_iter().zip(self.needed);
-        all.find(|(class, _)| *class > self.class)
+    /// A value of this metric, with its unit.
+    pub fn show(&self, value: f64) -> String {
+        format!("{} {}", crate::report::number::plain(value), self.unit).replace(" 1/s", "/s")
     }
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Judgement {
+    pub nodes: u32,
     pub class: Class,
     pub numbers: Vec<Number>,
     /// Names of the metrics that were not measured.
@@ -110,173 +113,163 @@ pub struct Judgement {
 }
 
 impl Judgement {
-    /// The class by speed alone, or `None` if inconclusive. One metric that is beyond doubt can
+    /// The nodes by speed alone, or `None` if inconclusive. One metric that is beyond doubt can
     /// fail a disk, but it takes all of them to pass it.
-    pub fn proven_class(&self) -> Option<Class> {
-        let is_proven = match self.class {
-            Class::Unfit => self.is_below(Class::Small),
+    pub fn proven_nodes(&self) -> Option<u32> {
+        let is_proven = match self.nodes {
+            0 => self.is_below(1),
             _ => self.missing.is_empty() && !self.numbers.iter().any(Number::lacks_samples),
         };
-        is_proven.then_some(self.class)
+        is_proven.then_some(self.nodes)
     }
 
-    /// Whether a metric that is beyond doubt keeps the disk below `class`.
-    pub fn is_below(&self, class: Class) -> bool {
-        let is_below = |number: &Number| number.class < class && number.doubt.is_none();
+    /// Whether a metric that is beyond doubt keeps the disk below `nodes`.
+    pub fn is_below(&self, nodes: u32) -> bool {
+        let is_below = |number: &Number| number.nodes < nodes && number.doubt.is_none();
         self.numbers.iter().any(is_below)
     }
 }
 
-const CLASSES: [Class; 4] = [Class::Small, Class::Medium, Class::Large, Class::Xlarge];
-
-/// Required synced writes per second and sequential MB/s, per class.
-const SYNCS_NEEDED: [f64; 4] = [50.0, 50.0, 500.0, 500.0];
-const MEGABYTES_NEEDED: [f64; 4] = [10.0, 10.0, 100.0, 100.0];
-
 /// A measured metric, or the name of a missing one.
 type Need = Result<Number, &'static str>;
+/// What a number of nodes needs of a metric.
+type Threshold = fn(u32) -> f64;
 
-fn least(what: &'static str, unit: &'static str, needed: [f64; 4], measured: Option<f64>) -> Need {
-    let measured = measured.ok_or(what)?;
+/// A time in `ms` has to stay below its threshold, and a rate above.
+fn number(what: &'static str, unit: &'static str, need: Threshold, measured: Option<f64>) -> Need {
+    let (measured, is_limit) = (measured.ok_or(what)?, unit == "ms");
+    let met = SIZES.partition_point(|nodes| (measured < need(*nodes)) == is_limit);
+    let nodes = SIZES[..met].last().map_or(0, |nodes| *nodes);
     Ok(Number {
         what,
         unit,
         measured,
-        needed,
-        is_limit: false,
-        class: class(needed.map(|need| measured >= need)),
+        needed: CLASSES.map(|class| need(class as u32)),
+        is_limit,
+        nodes,
+        class: Class::of(nodes),
+        missed: SIZES.get(met).map(|nodes| (*nodes, need(*nodes))),
+        case: None,
         samples: None,
         doubt: None,
     })
 }
 
-fn most(what: &'static str, needed: [f64; 4], measured: Option<f64>) -> Need {
-    let number = least(what, "ms", needed, measured)?;
-    Ok(Number {
-        is_limit: true,
-        class: class(needed.map(|need| number.measured <= need)),
-        ..number
-    })
+/// The p99, throughput or rate of one case, as `unit` says, and how firm that is.
+fn metric(
+    what: &'static str,
+    unit: &'static str,
+    need: Threshold,
+    of: Option<&Measurement>,
+) -> Need {
+    let of = of.ok_or(what)?;
+    let measured = match unit {
+        "ms" => of.quantile(0.99).as_secs_f64() * 1e3,
+        "MB/s" => of.per_second() * of.case.block_bytes as f64 / 1e6,
+        _ => of.per_second(),
+    };
+    let mut one = number(what, unit, need, Some(measured))?;
+    one.doubt = one.missed.and_then(|(_, need)| match one.is_limit {
+        true => Doubt::about_p99(of, Duration::from_secs_f64(need / 1e3)),
+        false => Doubt::about_rate(of, measured / need),
+    });
+    (one.case, one.samples) = (Some(of.case), Some(doubt::samples(of)));
+    Ok(one)
 }
 
-/// Adds how firm a metric is that comes from `measured`.
-fn weigh(measured: Option<&Measurement>, need: Need) -> Need {
-    let number = need?;
-    let (measured, missed) = (measured.ok_or(number.what)?, number.missed());
-    let limit = missed.filter(|_| number.is_limit);
-    let limit = limit.map(|(_, ms)| Duration::from_secs_f64(ms / 1e3));
-    Ok(Number {
-        samples: Some(doubt::samples(measured)),
-        doubt: missed.and(Doubt::about(measured, limit)),
-        ..number
-    })
-}
-
-fn rate(what: &'static str, needed: [f64; 4], measured: Option<&Measurement>) -> Need {
-    let rate = measured.map(Measurement::per_second);
-    weigh(measured, least(what, "1/s", needed, rate))
-}
-
-fn p99(what: &'static str, needed: [f64; 4], measured: Option<&Measurement>) -> Need {
-    let p99 = measured.map(|one| milliseconds(one.quantile(0.99)));
-    weigh(measured, most(what, needed, p99))
-}
-
-/// The highest class whose threshold is met along with all lower ones.
-fn class(is_met: [bool; 4]) -> Class {
-    let met = CLASSES.into_iter().zip(is_met).take_while(|(_, met)| *met);
-    met.last().map_or(Class::Unfit, |(class, _)| class)
-}
-
-/// Rates the disk by etcd's guidelines:
+/// Rates the disk for etcd. Its guidelines ask for:
 ///
-/// - 50 synced writes per second, or 500 for a busy cluster.
+/// - 50 synced writes per second, or 500 for a large cluster.
 /// - WAL sync p99 within 10 ms, or 25 ms (its backend commit limit) during database writes.
 /// - 10 or 100 MB/s for a member that is catching up.
 ///
-/// Returns `None` if too little was measured.
+/// Its database also takes a write of its own for each changed key. Returns `None` if too little
+/// was measured.
 pub fn by_etcd(results: &Results) -> Option<Judgement> {
+    fn tenfold(nodes: u32) -> f64 {
+        if Class::of(nodes) < Class::Large {
+            1.0
+        } else {
+            10.0
+        }
+    }
     let log = Case::new(Pattern::Etcd);
     let (alone, beside) = (results.get(log), results.get(log.with_background()));
-    let [queued, serial] =
-        [true, false].map(|has_io_uring| results.get(plan::stream(has_io_uring)));
-    let stream = queued.or(serial);
-    let throughput = stream.map(megabytes);
-    let throughput = least("writes in order", "MB/s", MEGABYTES_NEEDED, throughput);
+    let syncs = |nodes| Demand::of(nodes).writes.max(50.0 * tenfold(nodes));
+    let written = |nodes| Demand::of(nodes).written.max(10.0 * tenfold(nodes));
     let needs = vec![
-        rate("synced writes, one at a time", SYNCS_NEEDED, alone),
-        p99("sync of the log, p99", [10.0; 4], alone),
-        p99("sync beside a checkpoint, p99", [25.0; 4], beside),
-        weigh(stream, throughput),
+        metric("synced writes, one at a time", "1/s", syncs, alone),
+        metric("sync of the log, p99", "ms", |_| 10.0, alone),
+        metric("sync beside a checkpoint, p99", "ms", |_| 25.0, beside),
     ];
-    judgement(results, log, SYNCS_NEEDED, needs)
+    judgement(results, log, [syncs, written], needs)
 }
 
 /// Rates the disk for Stoa, by the way of writing that the server would choose. Stoa batches syncs
-/// and does not wait for a database, so it needs fewer syncs per second, but clients still see the
-/// tail latency.
+/// and does not wait for a database, so it needs no more syncs for a larger cluster.
 ///
 /// Returns `None` if too little was measured.
 pub fn by_stoa(results: &Results) -> Option<Judgement> {
     let log = Case::new(results.server_log());
     let (alone, beside) = (results.get(log), results.get(log.with_background()));
-    let (syncs, beside_ms) = ([25.0, 50.0, 250.0, 500.0], [100.0, 50.0, 25.0, 10.0]);
+    let busy = |nodes| Demand::of(nodes).busy_commit;
+    // Once the burst credits are gone, the reads share what is left.
+    let sustained = |nodes| Demand::of(nodes).reads.max(25.0);
     let needs = vec![
-        rate("commits of one client", syncs, alone),
-        p99("commit, p99", [50.0, 25.0, 10.0, 5.0], alone),
-        p99("commit beside a checkpoint, p99", beside_ms, beside),
+        metric("commits of one client", "1/s", |_| 25.0, alone),
+        metric("commit, p99", "ms", |n| Demand::of(n).commit, alone),
+        metric("commit beside a checkpoint, p99", "ms", busy, beside),
     ];
-    judgement(results, log, syncs, needs)
+    judgement(results, log, [sustained, |n| Demand::of(n).written], needs)
 }
 
-/// Adds what both servers need: twice the class's request rate, writes faster than the default
-/// election timeout, and their rates also after burst credits or a fast cache ran out.
+/// Adds what both servers need: the cluster's writes and reads, syncs faster than the default
+/// election timeout, and the rates of writes also after burst credits or a fast cache ran out.
 fn judgement(
     results: &Results,
     log: Case,
-    syncs: [f64; 4],
+    [syncs, written]: [Threshold; 2],
     mut needs: Vec<Need>,
 ) -> Option<Judgement> {
     let (alone, grouped) = (results.get(log)?, results.get(log.depth(GROUPED)));
-    let (commits, longest) = ([400.0, 2e3, 2e4, 4e4], results.second_longest());
-    needs.push(rate("commits of 64 clients", commits, grouped));
-    let longest = longest.map(milliseconds);
-    needs.push(most("longest synced write but one", [1000.0; 4], longest));
-    let (synced, streamed) = (
-        "synced writes in the long run",
-        "writes in order in the long run",
-    );
+    let queued = |case: Case| results.get(case).or(results.get(case.depth(1)));
+    let [stream, scan, reads] = plan::queued().map(queued);
+    let longest = results.second_longest().map(|it| it.as_secs_f64() * 1e3);
+    let entries = |nodes| Demand::of(nodes).entries;
+    needs.extend([
+        metric("writes in order", "MB/s", written, stream),
+        metric("commits of 64 clients", "1/s", entries, grouped),
+        number("longest synced write but one", "ms", |_| 1e3, longest),
+        metric("sequential reads", "MB/s", |n| Demand::of(n).listed, scan),
+        metric("random reads", "1/s", |n| Demand::of(n).reads, reads),
+    ]);
+    let synced = "synced writes in the long run";
+    let streamed = "writes in order in the long run";
     needs.extend(results.lacks_exhaustion.then_some(Err(synced)));
     // The rate may have been low from the start, if the other patterns used up the credits.
     for phase in &results.exhaustion {
         let megabytes = phase.last_per_second * phase.block_bytes as f64 / 1e6;
         needs.push(match phase.is_synced {
-            true => least(synced, "1/s", syncs, Some(phase.last_per_second)),
-            false => least(streamed, "MB/s", MEGABYTES_NEEDED, Some(megabytes)),
+            true => number(synced, "1/s", syncs, Some(phase.last_per_second)),
+            false => number(streamed, "MB/s", written, Some(megabytes)),
         });
     }
     let missing = needs.iter().filter_map(|need| need.as_ref().err().copied());
     let missing = missing.collect();
     let mut numbers: Vec<Number> = needs.into_iter().flatten().collect();
     if results.cpu_contention().warning().is_some() {
-        let short = numbers.iter_mut().filter(|one| one.missed().is_some());
+        let short = numbers.iter_mut().filter(|one| one.missed.is_some());
         short.for_each(|number| number.doubt = Some(Doubt::BusyHost));
     }
+    let nodes = numbers.iter().map(|number| number.nodes).min()?;
     Some(Judgement {
-        class: numbers.iter().map(|number| number.class).min()?,
+        nodes,
+        class: Class::of(nodes),
         numbers,
         missing,
         commits_alone: alone.per_second(),
         commits_grouped: grouped.map_or(0.0, Measurement::per_second),
     })
-}
-
-fn milliseconds(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e3
-}
-
-fn megabytes(measured: &Measurement) -> f64 {
-    measured.per_second() * measured.case.block_bytes as f64 / 1e6
 }
 
 #[cfg(test)]

@@ -69,8 +69,7 @@ pub fn disk(kind: Kind, write_us: u64, tail_us: u64) -> Results {
         one(Pattern::SequentialWrite),
         &vec![write_us / 3; 1000],
     ));
-    let stream = one(Pattern::SequentialWrite).block(128 << 10).depth(8);
-    measurements.push(measured(stream, &[500; 1000]));
+    measurements.extend(super::plan::queued().map(|case| measured(case, &[200; 1000])));
     Results {
         dir: PathBuf::from("/disk"),
         device: device(kind),

@@ -22,15 +22,19 @@ use tokio::task::{AbortHandle, spawn_local};
 
 pub use notes::Notes;
 use quota::{Limits, Usage};
+pub use quota::{Shortage, quota_for};
 use servers::Servers;
 
 use crate::client::{Channel, Gate, Options, Status};
 use crate::progress::{Progress, Stop};
 use crate::report::number;
-use crate::shape::{Product, Shape};
+use crate::shape::{Product, Shape, Written};
 
 /// Where Kubernetes keeps its objects.
 pub const REGISTRY: &str = "/registry/";
+
+/// Where `capacity` keeps its keys, and those of the cluster that it plays.
+pub const CAPACITY: &str = "/stoa-loadgen/capacity/";
 
 /// The key that the apiservers' compactors use to coordinate.
 pub const COMPACT_KEY: &str = "compact_rev_key";
@@ -169,9 +173,22 @@ impl Guard {
         Ok(guard)
     }
 
-    /// `None` if there is no quota.
-    pub fn quota_bytes(&self) -> Option<u64> {
-        self.notes.borrow().quota_bytes
+    /// Whether the quota would stop a run that keeps `written` in the store. `what` names that.
+    pub fn shortage(&self, what: &str, written: Written) -> Option<Shortage> {
+        self.shortage_of(what, self.shape.store_bytes(written))
+    }
+
+    /// The same for a store whose size is known.
+    pub fn shortage_of(&self, what: &str, store_bytes: f64) -> Option<Shortage> {
+        let store = (store_bytes as u64).min(quota::UNLIMITED);
+        let foreign = self.usage.get().bytes * u64::from(self.is_shared.get());
+        self.limits.shortage(what, store, foreign, &self.scope)
+    }
+
+    /// Tells the user at once what the report would tell only after a long run.
+    #[allow(clippy::print_stderr)]
+    pub fn announce(&self, text: &str) {
+        eprintln!("stoa-loadgen: {text}");
     }
 
     /// The room for the run's keys. On its own store that follows from the quota alone, so that

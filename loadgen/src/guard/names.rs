@@ -19,7 +19,9 @@ const NAMES: [&str; 11] = [
 const DIGITS_MIN: usize = 6;
 
 pub fn is_generated(key: &[u8]) -> bool {
-    NAMES.iter().any(|name| matches(name.as_bytes(), key))
+    let played = key.strip_prefix(super::CAPACITY.as_bytes());
+    let mut keys = [key].into_iter().chain(played);
+    keys.any(|key| NAMES.iter().any(|name| matches(name.as_bytes(), key)))
 }
 
 fn matches(name: &[u8], mut key: &[u8]) -> bool {

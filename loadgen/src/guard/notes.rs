@@ -47,10 +47,10 @@ impl Notes {
     pub fn add_to(&self, mut report: Report) -> Report {
         let warnings = self.warnings.iter().cloned().map(Part::Warning);
         report.parts.splice(0..0, warnings);
-        if let Some((tone @ Tone::Good, _)) = &mut report.verdict
+        if let Some((tone, _)) = &mut report.verdict
             && (self.stopped_at_quota || self.writes_held_back || !self.cleaned_up)
         {
-            *tone = Tone::Fair;
+            *tone = Tone::Fair.max(*tone);
         }
         report.json["target"] = serde_json::json!(self);
         report

@@ -4,6 +4,8 @@ use proto::etcdserverpb as pb;
 
 use super::Scope;
 use crate::client::{Options, metrics};
+use crate::judge::{Doubt, Verdict};
+use crate::report::number;
 
 /// The quota of a server that was started without `--quota-backend-bytes`.
 pub const DEFAULT_BYTES: u64 = 2 << 30;
@@ -12,6 +14,21 @@ pub const UNLIMITED: u64 = 1 << 56;
 
 /// What a deletion adds to the store besides the key.
 const TOMBSTONE_BYTES: u64 = 64;
+
+/// The quota to advise for a store: twice its size, rounded up to 256 MiB.
+pub fn quota_for(store_bytes: f64) -> f64 {
+    let step = f64::from(256 << 20);
+    (2.0 * store_bytes / step).ceil() * step
+}
+
+/// A lack of room, which is known before anything is written.
+#[derive(Clone, Debug)]
+pub struct Shortage {
+    /// Missed if the data exceeds the quota, and inconclusive if only the run's share of it.
+    pub verdict: Verdict,
+    /// Names the quota that is needed.
+    pub text: String,
+}
 
 /// The store as its fullest member reports it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -84,6 +101,26 @@ impl Limits {
             stop,
             ceiling: stop + quota / 10,
         }
+    }
+
+    /// Whether there is too little room for `what`, which takes `store` bytes beside the `foreign`.
+    pub fn shortage(self, what: &str, store: u64, foreign: u64, scope: &Scope) -> Option<Shortage> {
+        let own = store + cleanup_bytes(scope, store);
+        if foreign + own < self.stop {
+            return None;
+        }
+        let for_run = if foreign > 0 { foreign + 2 * own } else { own };
+        let needed = quota_for(store.max(for_run / 10 * 7) as f64) as u64;
+        let verdict = match store > self.quota {
+            true => Verdict::Missed,
+            false => Verdict::Inconclusive(Doubt::Quota),
+        };
+        let [quota, store, shown] = [self.quota, store, needed].map(number::bytes);
+        let text = format!(
+            "the quota of {quota} leaves too little room for {what} (about {store}); give the \
+             server a quota of {shown}, with --quota-backend-bytes={needed}"
+        );
+        Some(Shortage { verdict, text })
     }
 
     /// What a generator may write before it has seen a size newer than `size`.

@@ -5,7 +5,6 @@ use proto::etcdserverpb::request_op::Request;
 use proto::{etcdserverpb as pb, mvccpb};
 
 use crate::client::calls::{self, op, prefix_end, unchanged};
-use crate::guard::COMPACT_KEY;
 use crate::model::Verb;
 
 /// The key that an apiserver's health check reads.
@@ -113,8 +112,7 @@ pub fn progress() -> pb::WatchRequest {
 
 /// The transaction that claims a compaction at `revision`. It succeeds only if the compaction key
 /// is still at `version`.
-pub fn claim_compaction(version: i64, revision: i64) -> pb::TxnRequest {
-    let key = Bytes::from_static(COMPACT_KEY.as_bytes());
+pub fn claim_compaction(key: Bytes, version: i64, revision: i64) -> pb::TxnRequest {
     let compare = pb::Compare {
         result: pb::compare::CompareResult::Equal as i32,
         target: pb::compare::CompareTarget::Version as i32,

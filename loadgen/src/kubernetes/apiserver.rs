@@ -15,8 +15,7 @@ use super::cluster::Cluster;
 use super::connection::{Connection, RETRY_DELAY};
 use super::record::Kind;
 use crate::client::{Options, Status, calls};
-use crate::guard::COMPACT_KEY;
-use crate::guard::REGISTRY;
+use crate::guard::{COMPACT_KEY, REGISTRY};
 use crate::model::{IDLE_RESOURCES, Resource};
 use crate::threads::Share;
 
@@ -44,10 +43,10 @@ impl Apiserver {
         let connect = || Rc::new(Connection::new(options, number));
         let connections = Resource::ALL.map(|_| connect());
         let written = Resource::ALL.into_iter().filter(|of| of.is_cached());
-        let written = written.map(|of| (Some(of), of.prefix().to_owned()));
+        let written = written.map(|of| (Some(of), cluster.args.key(of.prefix())));
         let idle = IDLE_RESOURCES
             .split(' ')
-            .map(|name| (None, format!("{REGISTRY}{name}/")));
+            .map(|name| (None, cluster.args.key(&format!("{REGISTRY}{name}/"))));
         let mut caches = Vec::new();
         for (index, cached) in written.chain(idle).enumerate() {
             if (index * cluster.args.apiservers as usize + number) % share.count() == share.index()
@@ -84,11 +83,11 @@ impl Apiserver {
             self.tasks.borrow_mut().spawn_local(cache.clone().run());
         }
         if self.is_main_part {
-            let connection = self.maintenance.clone();
+            let (connection, key) = (self.maintenance.clone(), self.cluster.args.key(COMPACT_KEY));
             self.tasks.borrow_mut().spawn_local(async move {
                 loop {
                     // The caches' watches report the same outages.
-                    let _ = watch_compactions(&connection).await;
+                    let _ = watch_compactions(&connection, &key).await;
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
             });
@@ -110,7 +109,8 @@ impl Apiserver {
     pub async fn count_events(&self) -> Option<()> {
         let events = Resource::Events;
         for _ in 0..EVENT_COUNTS {
-            let (request, due) = (api::count(events.prefix()), Instant::now());
+            let request = api::count(&self.cluster.args.key(events.prefix()));
+            let due = Instant::now();
             self.cluster
                 .counted(self.connection(events).range(&request))
                 .await?;
@@ -123,7 +123,7 @@ impl Apiserver {
 
     pub async fn check_health(&self) -> Option<()> {
         self.cluster.counted(self.maintenance.status()).await?;
-        let request = calls::read(api::HEALTH_KEY);
+        let request = calls::read(self.cluster.args.key(api::HEALTH_KEY));
         self.cluster
             .counted(self.maintenance.range(&request))
             .await
@@ -132,10 +132,10 @@ impl Apiserver {
 }
 
 /// An apiserver follows the compactions of the others, to trim its own history.
-async fn watch_compactions(connection: &Connection) -> Result<(), Status> {
-    let current = connection.range(&calls::read(COMPACT_KEY)).await?;
+async fn watch_compactions(connection: &Connection, key: &str) -> Result<(), Status> {
+    let current = connection.range(&calls::read(key.to_owned())).await?;
     let request = pb::WatchCreateRequest {
-        key: COMPACT_KEY.into(),
+        key: key.to_owned().into(),
         start_revision: api::revision(current.header.as_ref()),
         ..Default::default()
     };

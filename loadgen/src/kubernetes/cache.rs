@@ -273,7 +273,8 @@ mod tests {
     use crate::kubernetes::Args;
 
     fn pods() -> Cache {
-        let cluster = Arc::new(Cluster::new(&Args::of("--list-objective 0s"), 1, true));
+        let args = Args::of("--list-objective 0s");
+        let cluster = Arc::new(Cluster::new(&args, args.model(1), true));
         let connection = Rc::new(Connection::new(&cluster.args.client, 0));
         Cache::new(
             &cluster,

@@ -32,8 +32,9 @@ pub async fn check(threads: &Threads<Worker>, found: &mut Vec<Checked>) -> Resul
     let first = threads.first();
     for resource in Resource::ALL.into_iter().filter(|of| of.is_cached()) {
         let connection = first.apiservers[0].connection(resource);
+        let prefix = first.cluster.args.key(resource.prefix());
         for attempt in 1..=LISTS {
-            let list = retry(async || List::read(connection, resource.prefix(), false).await);
+            let list = retry(async || List::read(connection, &prefix, false).await);
             let list = Arc::new(list.await?);
             if attempt == 1 {
                 count_lost(first, resource, &list).await;
@@ -54,10 +55,8 @@ pub async fn check(threads: &Threads<Worker>, found: &mut Vec<Checked>) -> Resul
 async fn count_lost(worker: &Worker, resource: Resource, list: &List) {
     for (number, object) in worker.cluster.objects.of(resource).iter().enumerate() {
         let object = *object.lock().await;
-        let listed = list
-            .objects
-            .get(&hash(&Id(resource, number).key(object.generation)));
-        let listed = listed.copied().unwrap_or_default();
+        let key = Id(resource, number).key(worker.cluster.args.root, object.generation);
+        let listed = list.objects.get(&hash(&key)).copied().unwrap_or_default();
         // A newer one is a write that was given up, and applied all the same.
         if listed.0 <= object.revision && listed != (object.revision, object.checksum) {
             worker.cluster.record().measured.lost += 1;

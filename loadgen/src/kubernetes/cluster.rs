@@ -44,10 +44,10 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(args: &Args, nodes: usize, has_progress: bool) -> Cluster {
-        let (model, apiservers) = (args.model(nodes), args.apiservers as usize);
+    pub fn new(args: &Args, model: Model, has_progress: bool) -> Cluster {
+        let apiservers = args.apiservers as usize;
         let creations = args.storm.iter().filter(|storm| **storm == Storm::Create);
-        let pods = model.pods + creations.count() * nodes;
+        let pods = model.pods + creations.count() * model.nodes;
         Cluster {
             args: args.clone(),
             model,

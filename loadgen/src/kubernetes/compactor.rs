@@ -16,7 +16,8 @@ pub struct Compactor {
 impl Compactor {
     /// Returns `Some` if this apiserver compacted.
     pub async fn round(&mut self, cluster: &Cluster, connection: &Connection) -> Option<()> {
-        let claim = api::claim_compaction(self.version, self.revision);
+        let key = cluster.args.key(crate::guard::COMPACT_KEY);
+        let claim = api::claim_compaction(key.into(), self.version, self.revision);
         let answer = cluster.counted(connection.txn(&claim)).await?;
         let revision = std::mem::replace(&mut self.revision, api::revision(answer.header.as_ref()));
         if !answer.succeeded {

@@ -18,7 +18,7 @@ use super::storm;
 use super::worker::Worker;
 use crate::client::lazy::CALL_LIMIT;
 use crate::guard::Guard;
-use crate::model::Storm;
+use crate::model::{STORM_SPREAD, Storm, ZONES};
 use crate::progress::Progress;
 use crate::server_process::Watcher;
 use crate::threads::Threads;
@@ -251,12 +251,15 @@ impl Driver<'_> {
                     .await;
             }
             Storm::Zone => {
-                let zone = cluster.model.nodes.div_ceil(storm::ZONES);
-                for (failed, is_ready) in [(zone, false), (0, true)] {
+                let zone = cluster.model.nodes.div_ceil(ZONES);
+                let wave = async |after, failed, is_ready| {
+                    sleep(after).await;
                     cluster.failed_nodes.store(failed, Relaxed);
                     let mark = async move |worker| storm::mark_nodes(worker, zone, is_ready).await;
                     threads.each(mark).await;
-                }
+                };
+                let failure = wave(Duration::ZERO, zone, false);
+                tokio::join!(failure, wave(STORM_SPREAD, 0, true));
             }
             Storm::Restart => {
                 self.restart_all().await;

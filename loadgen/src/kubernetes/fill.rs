@@ -10,14 +10,15 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use proto::etcdserverpb as pb;
 
-use super::api;
 use super::cluster::Cluster;
 use super::connection::{Connection, retry};
 use super::objects::Id;
 use super::worker::Worker;
+use super::{Args, api};
 use crate::client::Status;
-use crate::model::{EVENT_LEASE_OBJECTS, EVENT_LEASE_SECONDS, EVENT_TTL, Model, Resource};
+use crate::model::{EVENT_LEASE_OBJECTS, EVENT_LEASE_SECONDS, EVENT_TTL, HISTORY, Model, Resource};
 use crate::progress::Progress;
+use crate::shape::Written;
 use crate::threads::Threads;
 
 /// Transactions in flight, over all threads.
@@ -26,8 +27,6 @@ const WRITERS: usize = 16;
 const BATCH_OPS: usize = 100;
 /// Bytes per transaction. etcd's limit is 1.5 MiB.
 const BATCH_BYTES: usize = 512 << 10;
-/// What a compaction discards at kube-apiserver's default interval.
-const HISTORY_MAX: Duration = Duration::from_secs(300);
 
 pub enum Batch {
     Objects(Resource, Range<usize>),
@@ -38,20 +37,34 @@ pub enum Batch {
     },
 }
 
-/// Writes per second of a resource before the run. A churn above the usual one begins with the run.
-fn past_rate(model: &Model, resource: Resource) -> f64 {
+/// The cluster before the run. A churn above the usual one begins with the run.
+fn past(model: &Model) -> Model {
     let changes = model.changes.min(Model::of_nodes(model.nodes).changes);
-    let writes = Model { changes, ..*model }.writes().into_iter();
-    writes.filter(|of| of.0 == resource).map(|of| of.2).sum()
+    Model { changes, ..*model }
+}
+
+fn history(args: &Args) -> Duration {
+    args.age.min(args.compact_every).min(HISTORY)
+}
+
+/// The most that the store holds: before the first compaction, or before a later one.
+pub fn peak(args: &Args, model: &Model) -> Written {
+    let first = args.compact_every.min(args.duration / 4);
+    let early = past(model).history(history(args)) + model.history(first);
+    let late = model.history(match args.compacts() {
+        true => args.duration.min(2 * args.compact_every),
+        false => args.duration,
+    });
+    let late = args
+        .storm
+        .iter()
+        .fold(late, |sum, it| sum + model.storm(*it));
+    past(model).live(args.age) + if early > late { early } else { late }
 }
 
 /// All objects, and the history that the first compaction discards.
 pub fn objects(Cluster { args, model, .. }: &Cluster) -> Vec<Batch> {
-    let history = args
-        .age
-        .min(args.compact_every)
-        .min(HISTORY_MAX)
-        .as_secs_f64();
+    let history = history(args).as_secs_f64();
     let mut batches = Vec::new();
     for resource in Resource::ALL
         .into_iter()
@@ -59,7 +72,7 @@ pub fn objects(Cluster { args, model, .. }: &Cluster) -> Vec<Batch> {
     {
         let count = model.objects(resource);
         let most = (BATCH_BYTES / model.sizes.of(resource)).clamp(1, BATCH_OPS);
-        let (mut done, puts) = (0, count + (past_rate(model, resource) * history) as usize);
+        let (mut done, puts) = (0, count + (past(model).rate(resource) * history) as usize);
         while done < puts {
             let first = done % count;
             let len = most.min(count - first).min(puts - done);
@@ -73,7 +86,7 @@ pub fn objects(Cluster { args, model, .. }: &Cluster) -> Vec<Batch> {
 /// The events of the past, on leases that end one after the other. Those that end first are
 /// written last, so that they end in the run however long the fill takes.
 pub fn events(Cluster { args, model, .. }: &Cluster) -> Vec<Batch> {
-    let rate = past_rate(model, Resource::Events);
+    let rate = past(model).rate(Resource::Events);
     let age = args.age.as_secs_f64().min(EVENT_TTL as f64);
     let per_lease = (rate * EVENT_LEASE_SECONDS as f64).round() as usize;
     let (total, per_lease) = (
@@ -125,7 +138,7 @@ impl Batch {
                 let objects: Vec<_> = numbers.clone().map(new).collect();
                 let puts = objects
                     .iter()
-                    .map(|(id, value)| api::put(&id.key(0), value, 0));
+                    .map(|(id, value)| api::put(&id.key(cluster.args.root, 0), value, 0));
                 let revision = commit(connection, puts.collect()).await?;
                 for (id, value) in objects {
                     let mut object = cluster.objects.get(id).lock().await;
@@ -139,7 +152,8 @@ impl Batch {
                 let lease = retry(async || connection.grant(ttl).await).await?;
                 let put = |_| {
                     let pod = (worker.random_fraction() * cluster.model.pods as f64) as usize;
-                    let key = Id(Resource::Events, pod).key(cluster.next_event());
+                    let key =
+                        Id(Resource::Events, pod).key(cluster.args.root, cluster.next_event());
                     api::put(&key, &worker.value(Resource::Events), lease)
                 };
                 for first in (0..count).step_by(BATCH_OPS) {

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::Args;
-use super::outcome::{Found, Outcome, Verdict};
+use super::found::Found;
+use super::outcome::Outcome;
 use super::record::Kind;
+use crate::judge::Verdict;
 use crate::report::Latency;
 
 pub fn of(args: &Args, found: &Found) -> Value {
@@ -22,11 +24,11 @@ pub fn of(args: &Args, found: &Found) -> Value {
         "gaps": shown.gaps(),
         "object_bytes": shown.model.bytes(),
         "verdict": found.verdict().name(),
-        "nodes_held": found.nodes_held(),
+        "nodes_held": found.search.size() as u64,
         "at_least": found.is_lower_bound(),
-        "fill_seconds": found.steps.iter().map(|step| step.fill_seconds).sum::<f64>(),
+        "fill_seconds": found.steps().map(|step| step.fill_seconds).sum::<f64>(),
         "ended_early": found.deciding().is_cut,
-        "steps": found.steps.iter().map(|one| step(args, one)).collect::<Vec<_>>(),
+        "steps": found.steps().map(|one| step(args, one)).collect::<Vec<_>>(),
     });
     if let (Some(all), Value::Object(more)) = (all.as_object_mut(), more) {
         all.extend(more);
@@ -89,14 +91,14 @@ fn step(args: &Args, step: &Outcome) -> Value {
         "list_us": Latency::from(&step.all_of(|kind| kind == Kind::List)),
         "listed_objects": measured.listed,
         "lists_unfinished": measured.unfinished,
-        "lateness_us": Latency::from(&step.lateness),
+        "lateness_us": Latency::from(&*step.lateness),
         "by_resource": by_resource,
         "reads": reads,
         "storms": storms.collect::<Vec<_>>(),
         "expired_events": measured.expired_events,
         "left_out": step.left_out(),
-        "objectives": step.objectives,
-        "held": step.verdict() == Verdict::Met && step.has_enough_writes(),
+        "objectives": step.objectives.iter().map(|one| one.json()).collect::<Value>(),
+        "held": step.verdict() == Verdict::Met,
         "verdict": step.verdict().name(),
         "generator": generator,
         "client_cpu_us_per_operation": step.per_operation(step.own_us),

@@ -12,7 +12,6 @@ use tokio::task::JoinSet;
 use super::objects::Id;
 use super::rollout::Rollouts;
 use super::worker::Worker;
-use crate::measured::note;
 use crate::model::{LEASE_JITTER, LEASE_SECONDS, Resource, STATUS_SECONDS, Verb};
 
 const HEALTH_SECONDS: f64 = 30.0;
@@ -111,7 +110,7 @@ impl Load {
 
     async fn perform(self: Rc<Load>, work: Work, due: Instant) -> Option<()> {
         let worker = &self.worker;
-        note(&mut worker.cluster.record().lateness, due.elapsed());
+        worker.cluster.record().begin(due);
         let up = |number| {
             worker
                 .apiservers

@@ -4,7 +4,8 @@
 //! - `objects`, `cluster`: what all threads share. `worker`: one thread and its writes.
 //! - `load`, `rollout`, `storm`: what kubelets and controllers do, and when.
 //! - `run`: one step for each node count, which is `fill`, `drive` and `check`.
-//! - `record`, `saturation`, `outcome`, `summary`, `json`: measurements, verdict and report.
+//! - `record`, `saturation`, `outcome`: measurements. `objectives`, `found`: their verdict.
+//! - `summary`, `json`: the report.
 
 mod api;
 mod apiserver;
@@ -15,9 +16,11 @@ mod compactor;
 mod connection;
 mod drive;
 mod fill;
+mod found;
 mod json;
 mod list;
 mod load;
+mod objectives;
 mod objects;
 mod outcome;
 mod record;
@@ -32,11 +35,12 @@ mod write;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use outcome::Verdict;
+pub(crate) use found::Found;
+pub(crate) use run::try_out;
 
 use crate::client::Options;
-use crate::guard::{COMPACT_KEY, REGISTRY, Safety, Scope};
-use crate::model::{CHANGES_PER_NODE, Model, Resource, Sizes, Storm};
+use crate::guard::{CAPACITY, COMPACT_KEY, REGISTRY, Safety, Scope};
+use crate::model::{self, CHANGES_PER_NODE, Model, NODES_MAX, Resource, Sizes, Storm};
 use crate::report::Outputs;
 use crate::threads::ThreadCount;
 use crate::{command, span};
@@ -51,13 +55,15 @@ pub struct Args {
     #[command(flatten)]
     threads: ThreadCount,
     /// Number of nodes; with --find-nodes, the starting point
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(long, default_value_t = 100,
+          value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     nodes: u32,
     /// Pods per node; the published limit for a large cluster is 30 on average
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(0..=1000))]
     pods_per_node: u32,
     /// Number of kube-apiservers, each caching and watching all objects but events
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=64))]
+    #[arg(long, default_value_t = model::APISERVERS,
+          value_parser = clap::value_parser!(u32).range(1..=64))]
     apiservers: u32,
     /// Measurement duration
     #[arg(long, value_name = "SPAN", default_value = "60s", value_parser = span::parse)]
@@ -99,26 +105,65 @@ pub struct Args {
     #[arg(long)]
     find_nodes: bool,
     /// Upper bound for --find-nodes
-    #[arg(long, default_value_t = 100_000,
-          value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(long, default_value_t = NODES_MAX,
+          value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     max_nodes: u32,
     /// Maximum p99 latency of writes and single-object reads
-    #[arg(long, value_name = "SPAN", default_value = "1s", value_parser = span::parse)]
+    #[arg(long, value_name = "SPAN", default_value = model::WRITE_OBJECTIVE,
+          value_parser = span::parse)]
     write_objective: Duration,
     /// Maximum p99 latency of lists; consistent reads from a cache get at most 3s
-    #[arg(long, value_name = "SPAN", default_value = "30s", value_parser = span::parse)]
+    #[arg(long, value_name = "SPAN", default_value = model::LIST_OBJECTIVE,
+          value_parser = span::parse)]
     list_objective: Duration,
     /// Maximum p99 watch lag
-    #[arg(long, value_name = "SPAN", default_value = "1s", value_parser = span::parse)]
+    #[arg(long, value_name = "SPAN", default_value = model::LAG_OBJECTIVE,
+          value_parser = span::parse)]
     lag_objective: Duration,
     /// Random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
     #[command(flatten)]
     outputs: Outputs,
+    /// What every key begins with, before its name in a real cluster.
+    #[arg(skip)]
+    root: &'static str,
 }
 
 impl Args {
+    /// The default play, but below `capacity`'s prefix and with no objective under `floor`.
+    pub(crate) fn for_capacity(
+        [duration, floor]: [Duration; 2],
+        apiservers: u32,
+        threads: ThreadCount,
+        seed: u64,
+    ) -> Args {
+        let usual = Args::of("");
+        Args {
+            root: CAPACITY,
+            duration: duration.max(Duration::from_secs(1)),
+            apiservers: apiservers.max(1),
+            threads,
+            seed,
+            write_objective: usual.write_objective.max(floor),
+            lag_objective: usual.lag_objective.max(floor),
+            list_objective: usual.list_objective.max(floor),
+            ..usual
+        }
+    }
+
+    fn of(flags: &str) -> Args {
+        let command = clap::Command::new("").no_binary_name(true);
+        let command = <Args as clap::Args>::augment_args(command);
+        let matches = command.get_matches_from(flags.split_whitespace());
+        clap::FromArgMatches::from_arg_matches(&matches).expect("the flags were accepted")
+    }
+
+    /// A key or a prefix of a real cluster, as it is in this run.
+    fn key(&self, name: &str) -> String {
+        [self.root, name].concat()
+    }
+
     fn check(&self) -> Result<(), &'static str> {
         if self.duration.as_secs() == 0 {
             return Err("--duration must be at least 1s");
@@ -192,39 +237,18 @@ impl Args {
     }
 }
 
-const EXIT_MISSED: u8 = 3;
-const EXIT_VIOLATION: u8 = 4;
-
 /// Runs the command. Exits with 0 if the objectives were met, 1 if it could not run, 3 if they were
 /// missed, 4 if a watch cache diverged or a write was lost, and 5 if the run is inconclusive.
 pub fn main(args: &Args) -> ExitCode {
     if let Err(why) = args.check() {
         return command::refuse("kubernetes", why);
     }
-    // Each cache has a connection of its own.
-    runtime::descriptors::raise();
     command::run(
         "kubernetes",
         &args.outputs,
         (&args.client, &args.safety, args.scope()),
         async |guard, stop| run::run(args, guard, stop).await,
         |found| summary::report(args, found),
-        |found| match found.verdict() {
-            Verdict::Met => 0,
-            Verdict::Missed => EXIT_MISSED,
-            Verdict::Violation => EXIT_VIOLATION,
-            Verdict::Inconclusive(_) => command::NO_VERDICT,
-        },
+        |found| found.verdict().exit_code(),
     )
-}
-
-#[cfg(test)]
-impl Args {
-    fn of(flags: &str) -> Args {
-        let command = <Args as clap::Args>::augment_args(clap::Command::new(""));
-        let matches = command
-            .no_binary_name(true)
-            .get_matches_from(flags.split_whitespace());
-        clap::FromArgMatches::from_arg_matches(&matches).unwrap()
-    }
 }

@@ -30,9 +30,9 @@ pub struct Object {
 }
 
 impl Id {
-    pub fn key(self, generation: u32) -> Bytes {
+    pub fn key(self, root: &str, generation: u32) -> Bytes {
         let Id(resource, number) = self;
-        let prefix = resource.prefix();
+        let prefix = format_args!("{root}{}", resource.prefix());
         let (app, replica) = match resource {
             Resource::Pods | Resource::Events => (number / PODS_PER_APP, number % PODS_PER_APP),
             _ => (number, 0),

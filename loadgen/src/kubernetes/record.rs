@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 
 use crate::client::Status;
-use crate::measured::{self, Errors, histogram, note};
+use crate::measured::{self, Errors, Latencies, histogram, note};
 use crate::model::{Resource, Storm, Verb};
 
 /// Number of recent revisions whose acknowledgement is kept: over a minute of 100,000 nodes.
@@ -141,7 +141,7 @@ struct Ack {
 pub struct Record {
     pub measured: Measured,
     /// The generator's own delay, from due time to start.
-    pub lateness: Histogram<u64>,
+    pub lateness: Latencies,
     /// The latencies of the storm in progress.
     pub storm: Option<Window>,
     second: Window,
@@ -158,7 +158,7 @@ impl Record {
                 apiservers: vec![Counts::default(); apiservers],
                 ..Measured::default()
             },
-            lateness: histogram(),
+            lateness: Latencies::default(),
             storm: None,
             second: Window::new(),
             acks: vec![None; ACKS as usize],
@@ -176,6 +176,11 @@ impl Record {
                 _ => {}
             }
         }
+    }
+
+    /// Notes that work begins which was due at `due`.
+    pub fn begin(&mut self, due: Instant) {
+        self.lateness.note(measured::nanos(due.elapsed()));
     }
 
     /// Counts a call as an operation or as an error.

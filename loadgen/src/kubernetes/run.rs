@@ -7,74 +7,85 @@ use std::time::{Duration, Instant};
 use super::cluster::Cluster;
 use super::connection::{Connection, retry};
 use super::drive::Driver;
-use super::outcome::{Found, Outcome, Verdict};
+use super::found::Found;
+use super::outcome::Outcome;
 use super::record::{Kind, Series};
 use super::worker::Worker;
 use super::{Args, api, check, fill};
 use crate::client::Status;
-use crate::guard::Guard;
-use crate::model::{Resource, Verb};
+use crate::guard::{Guard, Shortage};
+use crate::judge::{Doubt, Verdict};
+use crate::model::{Model, Resource, Verb};
 use crate::progress::{Progress, Stop};
+use crate::report::number;
+use crate::search::{Attempt, Plan, Search};
 use crate::server_process::Watcher;
 use crate::threads::Threads;
 
-/// The search stops when the failing node count is within `1 / NEAR` of the passing one.
-const NEAR: usize = 8;
+/// The search stops when the failing node count is this near to the passing one.
+const NEAR: f64 = 0.125;
 /// How long the final check may delay the cleanup of a run that was stopped.
 const STOPPED_CHECK_LIMIT: Duration = Duration::from_secs(20);
 
-/// With `--find-nodes`, doubles the node count until the objectives are missed, then bisects.
+/// Plays `--nodes` once, or searches with `--find-nodes`.
 pub async fn run(args: &Args, guard: &Rc<Guard>, stop: Stop) -> Result<Found, String> {
-    let connection = Connection::new(&guard.options, 0);
-    let status = tokio::select! {
-        status = retry(async || connection.status().await) => status,
-        () = stop.wait() => return Err("stopped before anything was written".to_owned()),
-    };
-    let version = status.map_err(|status| status.to_string())?.version;
-    let watcher = Watcher::new(&args.client.parsed_endpoints()?);
-    let run = Run {
-        args,
-        guard,
-        stop,
-        connection,
-        watcher,
-        has_progress: api::has_progress(&version),
-    };
-    let most = if args.find_nodes {
-        args.max_nodes
-    } else {
-        args.nodes
-    } as usize;
-    let (mut nodes, mut steps) = (most.min(args.nodes as usize), Vec::new());
-    let (mut met, mut missed) = (0, None);
-    loop {
-        let mut step = Outcome::new(args.model(nodes));
-        if let Err(status) = run.step(&mut step, steps.is_empty()).await {
-            let why = format!("cannot set up the cluster: {status}");
-            if steps.is_empty() {
-                return Err(why);
-            }
-            step.unchecked = Some(why);
-        }
-        let verdict = step.verdict();
-        let is_complete = !step.is_cut && step.unchecked.is_none();
-        let was_too_much = is_complete && step.is_generator_limit();
-        steps.push(step);
-        match verdict {
-            Verdict::Met => met = nodes,
-            Verdict::Missed if args.find_nodes => missed = Some(nodes),
-            // A smaller step may still raise the lower bound.
-            Verdict::Inconclusive(_) if args.find_nodes && was_too_much => missed = Some(nodes),
-            _ => break,
-        }
-        nodes = match missed {
-            None if met == most => break,
-            None => most.min(met * 2),
-            Some(missed) if missed - met <= (met / NEAR).max(1) => break,
-            Some(missed) => met.midpoint(missed),
-        };
+    let (run, model) = (Run::new(args, guard, stop).await?, |n| args.model(n));
+    if !args.find_nodes {
+        return run.search(only(args.nodes as usize), 1, model).await;
     }
-    Ok(Found { steps, version })
+    // The margin is for the error of the estimate.
+    let sizes = Vec::from_iter(1..=args.max_nodes as usize);
+    let most = sizes.partition_point(|n| run.shortage(&model(n + n / 10)).is_none());
+    let next = model(sizes.len().min(2 * most.max(1)));
+    let shortage = run.shortage(&next);
+    let mut plan = only(if shortage.is_some() {
+        most.max(1)
+    } else {
+        sizes.len()
+    });
+    (plan.first, plan.least) = (args.nodes.into(), 1.0);
+    if let Some(Shortage { text, .. }) = &shortage {
+        guard.announce(&format!("The search stops at {most} nodes, since {text}."));
+    }
+    let mut found = run.search(plan, usize::MAX, model).await?;
+    if let Some(mut shortage) = shortage.filter(|_| found.search.ceiling().is_none()) {
+        let (mut step, size, is_full) = (run.unplayed(next), next.nodes as f64, true);
+        shortage.verdict = Verdict::Inconclusive(Doubt::Quota);
+        step.shortage = Some(shortage);
+        found
+            .search
+            .add(Attempt { size, is_full }, step.verdict(), step);
+    }
+    Ok(found)
+}
+
+/// Plays `model`, and again if it fails. Then it clears the store for another load.
+pub async fn try_out(
+    args: &Args,
+    model: Model,
+    guard: &Rc<Guard>,
+    stop: Stop,
+) -> Result<Found, String> {
+    let run = Run::new(args, guard, stop).await?;
+    guard.delete_keys().await.map_err(|it| it.to_string())?;
+    let found = run.search(only(model.nodes), usize::MAX, |_| model).await?;
+    if found.verdict().is_within() {
+        run.clear().await.map_err(|status| status.to_string())?;
+    }
+    Ok(found)
+}
+
+/// A search that has one size to try.
+fn only(nodes: usize) -> Plan {
+    let [first, least, most] = [nodes as f64; 3];
+    Plan {
+        first,
+        least,
+        most,
+        near: NEAR,
+        is_count: true,
+        ..Plan::default()
+    }
 }
 
 struct Run<'a> {
@@ -83,13 +94,74 @@ struct Run<'a> {
     stop: Stop,
     connection: Connection,
     watcher: Watcher,
-    has_progress: bool,
+    version: String,
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
+    async fn new(args: &'a Args, guard: &'a Rc<Guard>, stop: Stop) -> Result<Run<'a>, String> {
+        // Each cache has a connection of its own.
+        runtime::descriptors::raise();
+        let connection = Connection::new(&guard.options, 0);
+        let status = tokio::select! {
+            status = retry(async || connection.status().await) => status,
+            () = stop.wait() => return Err("stopped before anything was written".to_owned()),
+        };
+        Ok(Run {
+            args,
+            guard,
+            stop,
+            connection,
+            watcher: Watcher::new(&guard.options.parsed_endpoints()?),
+            version: status.map_err(|status| status.to_string())?.version,
+        })
+    }
+
+    fn shortage(&self, model: &Model) -> Option<Shortage> {
+        let what = format!("{} nodes", number::count(model.nodes as u64));
+        self.guard.shortage(&what, fill::peak(self.args, model))
+    }
+
+    fn unplayed(&self, model: Model) -> Outcome {
+        Outcome {
+            model,
+            storms: self.args.storm.clone(),
+            shortage: self.shortage(&model),
+            unchecked: Some("the load never began".to_owned()),
+            ..Outcome::default()
+        }
+    }
+
+    async fn search(
+        &self,
+        plan: Plan,
+        steps_max: usize,
+        model: impl Fn(usize) -> Model,
+    ) -> Result<Found, String> {
+        let (mut search, version) = (Search::new(plan), self.version.clone());
+        while let Some(attempt) = search.next().filter(|_| search.steps.len() < steps_max) {
+            let mut step = self.unplayed(model(attempt.size as usize));
+            let (is_first, has_room) = (search.steps.is_empty(), step.shortage.is_none());
+            if has_room && let Err(status) = self.step(&mut step, is_first).await {
+                let why = format!("cannot set up the cluster: {status}");
+                if is_first {
+                    return Err(why);
+                }
+                step.unchecked = Some(why);
+            }
+            let verdict = step.verdict();
+            search.add(attempt, verdict, step);
+            let is_broken = matches!(verdict.doubt(), Some(Doubt::Incomplete | Doubt::EarlyEnd));
+            if is_broken || !has_room || verdict == Verdict::Violation {
+                break;
+            }
+        }
+        Ok(Found { search, version })
+    }
+
     /// Sets up, measures and checks one cluster. Fails only in the setup.
     async fn step(&self, step: &mut Outcome, is_first: bool) -> Result<(), Status> {
-        let cluster = Arc::new(Cluster::new(self.args, step.model.nodes, self.has_progress));
+        let has_progress = api::has_progress(&self.version);
+        let cluster = Arc::new(Cluster::new(self.args, step.model, has_progress));
         let (shared, options) = (cluster.clone(), self.guard.options.clone());
         let worker = async move |share| Ok(Worker::new(shared, &options, share));
         let threads = Threads::start(self.args.threads.threads.into(), worker).await?;
@@ -126,6 +198,9 @@ impl Run<'_> {
     ) -> Result<Option<(i64, u64)>, Status> {
         if !is_first {
             self.clear().await?;
+        } else if self.args.compacts() {
+            // The history of earlier runs must not take this one's room.
+            self.guard.free_quota().await;
         }
         let (cluster, began) = (&threads.first().cluster, Instant::now());
         fill::write(
@@ -161,7 +236,7 @@ impl Run<'_> {
 
     /// Returns the store's revision and number of events.
     async fn count_events(&self) -> Result<(i64, u64), Status> {
-        let request = api::count(Resource::Events.prefix());
+        let request = api::count(&self.args.key(Resource::Events.prefix()));
         let answer = retry(async || self.connection.range(&request).await).await?;
         Ok((
             api::revision(answer.header.as_ref()),

@@ -2,12 +2,15 @@
 
 use hdrhistogram::Histogram;
 
-use super::outcome::{Found, Objective, Outcome, Verdict};
+use super::found::Found;
+use super::outcome::Outcome;
 use super::record::{Counts, Kind, Second};
 use super::{Args, api, json};
+use crate::judge::Verdict;
 use crate::measured;
 use crate::model::Resource;
-use crate::report::{self, Part, Plot, Report, Table, Tone, number};
+use crate::report::number::{self, PERCENTILES, percentiles};
+use crate::report::{self, Part, Plot, Report, Table, Tone};
 
 /// The generator's p99 delay above which the report warns.
 const LATE_NS: u64 = 20_000_000;
@@ -15,15 +18,9 @@ const LATE_NS: u64 = 20_000_000;
 pub fn report(args: &Args, found: &Found) -> Report {
     let step = found.shown();
     let mut parts = warnings(found);
-    if args.find_nodes {
-        parts.push(Part::Table(steps(found)));
-    }
-    if !step.measured.latencies.is_empty() {
-        parts.push(Part::Table(objectives(step)));
-    }
-    if !step.measured.errors.is_empty() {
-        parts.push(Part::Table(errors(step)));
-    }
+    parts.extend(found.tables());
+    parts.extend(args.find_nodes.then(|| Part::Table(steps(found))));
+    parts.extend(report::errors(&step.measured.errors));
     if step.measured.seconds > 0.0 {
         parts.push(Part::Heading("Writes".to_owned()));
         parts.push(Part::Table(writes(step)));
@@ -37,7 +34,7 @@ pub fn report(args: &Args, found: &Found) -> Report {
         command: "kubernetes",
         title: match args.find_nodes {
             true => "Largest supported Kubernetes node count".to_owned(),
-            false => format!("Kubernetes with {}", nodes(step)),
+            false => format!("Kubernetes with {}", step.nodes()),
         },
         verdict: Some(verdict(args, found)),
         facts: facts(args, found),
@@ -46,61 +43,34 @@ pub fn report(args: &Args, found: &Found) -> Report {
     }
 }
 
-fn nodes(step: &Outcome) -> String {
-    match step.model.nodes {
-        1 => "1 node".to_owned(),
-        nodes => format!("{} nodes", number::count(nodes as u64)),
-    }
-}
-
-/// Names the first missed objective, and counts the others.
-fn missed(step: &Outcome) -> String {
-    let mut missed = step.objectives.iter().filter(|one| one.is_missed());
-    let first = missed.next().map_or("", |one| &one.name);
-    match missed.count() {
-        0 => first.to_owned(),
-        more => format!("{first}, and {more} more"),
-    }
-}
-
 fn verdict(args: &Args, found: &Found) -> (Tone, String) {
-    let (tried, left_out) = (nodes(found.deciding()), found.shown().left_out());
+    let (shown, left_out) = (found.shown(), found.shown().left_out());
     let bound = match args.find_nodes {
         true if found.is_lower_bound() => "at least ",
         true => "up to ",
         false => "",
     };
-    let mut met = format!(
-        "The objectives were met for {bound}{}",
-        nodes(found.shown())
-    );
+    let mut met = format!("The objectives were met for {bound}{}", shown.nodes());
     if !args.storm.is_empty() {
         met += ", storms included";
     }
     if !left_out.is_empty() {
         met += &format!(", but without {}", left_out.join(" or "));
     }
-    match found.verdict() {
-        Verdict::Met if left_out.is_empty() => (Tone::Good, format!("{met}.")),
-        Verdict::Met => (Tone::Fair, format!("{met}.")),
-        Verdict::Missed => {
-            let missed = missed(found.deciding());
-            (
-                Tone::Bad,
-                format!("The objectives were missed for {tried}: {missed}."),
-            )
-        }
-        Verdict::Inconclusive(why) if args.find_nodes && found.nodes_held() > 0 => (
-            Tone::Fair,
-            format!("{met}. Inconclusive for {tried}: {why}."),
-        ),
-        Verdict::Inconclusive(why) => (Tone::Bad, format!("Inconclusive for {tried}: {why}.")),
-        Verdict::Violation => {
-            let text = "Consistency violation, unless something else wrote under /registry/: an \
-                        acknowledged write is missing, or a watch does not match the store.";
-            (Tone::Bad, text.to_owned())
-        }
-    }
+    let step = if found.verdict().is_within() {
+        shown
+    } else {
+        found.deciding()
+    };
+    let why = format!("for {}: {}.", step.nodes(), step.reason());
+    let text = match found.verdict() {
+        Verdict::Met => format!("{met}."),
+        Verdict::Missed => format!("The objectives were missed {why}"),
+        Verdict::Violation => format!("Consistency violation, unless others wrote too, {why}"),
+        _ if args.find_nodes && found.search.size() > 0.0 => format!("{met}. Inconclusive {why}"),
+        _ => format!("Inconclusive {why}"),
+    };
+    (found.verdict().tone(!left_out.is_empty()), text)
 }
 
 fn warnings(found: &Found) -> Vec<Part> {
@@ -110,8 +80,7 @@ fn warnings(found: &Found) -> Vec<Part> {
             texts.push(format!("The run is incomplete: {why}"));
         } else if !step.left_out().is_empty() {
             texts.push(format!(
-                "The run had no {}, so a real cluster is harder on the server. A run with the \
-                 default flags has them.",
+                "The run had no {}, so a real cluster is harder on the server.",
                 step.left_out().join(" and no ")
             ));
         }
@@ -171,72 +140,24 @@ fn facts(args: &Args, found: &Found) -> Vec<(String, String)> {
     report::facts(facts.into_iter().chain(parts))
 }
 
-fn objectives(step: &Outcome) -> Table {
-    let row = |one: &Objective| {
-        let show = |value: f64| match one.unit {
-            "ms" => number::latency_of(value * 1e6),
-            _ => number::plain(value),
-        };
-        let result = match (one.held, one.inconclusive) {
-            (true, _) => "met",
-            (_, true) => "inconclusive",
-            _ => "missed",
-        };
-        [
-            one.name.clone(),
-            show(one.limit),
-            show(one.measured),
-            result.to_owned(),
-        ]
-    };
-    let columns = ["objective", "limit", "measured", "result"];
-    Table::new(
-        format!("Objectives for {}", nodes(step)),
-        columns,
-        step.objectives.iter().map(row),
-    )
-}
-
-fn ms(of: &Histogram<u64>, quantile: f64) -> String {
-    format!("{:.2}", of.value_at_quantile(quantile) as f64 / 1e6)
-}
-
 fn steps(found: &Found) -> Table {
     let row = |step: &Outcome| {
-        let shown = |text| {
-            if step.measured.seconds > 0.0 {
-                text
-            } else {
-                "–".to_owned()
-            }
-        };
+        let worst = step.objectives.first().filter(|it| !it.verdict.is_within());
         [
             number::count(step.model.nodes as u64),
-            shown(number::plain(step.write_rates(None).1)),
-            shown(ms(&step.all_of(Kind::is_write), 0.99)),
-            match step.verdict() {
-                Verdict::Missed => format!("missed: {}", missed(step)),
-                verdict => verdict.name().to_owned(),
-            },
+            number::plain(step.write_rates(None).1),
+            number::percentile(&step.all_of(Kind::is_write), 0.99),
+            step.verdict().name().to_owned(),
+            worst.map(|it| it.name.clone()).unwrap_or_default(),
         ]
     };
-    let columns = ["nodes", "writes/s", "p99 ms", "result"];
-    Table::new("Node counts tried", columns, found.steps.iter().map(row))
-}
-
-const PERCENTILES: [&str; 4] = ["p50 ms", "p99 ms", "p99.9 ms", "max ms"];
-
-fn with_percentiles(cells: &[String], of: &Histogram<u64>) -> Vec<String> {
-    [
-        cells,
-        &[0.5, 0.99, 0.999, 1.0].map(|quantile| ms(of, quantile)),
-    ]
-    .concat()
+    let columns = ["nodes", "writes/s", "p99", "result", "decided by"];
+    Table::new("Node counts tried", columns, found.steps().map(row))
 }
 
 fn writes(step: &Outcome) -> Table {
     let row = |name, (planned, done), of: &Histogram<u64>| {
-        with_percentiles(&[name, number::plain(planned), number::plain(done)], of)
+        percentiles(&[name, number::plain(planned), number::plain(done)], of)
     };
     let all = step
         .measured
@@ -266,8 +187,7 @@ fn reads(step: &Outcome) -> Table {
         .latencies
         .iter()
         .filter(|(series, _)| !series.0.is_write());
-    let rows =
-        all.map(|(series, of)| with_percentiles(&[series.name(), number::count(of.len())], of));
+    let rows = all.map(|(series, of)| percentiles(&[series.name(), number::count(of.len())], of));
     let title = "Read latency, and watch lag from the acknowledgement to the cache";
     Table::new(
         title,
@@ -309,13 +229,6 @@ fn caches(step: &Outcome) -> Table {
         columns,
         step.measured.apiservers.iter().enumerate().map(row),
     )
-}
-
-fn errors(step: &Outcome) -> Table {
-    let errors = step.measured.errors.iter();
-    let rows = errors
-        .map(|(name, (count, last))| [(*name).to_owned(), number::count(*count), last.clone()]);
-    Table::new("Failed calls", ["code", "count", "last message"], rows)
 }
 
 fn cost(step: &Outcome) -> Table {

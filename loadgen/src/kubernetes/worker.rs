@@ -74,7 +74,10 @@ impl Worker {
                 Resource::Events => cluster.event_lease(apiserver, connection).await?,
                 _ => 0,
             };
-            let (key, value) = (id.key(object.generation), self.value(resource));
+            let (key, value) = (
+                id.key(cluster.args.root, object.generation),
+                self.value(resource),
+            );
             let write = Write {
                 verb,
                 resource,
@@ -125,7 +128,7 @@ impl Worker {
     pub async fn report_status(&self, id: Id, pod: &mut Object) -> Option<()> {
         let mut due = Instant::now();
         let apiserver = &self.apiservers[self.cluster.route(id.1, &mut due).await];
-        let request = api::get(id.key(pod.generation));
+        let request = api::get(id.key(self.cluster.args.root, pod.generation));
         let read = Box::pin(apiserver.connection(id.0).range(&request));
         if let Some(found) = self.cluster.counted(read).await {
             let mut record = self.cluster.record();

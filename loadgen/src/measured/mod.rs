@@ -23,6 +23,14 @@ pub fn note(histogram: &mut Histogram<u64>, latency: Duration) {
     histogram.saturating_record(nanos(latency));
 }
 
+/// The fewest samples that have a percentile: 100 for a p99, and 1 for the maximum.
+pub fn samples_min(quantile: f64) -> u64 {
+    match quantile {
+        ..1.0 => (1.0 / (1.0 - quantile)).round() as u64,
+        _ => 1,
+    }
+}
+
 pub fn sum<'a>(all: impl IntoIterator<Item = &'a Histogram<u64>>) -> Histogram<u64> {
     let mut sum = histogram();
     for one in all {
@@ -67,6 +75,11 @@ pub fn read_errors<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Errors,
 
 pub fn errors_total(errors: &Errors) -> u64 {
     errors.values().map(|(count, _)| count).sum()
+}
+
+/// The calls that failed for being too slow.
+pub fn timeouts(errors: &Errors) -> u64 {
+    errors.get("DEADLINE_EXCEEDED").map_or(0, |of| of.0)
 }
 
 pub fn errors_json(errors: &Errors) -> Value {

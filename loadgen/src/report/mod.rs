@@ -57,19 +57,24 @@ pub struct Report {
     pub json: Value,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tone {
+    /// Nothing went wrong, and there was no objective to meet.
+    Plain,
     Good,
     /// Usable, with a caveat.
     Fair,
+    /// Inconclusive.
+    Open,
     Bad,
 }
 
 impl Tone {
+    /// Its value in JSON.
     pub fn name(self) -> &'static str {
         match self {
-            Tone::Good => "good",
-            Tone::Fair => "fair",
+            Tone::Plain | Tone::Good => "good",
+            Tone::Fair | Tone::Open => "fair",
             Tone::Bad => "bad",
         }
     }
@@ -98,6 +103,14 @@ impl Part {
 pub fn facts<'a>(all: impl IntoIterator<Item = (&'a str, String)>) -> Vec<(String, String)> {
     let fact = |(name, value): (&str, String)| (name.to_owned(), value);
     all.into_iter().map(fact).collect()
+}
+
+/// The table of failed calls, if there were any.
+pub fn errors(errors: &crate::measured::Errors) -> Option<Part> {
+    let all = errors.iter();
+    let rows = all.map(|(name, of)| [(*name).to_owned(), number::count(of.0), of.1.clone()]);
+    let table = Table::new("Failed calls", ["code", "count", "last message"], rows);
+    (!errors.is_empty()).then_some(Part::Table(table))
 }
 
 /// A table. All-numeric columns other than the first are right-aligned.

@@ -35,6 +35,23 @@ pub fn latency(nanos: u64) -> String {
     latency_of(nanos as f64)
 }
 
+/// Formats a percentile of nanoseconds, or a dash if there are too few samples for it.
+pub fn percentile(latencies: &hdrhistogram::Histogram<u64>, quantile: f64) -> String {
+    match latencies.len() < crate::measured::samples_min(quantile) {
+        true => "–".to_owned(),
+        false => latency(latencies.value_at_quantile(quantile)),
+    }
+}
+
+/// The names of the columns that [`percentiles`] fills.
+pub const PERCENTILES: [&str; 4] = ["p50", "p99", "p99.9", "max"];
+
+/// A table's row of `cells`, followed by the usual percentiles.
+pub fn percentiles(cells: &[String], latencies: &hdrhistogram::Histogram<u64>) -> Vec<String> {
+    let figures = [0.5, 0.99, 0.999, 1.0].map(|at| percentile(latencies, at));
+    [cells, &figures].concat()
+}
+
 /// Like [`latency`], for fractional nanoseconds.
 pub fn latency_of(nanos: f64) -> String {
     scaled(nanos, &["ns", "µs", "ms", "s"], 1000.0)

@@ -45,6 +45,13 @@ impl Run {
         }
     }
 
+    /// The command line, quoted so that it can be pasted into a shell.
+    pub fn command(&self) -> String {
+        let words = self.arguments.iter().map(String::as_str);
+        let quoted = shlex::Quoter::new().allow_nul(true).join(words);
+        format!("stoa-loadgen {}", quoted.unwrap_or_default())
+    }
+
     /// The start time in RFC 3339, UTC, to the second: `2026-11-25T17:16:58Z`.
     pub fn began_text(&self) -> String {
         humantime::format_rfc3339_seconds(self.began).to_string()

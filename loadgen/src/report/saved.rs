@@ -69,8 +69,12 @@ fn parse(bytes: &[u8]) -> Result<Value, String> {
         return Err("it is empty".to_owned());
     }
     match serde_json::from_str::<Value>(text) {
-        Ok(json) if json["format"] == FORMAT => Ok(json),
-        Ok(_) => Err(format!("its \"format\" is not \"{FORMAT}\"")),
+        Ok(json) if json["format"] != FORMAT => Err(format!("its \"format\" is not \"{FORMAT}\"")),
+        Ok(json) if json["version"].is_number() => Ok(json),
+        Ok(json) => Err(clean(&format!(
+            "its \"version\" is {}, which is not a number",
+            json["version"]
+        ))),
         Err(error) if error.is_eof() => Err(format!("it is cut short at line {}", error.line())),
         Err(error) => Err(format!("it is not JSON ({error})")),
     }

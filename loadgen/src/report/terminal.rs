@@ -57,8 +57,9 @@ impl Report {
         if let Some((tone, text)) = &self.verdict {
             page.gap();
             let style = match tone {
+                Tone::Plain => Style::new(),
                 Tone::Good => Style::new().green(),
-                Tone::Fair => Style::new().yellow(),
+                Tone::Fair | Tone::Open => Style::new().yellow(),
                 Tone::Bad => Style::new().red(),
             };
             let word = page.styled(&style.bold(), "verdict:");

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::time::sleep_until;
 
 pub use clients::{Called, Caller, IN_FLIGHT_MAX, Source};
-pub use outcome::Outcome;
+pub use outcome::{BACKLOG_SLACK, Outcome};
 pub use record::Record;
 pub use schedule::Schedule;
 pub use slot::Slot;

@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::results::Results;
+use crate::judge::{Judge, Verdict};
+use crate::objective::Objective;
 use crate::server_process::Usage;
 use crate::threads::Effort;
 
@@ -13,12 +15,18 @@ const LATE_NS: u64 = 1_000_000;
 /// An open loop has kept up if it completed this fraction of the operations that were due.
 const KEPT_UP: f64 = 0.95;
 
+/// So many outstanding operations are no backlog yet.
+pub const BACKLOG_SLACK: usize = 500;
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Outcome {
     pub results: Results,
     pub is_open_loop: bool,
-    /// Whether the load was aborted because the backlog kept growing.
+    /// Whether a backlog of requests or of watch events kept growing.
     pub is_overrun: bool,
+    /// Whether writes waited for room below the quota.
+    #[serde(default)]
+    pub was_held_back: bool,
     /// Final number of clients. An open loop adds one whenever all are busy.
     pub clients: usize,
     pub threads: usize,
@@ -34,6 +42,7 @@ impl Outcome {
     pub fn add(&mut self, other: &Outcome) {
         self.results.add(&other.results);
         self.is_overrun |= other.is_overrun;
+        self.was_held_back |= other.was_held_back;
         self.clients += other.clients;
         self.threads += other.threads;
         self.effort = self.effort.max(other.effort);
@@ -46,6 +55,34 @@ impl Outcome {
     pub fn is_behind(&self) -> bool {
         let due = self.results.operations() + self.results.errors_total();
         self.is_open_loop && (self.results.completed() as f64) < due as f64 * KEPT_UP
+    }
+
+    /// A rate that left a backlog was not sustained, however lax the objective.
+    pub fn has_backlog(&self) -> bool {
+        let is_long = self.results.operations() > self.results.completed() + BACKLOG_SLACK as u64;
+        self.is_overrun || self.is_behind() && is_long
+    }
+
+    pub(crate) fn judge(&self) -> Judge<'_> {
+        Judge {
+            lateness: Some(&self.results.lateness),
+            is_saturated: self.is_generator_limit(),
+            was_held_back: self.was_held_back,
+            ..Judge::default()
+        }
+    }
+
+    /// The verdict on `objective`, and the limits that decided it.
+    pub(crate) fn verdict(&self, objective: &Objective) -> (Verdict, String) {
+        let (results, judge) = (&self.results, self.judge());
+        let mut all = objective.verdicts(judge, &results.latencies(), &results.errors);
+        if self.has_backlog() {
+            let was_late = judge.own_delay(0.99) > results.measured.mul_f64(1.0 - KEPT_UP);
+            all.push((judge.blame(judge.is_saturated || was_late), "the rate"));
+        }
+        let worst = all.iter().fold(Verdict::Met, |worst, it| worst.max(it.0));
+        let deciding = all.iter().filter(|it| it.0 == worst).map(|it| it.1);
+        (worst, Vec::from_iter(deciding).join(", "))
     }
 
     /// The p99 of the generator's own delay in nanoseconds, if it is high enough to matter.
@@ -74,6 +111,17 @@ impl Outcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rate_that_leaves_a_backlog_is_missed() {
+        for (completed, verdict) in [(9900, Verdict::Met), (7000, Verdict::Missed)] {
+            let mut run = Outcome::default();
+            let tally = run.results.by_operation.entry("put".into()).or_default();
+            (0..10_000).for_each(|_| tally.latencies.note(900_000_000));
+            (tally.completed, run.is_open_loop) = (completed, true);
+            assert_eq!(run.verdict(&Objective::parse("p99<1s").unwrap()).0, verdict);
+        }
+    }
 
     #[test]
     fn a_busy_generator_is_the_limit_unless_it_keeps_its_schedule() {

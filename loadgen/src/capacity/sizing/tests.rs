@@ -87,16 +87,14 @@ fn a_capped_search_shows_no_lack_of_headroom() {
     };
     assert_eq!(sizing.headroom().unwrap().value, Some(-0.25));
     assert!(sizing.shortfall().is_some());
-    sizing.limit = Some(Limit::Generator);
+    sizing.limit = Some(Doubt::Generator);
     assert!(sizing.headroom().unwrap_err().contains("too early"));
     assert_eq!(sizing.shortfall(), None);
-    sizing.highest = 200.0;
-    assert!(sizing.shortfall().unwrap().contains("not tested"));
 }
 
 #[test]
 fn a_kubernetes_cluster_keeps_an_hour_of_events() {
     let (model, mut demand) = (Model::of_nodes(5000), sizing(None).demand);
-    demand.operations_per_second = model.writes_per_second() + model.gets_per_second();
+    demand.operations_per_second = model.operations_per_second();
     assert_eq!(demand.of_cluster(&model).keys as u64, 190_000 + 50 * 3600);
 }

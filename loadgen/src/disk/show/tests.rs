@@ -39,7 +39,7 @@ fn report_compares_disks_and_uses_worst_verdict() {
     let (tone, words) = report.verdict.unwrap();
     assert_eq!(tone, Tone::Bad);
     assert!(
-        words.contains("/disk: fit for an xlarge cluster"),
+        words.contains("/disk: fit for 50,000 Kubernetes nodes"),
         "{words}"
     );
     assert!(words.contains("/hdd: unfit"), "{words}");

@@ -10,30 +10,40 @@ use crate::disk::world;
 use tuning::device::Kind;
 
 #[test]
-fn fast_disk_gets_top_class() {
-    let judged = Judged::new(world::disk(Kind::Nvme, 60, 200));
-    assert_eq!(judged.class(), Some(Class::Xlarge), "{}", judged.reason());
+fn reads_limit_the_nodes_and_one_pause_leaves_that_open() {
+    let paused = [&[1_500_000][..], &[200; 999]].concat();
+    for (took_us, rating) in [
+        (vec![200; 1000], (Some(100_000), false)),
+        // 150 a second, eight at a time.
+        (vec![53_000; 1000], (Some(500), false)),
+        (paused, (Some(2000), true)),
+    ] {
+        let mut results = world::disk(Kind::Nvme, 60, 200);
+        results.server = Server::Stoa;
+        world::replace(&mut results, super::plan::queued()[2], &took_us);
+        let judged = Judged::new(results);
+        assert_eq!((judged.nodes(), judged.may_be_better()), rating);
+    }
 }
 
 #[test]
 fn slow_tail_is_unfit_with_reason() {
     let judged = Judged::new(world::disk(Kind::Scsi, 8_300, 24_000));
     assert_eq!(judged.class(), Some(Class::Unfit));
-    let reason = "commit, p99 (etcd) is 24 ms, and small needs at most 10 ms";
+    let reason = "commit, p99 (etcd) is 24 ms, and 50 nodes need at most 10 ms";
     assert_eq!(judged.reason(), reason);
 }
 
 #[test]
 fn etcd_and_stoa_have_separate_thresholds() {
-    // 400 writes/s with a flat tail is medium for etcd, which needs 500 for large, but large for
-    // Stoa.
+    // 400 writes/s with a flat tail is medium for etcd, which needs 500 for large.
     let results = world::disk(Kind::Nvme, 2_500, 4_000);
     assert_eq!(by_etcd(&results).unwrap().class, Class::Medium);
-    assert_eq!(by_stoa(&results).unwrap().class, Class::Large);
+    assert_eq!(by_stoa(&results).unwrap().class, Class::Xlarge);
     let mut judged = Judged::new(results);
     assert_eq!(judged.class(), Some(Class::Medium));
     judged.results.server = Server::Stoa;
-    assert_eq!(judged.class(), Some(Class::Large));
+    assert_eq!(judged.class(), Some(Class::Xlarge));
 }
 
 #[test]
@@ -172,7 +182,7 @@ fn few_samples_or_a_busy_host_are_inconclusive() {
     assert!(judged.reason().contains("busy"), "{}", judged.reason());
     // What a disk reaches in spite of the load, it has reached.
     let judged = busy(2_500, 4_000);
-    assert_eq!(judged.meets(Class::Medium), Some(true));
-    assert_eq!(judged.meets(Class::Large), None);
+    assert_eq!(judged.verdict(Class::Medium).is_met(), Some(true));
+    assert_eq!(judged.verdict(Class::Large).is_met(), None);
     assert!(judged.may_be_better());
 }
