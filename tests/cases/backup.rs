@@ -13,6 +13,7 @@ use tests::users::{connect, log_in, secure, with_token};
 
 use self::tool::{Backup, State, put, refused, server, state, stoa};
 
+mod bumped;
 mod clock;
 mod faults;
 mod leases;

@@ -71,11 +71,13 @@ impl Copied {
         };
         // Releases of etcd that name no revision hash that of a compaction by other rules.
         let is_comparable = theirs.hash_revision > 0 || theirs.compact_revision != revision;
-        Ok(Ok(match ours.hash == theirs.hash {
-            true => Verdict::Same,
-            false if is_comparable => Verdict::Differs,
-            false => Verdict::Compacted,
-        }))
+        Ok(Ok(
+            match [ours.hash, ours.etcd_hash].contains(&theirs.hash) {
+                true => Verdict::Same,
+                false if is_comparable => Verdict::Differs,
+                false => Verdict::Compacted,
+            },
+        ))
     }
 }
 

@@ -16,6 +16,9 @@ use super::replay;
 pub struct Hashed {
     pub revision: i64,
     pub hash: u32,
+    /// etcdutl bumps the revision with a record that has no key. etcd keeps that like a live key
+    /// and hashes it, while Stoa drops it.
+    pub etcd_hash: u32,
 }
 
 /// Verifies `file`, and hashes it at its last revision as if it were compacted at `compacted`,
@@ -30,19 +33,20 @@ pub fn with_events(file: &SnapshotFile, events: &[Event], compacted: i64) -> Res
     // The versions that the compaction left: those still current by key, and the others.
     let (mut current, mut replaced) = (HashMap::<Box<[u8]>, HashRecord>::new(), Vec::new());
     let (mut later, mut keys_added, mut last) = (Vec::new(), 0, compacted.max(1));
+    let mut bump = None;
     let mut visit = |key: &[u8], value: &[u8]| {
         let read = etcd::read_revision(key).zip(KvFields::read(value));
         let ((revision, is_delete), fields) = read.ok_or_else(|| file.bad_record(key))?;
         last = last.max(revision.main);
-        // etcdutl bumps the revision with a record that has no key.
-        if fields.key.is_empty() {
-            return Ok(());
-        }
         let record = HashRecord {
             revision,
             crc: crc32c_append(crc32c(key), value),
             len: (key.len() + value.len()) as u32,
         };
+        if fields.key.is_empty() {
+            bump = Some(record);
+            return Ok(());
+        }
         let before = current.remove(fields.key);
         if revision.main > compacted {
             replaced.extend(before);
@@ -55,16 +59,30 @@ pub fn with_events(file: &SnapshotFile, events: &[Event], compacted: i64) -> Res
     };
     file.records(&mut visit)?;
     replay::as_records(events, &mut visit)?;
-    let mut earlier = match (current.len() + replaced.len()) as i64 + keys_added {
-        0 => replaced,
-        _ => current.into_values().collect(),
+    let of_etcd = |bump| {
+        fold(
+            current.values().copied().chain([bump]).collect(),
+            later.clone(),
+        )
     };
+    let etcd_hash = bump.map(of_etcd);
+    let hash = match (current.len() + replaced.len()) as i64 + keys_added {
+        0 => fold(replaced, later),
+        _ => fold(current.into_values().collect(), later),
+    };
+    Ok(Hashed {
+        revision: last,
+        hash,
+        etcd_hash: etcd_hash.unwrap_or(hash),
+    })
+}
+
+fn fold(mut earlier: Vec<HashRecord>, later: Vec<HashRecord>) -> u32 {
     earlier.sort_unstable();
     let mut fold = HashFold::new(vec![earlier, later]);
     loop {
         if let Some(hash) = fold.step(1 << 20) {
-            let revision = last;
-            return Ok(Hashed { revision, hash });
+            return hash;
         }
     }
 }

@@ -63,12 +63,13 @@ fn check_snapshot(
     if found.revision != entry.revision {
         return bad(format!("it holds revision {}", found.revision));
     }
-    let (name, hash) = (entry.name(), found.hash);
+    let (name, hash) = (entry.name(), found.etcd_hash);
     tell(&format!("{name}: hash {hash}, compacted at {compacted}\n"));
     let previous = previous.replace(*entry);
     if let Some(previous) = previous.filter(|it| it.timeline == entry.timeline) {
         let replayed = replay::open_at(directory, &previous, entry.revision)?;
-        if hash::of(&replayed, compacted)? != found {
+        let replayed = hash::of(&replayed, compacted)?;
+        if (replayed.revision, replayed.hash) != (found.revision, found.hash) {
             return bad(format!(
                 "it differs from {} with its changes",
                 previous.name()
