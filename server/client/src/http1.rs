@@ -28,7 +28,8 @@ pub fn get(host: &str, path: &str) -> Vec<u8> {
 }
 
 /// The last response of a connection. `status` is a code and its reason.
-pub fn response(status: &str, headers: &[(&str, &str)], body: &str) -> Vec<u8> {
+pub fn response(status: &str, headers: &[(&str, &str)], body: impl AsRef<[u8]>) -> Vec<u8> {
+    let body = body.as_ref();
     let len = body.len().to_string();
     let headers = [
         headers,

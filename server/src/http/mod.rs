@@ -6,6 +6,7 @@ pub mod access;
 mod body_reader;
 pub mod front;
 pub mod gateway;
+pub mod gzip;
 pub mod parse;
 mod path;
 pub mod serve;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use engine::keys::KeyRange;
 use engine::request::RangeRequest;
+use futures::lock::Mutex;
 use http::{HeaderValue, Method, StatusCode};
 use runtime::NodeEnv;
 use runtime::listen::LocalTime;
@@ -22,7 +23,7 @@ use crate::api::Api;
 use crate::auth::Authenticator;
 use crate::config::version;
 use crate::grpc::context::Node;
-use crate::http::{Handler, Request, Response, STATUS_PAGE};
+use crate::http::{Handler, Request, Response, STATUS_PAGE, gzip};
 use crate::metrics::Metrics;
 use crate::metrics::node::alarm_name;
 
@@ -39,6 +40,8 @@ pub struct Pages {
     applied_before: u64,
     /// The compaction revision that was published last.
     compacted: Cell<Option<i64>>,
+    /// Held while the metrics are compressed, which takes more memory than they do.
+    compressing: Mutex<()>,
 }
 
 impl Pages {
@@ -66,6 +69,7 @@ impl Pages {
             node,
             stalls: common.stalls.clone(),
             compacted: Cell::new(None),
+            compressing: Mutex::new(()),
         }
     }
 
@@ -252,13 +256,24 @@ impl Pages {
         Response::json(StatusCode::OK, body.to_string())
     }
 
-    async fn metrics_page(&self) -> Response {
+    async fn metrics_page(&self, request: &Request) -> Response {
         if let Err(error) = publish::collect(&self.core, &self.metrics).await {
             let text = format!("{error}\n");
             return Response::text(StatusCode::SERVICE_UNAVAILABLE, text);
         }
-        let page = self.metrics.render();
-        Response::new(StatusCode::OK, crate::metrics::CONTENT_TYPE, page)
+        let respond =
+            |page: Vec<u8>| Response::new(StatusCode::OK, crate::metrics::CONTENT_TYPE, page);
+        if !gzip::is_wanted(&request.head.headers) {
+            return respond(self.metrics.render().into());
+        }
+        let _turn = self.compressing.lock().await;
+        let mut response = respond(gzip::compress_in_steps(self.metrics.render().as_bytes()).await);
+        for (name, value) in gzip::HEADERS {
+            response
+                .headers
+                .insert(name, HeaderValue::from_static(value));
+        }
+        response
     }
 }
 
@@ -290,7 +305,7 @@ impl Handler for Pages {
             "/livez" => self.checks("livez", &LIVE, query).await,
             "/readyz" => self.checks("readyz", &READY, query).await,
             "/version" => Response::json(StatusCode::OK, version_page(&self.core)),
-            "/metrics" => self.metrics_page().await,
+            "/metrics" => self.metrics_page(&request).await,
             STATUS_PAGE => {
                 Box::pin(status_page::answer(
                     &self.core,

@@ -5,11 +5,12 @@ use std::process::Command;
 
 use testkit::client::{Client, create, pb, progress};
 use testkit::page::{page, samples};
+use testkit::process::free_port;
 use testkit::target::{Kind, Target};
 use testkit::{node, peer};
 use tests::snapshots::{restore_command, said, save_command};
 
-use super::{on, put, until};
+use super::{curl, on, put, until};
 
 async fn work(client: Client) {
     let (mut requests, mut responses) = client.watch().await.unwrap();
@@ -145,4 +146,31 @@ fn disk_use_agrees_with_du() {
         text.contains("stoa_volume_free_bytes{dir=\"wal\"}"),
         "{text}"
     );
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn metrics_are_compressed_for_those_who_ask() {
+    let own_port = format!("http://127.0.0.1:{}", free_port().unwrap());
+    let target = Target::start(Kind::Stoa(2), &["--listen-metrics-urls", &own_port]).unwrap();
+    for url in [own_port, format!("http://{}", target.addr())] {
+        for (accepted, is_compressed) in [
+            ("gzip", true),
+            ("zstd, GZIP ; q=0.5", true),
+            ("*", true),
+            ("", false),
+            ("br", false),
+            ("gzip;q=0", false),
+            ("*, gzip;Q=0.000", false),
+            ("gzip;q=0.4, identity", false),
+        ] {
+            let header = format!("Accept-Encoding: {accepted}");
+            let options = ["--compressed", "-H", &header, "-w", "%{size_download}"];
+            let output = curl(&format!("{url}/metrics"), &options);
+            let (text, sent) = output.rsplit_once('\n').unwrap();
+            assert!(text.contains("\netcd_server_has_leader 1"), "{accepted}");
+            let sent: usize = sent.parse().unwrap();
+            assert_eq!(sent < text.len() / 8, is_compressed, "{accepted}: {sent}");
+        }
+    }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use client::http1;
 use server::fatal::Exit;
+use server::http::{gzip, parse};
 use server::metrics::page::Page;
 
 use super::directory::{Directory, Entry};
@@ -139,6 +140,13 @@ impl Metrics {
         };
         let kind = ("Content-Type", "text/plain; version=0.0.4; charset=utf-8");
         client.set_write_timeout(Some(REQUEST_TIME_MAX))?;
-        client.write_all(&http1::response(status, &[kind], &body))
+        let (mut headers, mut body) = (vec![kind], body.into_bytes());
+        if let Ok(Some(head)) = parse::take_head(&mut head[..].into(), &mut 0)
+            && gzip::is_wanted(&head.headers)
+        {
+            headers.extend(gzip::HEADERS);
+            body = gzip::compress(&body);
+        }
+        client.write_all(&http1::response(status, &headers, body))
     }
 }
