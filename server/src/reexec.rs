@@ -89,9 +89,10 @@ pub fn read_settings(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// [`read_settings`] for a file in UTF-8.
+/// [`read_settings`] for a text file, with any line ends.
 pub fn read_settings_text(path: impl AsRef<Path>) -> io::Result<String> {
-    io::read_to_string(&read_settings(path)?[..])
+    let text = client::text::decode(&read_settings(path)?).map_err(io::Error::other)?;
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 fn files_read() -> MutexGuard<'static, Files> {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use testkit::client::{Client, pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::process::{Process, READY, free_port};
-use testkit::target::disk_dir;
+use testkit::target::{Kind, Target, disk_dir};
 use testkit::{node, peer};
 use tests::authority::TestCa;
 use tests::tls_client;
@@ -170,4 +170,22 @@ fn misplaced_security_setting_fails_startup() {
 #[ignore = "tests/run compat"]
 fn unambiguous_settings_are_accepted_unlike_in_etcd() {
     compare(files::LENIENT);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn tuning_profile_is_read_as_windows_saves_it() {
+    let mut target = Target::prepare(Kind::StoaByDefault, &[]).unwrap();
+    let file = target.home().join("own.toml");
+    let text = include_str!("../testkit/spread.toml").replace('\n', "\r\n");
+    let text = [0xfeff].into_iter().chain(text.encode_utf16());
+    std::fs::write(&file, Vec::from_iter(text.flat_map(u16::to_le_bytes))).unwrap();
+    target.set_extra(&["--tuning-profile", file.to_str().unwrap()]);
+    target.restart().unwrap();
+    assert!(
+        target
+            .process()
+            .log_text()
+            .contains(r#""profile":"spread""#)
+    );
 }

@@ -9,6 +9,7 @@ mod message;
 mod options;
 pub mod span;
 mod status;
+pub mod text;
 mod tls;
 mod transport;
 

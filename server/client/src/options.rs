@@ -9,8 +9,8 @@ use clap::ArgAction;
 use clap::builder::BoolishValueParser;
 
 use crate::endpoint::Endpoint;
-use crate::span;
 use crate::status::Status;
+use crate::{span, text};
 
 const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
 const PASSWORD_FILE_BYTES_MAX: usize = 4096;
@@ -67,23 +67,14 @@ pub fn read_password(path: &str) -> Result<String, String> {
     if read.map_err(|error| error.to_string())? > limit {
         return Err(format!("the file is larger than {limit} bytes"));
     }
-    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units = rest.as_chunks().0.iter().copied().map(unit);
-        char::decode_utf16(units).map(Result::ok).collect()
-    };
-    let text = match &bytes[..] {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok(),
-    };
-    // Spaces may belong to the password.
-    match text
-        .ok_or("the file is not UTF-8")?
-        .trim_matches(['\r', '\n'])
-    {
-        "" => Err("the file is empty".to_owned()),
-        line if line.contains('\n') => Err("the file has more than one line".to_owned()),
-        line => Ok(line.to_owned()),
+    let text = text::decode(&bytes)?;
+    // Spaces may belong to the password, or even be all of it.
+    let has_words = !text.trim().is_empty();
+    let is_blank = |line: &str| line.is_empty() || has_words && line.trim().is_empty();
+    match Vec::from_iter(text.split(['\r', '\n']).filter(|it| !is_blank(it)))[..] {
+        [] => Err("the file is empty".to_owned()),
+        [line] => Ok(line.to_owned()),
+        _ => Err("the file has more than one line".to_owned()),
     }
 }
 

@@ -50,6 +50,9 @@ fn password_comes_from_a_file_or_a_prompt() {
     for saved in [
         &b"root"[..],
         b"root\n\n",
+        b"root\n \t\n",
+        b" \r\nroot\r\n\xc2\xa0",
+        b"root\r \r",
         b"\xef\xbb\xbfroot\r\n",
         b"\xff\xfer\0o\0o\0t\0\r\0\n\0",
     ] {

@@ -63,9 +63,9 @@ impl Node {
 pub fn load(bytes: &[u8]) -> Result<Document, String> {
     // Where files were joined, a byte order mark becomes part of a key for etcd. This parser would
     // take it for indentation.
-    let text = decode(bytes)?.replace("\n\u{feff}", "\n\u{fffd}");
+    let text = client::text::decode(bytes)?.replace("\n\u{feff}", "\n\u{fffd}");
     // The parser panics on a tag without a value, as in `[!!str, a]`.
-    let loaded = catch_unwind(|| Loader::load(text.trim_start_matches('\u{feff}')));
+    let loaded = catch_unwind(|| Loader::load(&text));
     let loaded = loaded.map_err(|_| "invalid YAML; give each !tag a value")?;
     loaded.map_err(|why| match text.contains('\u{a0}') {
         true => {
@@ -73,30 +73,6 @@ pub fn load(bytes: &[u8]) -> Result<Document, String> {
         }
         false => why,
     })
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte order mark.
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    let unit: Option<fn([u8; 2]) -> u16> = match bytes {
-        [0xff, 0xfe, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => Some(u16::from_be_bytes),
-        _ => None,
-    };
-    let text = match (unit, bytes.as_chunks()) {
-        (Some(unit), (pairs, [])) => {
-            let units = pairs.iter().copied().map(unit);
-            char::decode_utf16(units).collect::<Result<_, _>>().ok()
-        }
-        (Some(_), _) => None,
-        (None, _) => Some(String::from_utf8(bytes.to_vec()).map_err(|error| {
-            let before = &bytes[..error.utf8_error().valid_up_to()];
-            let line = before.split(|byte| *byte == b'\n').count();
-            format!("line {line} is not UTF-8; save the file as UTF-8")
-        })?),
-    };
-    let why = "it is neither UTF-8 nor UTF-16 with a byte order mark; save the file as UTF-8";
-    text.filter(|text: &String| !text.contains('\0'))
-        .ok_or_else(|| why.to_owned())
 }
 
 struct Loader<'a> {
