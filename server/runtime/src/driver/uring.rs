@@ -79,7 +79,14 @@ impl Uring {
             outgoing: None,
         };
         static CAN_SEND: OnceLock<bool> = OnceLock::new();
-        if messages && *CAN_SEND.get_or_init(|| uring.reports_short_sends().unwrap_or(false)) {
+        // A probe that fails, as for lack of descriptors, says nothing about the kernel.
+        let probe = || {
+            uring
+                .reports_short_sends()
+                .ok()
+                .map(|found| CAN_SEND.get_or_init(|| found))
+        };
+        if messages && CAN_SEND.get().or_else(probe) == Some(&true) {
             uring.outgoing = Some(RefCell::default());
         }
         Ok(uring)
