@@ -12,9 +12,15 @@ use super::phases::Phases;
 use super::service::Service;
 use super::status::Code;
 use super::summary;
+use crate::log::throttle::RateLimit;
 use crate::metrics::activity::{Load, SlowRequest};
 use crate::metrics::slow_syncs;
 use crate::rpc::scan;
+
+thread_local! {
+    /// Under overload every request is slow, and a line for each would add to the load.
+    static LOGGED: RateLimit = const { RateLimit::new(20) };
+}
 
 pub(super) struct Answered<'a> {
     pub method: Method,
@@ -42,7 +48,11 @@ impl Answered<'_> {
         let is_slow_apply = reaches(took, limits.warning_apply) && method.request_type().is_some();
         let is_slow = reaches(took, limits.warning_request);
         let is_listed = counters.activity.is_among_slowest(took_ns) && !method.waits();
-        if !(is_slow_apply || is_slow || is_listed) {
+        if is_slow_apply {
+            counters.slow.inc();
+        }
+        let is_logged = (is_slow_apply || is_slow) && LOGGED.with(RateLimit::admit);
+        if !(is_logged || is_listed) {
             return;
         }
         let user = node.service.user(self.meta).unwrap_or_default();
@@ -56,11 +66,10 @@ impl Answered<'_> {
             remote: self.meta.from.map(|it| it.to_string()).unwrap_or_default(),
             phases: self.phases.describe(self.now_ns),
         };
-        if is_slow_apply {
-            counters.slow.inc();
+        if is_logged && is_slow_apply {
             self.log_slow_apply(&slow, limits.warning_apply);
         }
-        if is_slow {
+        if is_logged && is_slow {
             self.log_stats(&slow);
         }
         if is_listed {

@@ -1,5 +1,6 @@
 //! Keeps a warning that recurs from flooding the log.
 
+use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 /// Each cause is logged at most this often.
@@ -26,6 +27,31 @@ impl<Cause: PartialEq> Throttle<Cause> {
             self.0.push((cause, Instant::now()));
         }
         is_admitted
+    }
+}
+
+/// Admits a number of lines each second, whatever their causes.
+pub struct RateLimit {
+    lines_max: u32,
+    /// The start of the current second and the lines counted in it.
+    current: Cell<Option<(Instant, u32)>>,
+}
+
+impl RateLimit {
+    pub const fn new(lines_max: u32) -> Self {
+        let current = Cell::new(None);
+        Self { lines_max, current }
+    }
+
+    /// Counts a line, and returns whether it may be written.
+    pub fn admit(&self) -> bool {
+        let current = self
+            .current
+            .get()
+            .filter(|(begun, _)| begun.elapsed().as_secs() == 0);
+        let (begun, lines) = current.unwrap_or_else(|| (Instant::now(), 0));
+        self.current.set(Some((begun, lines + 1)));
+        lines < self.lines_max
     }
 }
 

@@ -1,21 +1,17 @@
 //! Logs rejected TLS connections with etcd's messages, which operators and their tools search for.
 //! Also rate-limits log lines that unauthenticated peers can trigger.
 
-use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
 
+use crate::log::throttle::RateLimit;
 use crate::tls::go_errors;
 
-/// Maximum lines per core per [`RATE_INTERVAL`], so that strangers cannot fill the disk.
+/// Maximum lines per core and second, so that strangers cannot fill the disk.
 const LINES_MAX: u32 = 20;
 
-const RATE_INTERVAL: Duration = Duration::from_secs(1);
-
 thread_local! {
-    /// The start of the current interval and the lines counted in it.
-    static LINES: Cell<Option<(Instant, u32)>> = const { Cell::new(None) };
+    static LINES: RateLimit = const { RateLimit::new(LINES_MAX) };
 }
 
 /// Logs a rejected client or peer connection, unless it looks like a port probe or the rate limit
@@ -32,13 +28,7 @@ pub fn note(kind: &str, peer: Option<SocketAddr>, error: &io::Error) {
 
 /// Counts a log line against the rate limit and returns whether it may be written.
 pub fn has_room() -> bool {
-    let now = Instant::now();
-    let current = LINES
-        .get()
-        .filter(|(begun, _)| now - *begun < RATE_INTERVAL);
-    let (begun, lines) = current.unwrap_or((now, 0));
-    LINES.set(Some((begun, lines + 1)));
-    lines < LINES_MAX
+    LINES.with(RateLimit::admit)
 }
 
 #[cfg(test)]

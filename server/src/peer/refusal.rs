@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::io;
+use std::sync::Mutex;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use engine::group::types::Peer;
@@ -25,8 +26,15 @@ pub fn should_log(member: MemberId, error: &io::Error) -> bool {
     LOGGED.with_borrow_mut(|logged| logged.admit_if(cause, rejected::has_room))
 }
 
-/// Logs why the connection to a member failed.
+/// Logs why the connection to a member failed, unless another executor just has.
 pub fn warn(member: MemberId, peer: &Peer, cause: &str) {
+    static WARNED: Mutex<Throttle<(MemberId, String)>> = Mutex::new(Throttle::new());
+    if !WARNED
+        .lock()
+        .is_ok_and(|mut it| it.admit((member, cause.to_owned())))
+    {
+        return;
+    }
     // Images match the whole of the `error` field.
     let (error, detail) = match cause.split_once(": ") {
         Some((MISMATCH, detail)) => (MISMATCH, Some(detail)),

@@ -43,3 +43,20 @@ fn every_member_logs_leader_membership_and_alarm_changes() {
     all_log(&targets, &["member removed", &hex]);
     all_log(&targets, &["alarm raised", "NOSPACE"]);
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn absent_member_is_warned_of_once_for_all_executors() {
+    let mut targets = Target::prepare_cluster(&Kind::StoaByDefault, 3).unwrap();
+    targets[0].set_extra(&["--cores=4"]);
+    let begun = std::time::Instant::now();
+    Target::restart_all(&mut targets[..2]).unwrap();
+    let log = targets[0].process().log_text();
+    let (_, log) = log.rsplit_once("loaded data directory").unwrap();
+    let is_it = |it: &&str| it.contains("no connection to") && it.contains(&targets[2].peer_url());
+    let most = 1 + begun.elapsed().as_secs() as usize / 10;
+    assert!(
+        (1..=most).contains(&log.lines().filter(is_it).count()),
+        "{log}"
+    );
+}

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use testkit::client::{pair, pb, put_op, run, txn};
+use testkit::page::samples;
 use testkit::target::{Kind, Target, disk_dir};
 use testkit::throttle::Throttle;
 use testkit::wait;
@@ -77,4 +78,22 @@ fn a_follower_says_that_it_waited_for_the_leader() {
         line_with(follower, &["KV/Put", "\"phases\":\"leader "])?;
         line_with(follower, &["KV/Range", "\"phases\":\"read-index "])
     });
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn all_slow_requests_are_counted_but_only_some_logged() {
+    let mut target = Target::start(Kind::Stoa(1), &LOG_ALL).unwrap();
+    let begun = std::time::Instant::now();
+    on(&target, async |client| {
+        for _ in 0..500 {
+            client.get("k", "").await.unwrap();
+        }
+    });
+    let most = 20 * (begun.elapsed().as_secs() as usize + 2);
+    assert!(samples(target.addr())["etcd_server_slow_apply_total"] >= 500.0);
+    target.stop().unwrap();
+    let log = std::fs::read_to_string(target.log_path()).unwrap();
+    let lines = log.matches("took too long").count();
+    assert!((1..=most).contains(&lines), "{lines}");
 }
