@@ -3,11 +3,15 @@
 //! --release -p stoa-tests -- snapshot_bars`.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
+mod behind;
 mod cut;
 mod mismatch;
 mod mistakes;
 mod permissions;
+mod replay;
+mod shards;
 mod sight;
+mod slow_start;
 mod take_over;
 mod terminal;
 mod terms;

@@ -110,7 +110,7 @@ pub struct Flags {
 
     /// Number of shards, 1 to 1024. Keys are hashed over the shards, and one thread writes each. It
     /// is fixed when the cluster is created [default: half of --cores on the smallest initial
-    /// member, rounded up and at most 16; 4 if several members import etcd's data]
+    /// member, rounded up and at most 16]
     #[arg(long, value_name = "N", value_parser = up_to_1024, help_heading = TUNING)]
     pub shards: Option<u16>,
     /// Number of executors, the threads that serve requests, 1 to 1024. It may change at any

@@ -26,6 +26,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches, ValueEnum};
+use engine::group::Timing;
 use engine::group::types::Peer;
 use engine::ids::{ClusterId, MemberId};
 pub use flags::Flags;
@@ -84,6 +85,18 @@ pub struct Config {
     pub tuning: Option<tuning::Profile>,
     /// Warnings to log at startup, such as for settings that have no effect.
     pub notes: Vec<String>,
+}
+
+impl Config {
+    /// Timing from the flags or etcd's defaults. The tuning profile is ignored: all members need
+    /// the same timing regardless of their disks, and a standalone node may gain members later.
+    pub fn raft_timing(&self) -> Timing {
+        let raft = self.timing.unwrap_or_default();
+        Timing {
+            heartbeat_ms: raft.heartbeat_interval_ms,
+            election_ms: raft.election_timeout_ms,
+        }
+    }
 }
 
 // The variants of the next three enums avoid doc comments, which would show up in `--help`.

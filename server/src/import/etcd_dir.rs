@@ -2,7 +2,8 @@
 //! Stoa's and moves etcd's aside. Used by `import`.
 //!
 //! The [`IMPORTING`] marker exists from before the first file is created until etcd's files have
-//! been moved aside. An interrupted import starts over as long as etcd's database is in place.
+//! been moved aside. Until then etcd can still start there, and an interrupted import resumes
+//! if it has not.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -17,13 +18,16 @@ use engine::node::options::WAL_DIR;
 use crate::fatal::{Exit, lock};
 use crate::snapshot::etcd;
 use crate::store_dir;
-use crate::whole_file::{self, sync};
+use crate::whole_file::{self, create_dir, remove, sync};
 
 /// Marks an import in progress. Contains the directory name that etcd's files will move to.
 const IMPORTING: &str = "IMPORTING";
 
 /// Where etcd's files are moved. A number is appended if the name is taken.
 const ASIDE: &str = "member.etcd";
+
+/// Holds the progress of the import, and in `member` the files that it leaves beside the store.
+const WORK: &str = "member.import";
 
 /// What building a store creates in its directory, apart from the WAL. The marker comes last.
 const PARTS: [&str; 5] = [
@@ -126,7 +130,7 @@ impl EtcdDir<'_> {
         )))
     }
 
-    /// Writes the import marker, or cleans up after an earlier attempt.
+    /// Writes the import marker, unless an earlier attempt has.
     pub fn begin(&self) -> Result<(), Exit> {
         self.check_wal_location()?;
         // Cleanup must remove only our files, but etcd's WAL may be at the path we would use.
@@ -140,7 +144,7 @@ impl EtcdDir<'_> {
                  remove {}",
                 self.dir.join("member").display()
             ))),
-            Some(_) => self.clear().map_err(|error| self.failed(&error)),
+            Some(_) => Ok(()),
             None => {
                 let store = std::iter::once(store_dir::of(self.dir).join(superblock::NAME));
                 let found = self.parts().chain(store).filter(|part| part.exists());
@@ -189,18 +193,29 @@ impl EtcdDir<'_> {
         std::iter::once(self.own_log()).chain(PARTS.map(|part| self.dir.join(part)))
     }
 
+    pub fn work(&self) -> PathBuf {
+        self.dir.join(WORK)
+    }
+
+    /// Keeps the progress of an earlier attempt only if that had the same `input`.
+    pub fn resume(&self, input: &str) -> io::Result<()> {
+        let work = self.work();
+        if fs::read_to_string(work.join("input")).is_ok_and(|it| it == input) {
+            remove(&self.dir.join(superblock::NAME))?;
+            return remove(&self.own_log());
+        }
+        self.clear()?;
+        create_dir(&work)?;
+        create_dir(&work.join("member"))?;
+        whole_file::write(&work, "input", input)
+    }
+
     /// Removes the partial store and leaves etcd's files untouched.
     fn clear(&self) -> io::Result<()> {
-        for path in self.parts() {
-            let removed = match path.is_dir() {
-                true => fs::remove_dir_all(&path),
-                false => fs::remove_file(&path),
-            };
-            match removed {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        }
+        remove(&self.work().join("input"))?;
+        remove(&self.work())?;
+        sync(self.dir)?;
+        self.parts().try_for_each(|path| remove(&path))?;
         sync(self.dir)
     }
 
@@ -243,7 +258,8 @@ impl EtcdDir<'_> {
         sync(self.dir).map_err(|error| self.failed(&error))
     }
 
-    /// Moves etcd's WAL aside if it has its own directory, then removes the marker.
+    /// Moves etcd's WAL aside if it has its own directory and the import's files into place, then
+    /// removes the marker.
     pub fn end(&self) -> io::Result<()> {
         let Some(aside) = self.aside()? else {
             return Ok(());
@@ -260,6 +276,16 @@ impl EtcdDir<'_> {
             }
             sync(wal)?;
         }
+        let (left, member) = (self.work().join("member"), self.dir.join("member"));
+        if left.try_exists()? {
+            create_dir(&member)?;
+            for entry in fs::read_dir(&left)? {
+                let name = entry?.file_name();
+                fs::rename(left.join(&name), member.join(&name))?;
+            }
+            sync(&member)?;
+        }
+        remove(&self.work())?;
         fs::remove_file(self.mark())?;
         sync(self.dir)
     }

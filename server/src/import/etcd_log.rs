@@ -1,19 +1,20 @@
 //! Reads etcd's WAL for `import`. It provides the membership, which some releases record
-//! incorrectly in the database, and shows whether any changes are missing from the database, as
-//! after a crash.
+//! incorrectly in the database, and the entries that this database or another member's may lack.
 //!
 //! The WAL is a sequence of files `<number>-<first index>.wal`, 16 hexadecimal digits each. A
 //! record is an 8-byte little-endian header (low 56 bits: length; next 3 bits: padding length), a
 //! protobuf message ([`Record`]) and padding. Zeros follow the last record. Each CRC-32C covers
 //! only the record's data and continues from the previous record's.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
 use prost::Message;
-use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
-use proto::etcdserverpb as pb;
+
+use super::etcd_entry::{Entries, Entry, Request};
+use crate::peer::ask;
+use crate::peer::offer::Position;
 
 /// Record types.
 const METADATA: i64 = 1;
@@ -22,23 +23,8 @@ const STATE: i64 = 3;
 const CRC: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
-/// Tags of request fields that do not change the store: IDs and headers, v2 store requests, reads,
-/// lease checkpoints, logins, user and role queries, versions, and member attributes.
-const WITHOUT_EFFECT: [u32; 14] = [
-    1, 2, 3, 11, 100, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302,
-];
-
-/// The fields of `etcdserverpb.InternalRaftRequest` that need decoding.
-#[derive(Clone, PartialEq, Message)]
-struct Request {
-    /// Activates, deactivates or lists alarms.
-    #[prost(message, optional, tag = "10")]
-    alarm: Option<pb::AlarmRequest>,
-    #[prost(message, optional, tag = "1100")]
-    user_add: Option<pb::AuthUserAddRequest>,
-    #[prost(message, optional, tag = "1103")]
-    password_change: Option<pb::AuthUserChangePasswordRequest>,
-}
+/// How much of the applied entries is kept for members that are behind.
+const RECENT_BYTES: usize = ask::BYTES_MAX / 2;
 
 /// `walpb.Record`.
 #[derive(Clone, PartialEq, Message)]
@@ -60,44 +46,6 @@ struct Metadata {
     cluster: u64,
 }
 
-/// `raftpb.Entry`. Also decodes `raftpb.HardState`, which has only the first three fields.
-#[derive(Clone, PartialEq, Message)]
-struct Entry {
-    /// 0 for a request, 1 for a membership change. In a `HardState`, the term.
-    #[prost(uint64, tag = "1")]
-    kind: u64,
-    #[prost(uint64, tag = "2")]
-    term: u64,
-    /// In a `HardState`, the commit index.
-    #[prost(uint64, tag = "3")]
-    index: u64,
-    #[prost(bytes = "vec", tag = "4")]
-    data: Vec<u8>,
-}
-
-impl Entry {
-    fn has_effect(&self) -> bool {
-        let mut left = &self.data[..];
-        let alarm = Request::decode(left).ok().and_then(|request| request.alarm);
-        if alarm.is_some_and(|alarm| alarm.action() == pb::alarm_request::AlarmAction::Get) {
-            return false;
-        }
-        let mut has_effect = self.kind != 0;
-        while !left.is_empty() {
-            let Ok((tag, wire)) = decode_key(&mut left) else {
-                return true;
-            };
-            // Up to 3.4, v2 store requests are logged unwrapped and have a boolean in this field.
-            if (tag, wire) == (5, WireType::Varint) {
-                return false;
-            }
-            let skipped = skip_field(wire, tag, &mut left, DecodeContext::default());
-            has_effect |= !WITHOUT_EFFECT.contains(&tag) || skipped.is_err();
-        }
-        has_effect
-    }
-}
-
 /// `raftpb.ConfChange`.
 #[derive(Clone, PartialEq, Message)]
 struct MemberChange {
@@ -116,6 +64,8 @@ struct MemberChange {
 struct Snapshot {
     #[prost(uint64, tag = "1")]
     index: u64,
+    #[prost(uint64, tag = "2")]
+    term: u64,
     /// Since 3.5.
     #[prost(message, optional, tag = "3")]
     voting: Option<Voting>,
@@ -158,8 +108,13 @@ pub struct EtcdLog {
     pub is_restored_alone: bool,
     /// Users whose password is logged in plain text, which each member hashed for itself.
     pub hashed_locally: BTreeSet<String>,
-    /// Number of entries after the applied index that change the store.
-    pub unapplied: usize,
+    /// The WAL was made by restoring a snapshot, and no leader has added to it.
+    pub is_restored: bool,
+    /// The last entry that the database has.
+    pub applied: u64,
+    pub last: Position,
+    /// The entries after `applied`, and some before.
+    pub recent: Entries,
     /// The membership at the applied index. `None` if the retained WAL does not determine it.
     pub voting: Option<Voting>,
     /// The latest JSON of each member added or updated since the snapshot that `voting` is based
@@ -185,15 +140,35 @@ pub fn read(dir: &Path, applied: u64) -> Result<EtcdLog, String> {
         last: applied,
         ..Reader::default()
     };
-    for path in files {
+    for path in &files {
         let named = |why: String| format!("{}: {why}", path.display());
-        let bytes = std::fs::read(&path).map_err(|error| named(error.to_string()))?;
+        let bytes = std::fs::read(path).map_err(|error| named(error.to_string()))?;
         let mut records = Records::of(&bytes);
-        while let Some(record) = records.next().map_err(named)? {
+        loop {
+            let at = bytes.len() - records.left.len();
+            let record = match records.next() {
+                Err(_) if Some(path) == files.last() && is_torn(&bytes, at) => None,
+                next => next.map_err(named)?,
+            };
+            let Some(record) = record else { break };
             reader.take(&record).map_err(named)?;
         }
     }
     reader.end()
+}
+
+/// Whether etcd was killed while it wrote the record at offset `at`: the data then ends inside that
+/// record, at the end of a sector. etcd had not acknowledged it, and would drop it too.
+fn is_torn(file: &[u8], at: usize) -> bool {
+    let written = file
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .map_or(0, |last| last + 1);
+    let written = written.next_multiple_of(8);
+    let len = file[at..]
+        .first_chunk()
+        .map_or(0, |it| u32::from_le_bytes(*it));
+    written.is_multiple_of(512) && written < at + 8 + len as usize
 }
 
 /// State accumulated while reading records.
@@ -207,8 +182,8 @@ struct Reader {
     end: u64,
     first: u64,
     committed: u64,
-    /// Indexes of entries after `applied` that change the store.
-    unapplied: BTreeSet<u64>,
+    recent: VecDeque<Entry>,
+    recent_bytes: usize,
     snapshots: BTreeMap<u64, Option<Voting>>,
     changes: BTreeMap<u64, MemberChange>,
 }
@@ -236,6 +211,11 @@ impl Reader {
                     // A snapshot received from the leader replaces all earlier entries.
                     (self.first, self.end) = (snapshot.index, snapshot.index);
                 }
+                let (term, index) = (snapshot.term, snapshot.index);
+                if index <= self.applied && (Position { term, index }) > self.log.last {
+                    self.log.last = Position { term, index };
+                    (self.recent, self.recent_bytes) = Default::default();
+                }
                 self.snapshots.insert(snapshot.index, snapshot.voting);
             }
             CRC => {}
@@ -255,19 +235,31 @@ impl Reader {
         }
         self.end = self.end.max(entry.index);
         self.log.term = self.log.term.max(entry.term);
-        self.unapplied.split_off(&entry.index);
+        self.keep(entry);
         self.changes.split_off(&entry.index);
-        if entry.index > self.applied && entry.has_effect() {
-            self.unapplied.insert(entry.index);
-        }
         if entry.kind == 1 {
             let change = MemberChange::decode(&entry.data[..]);
             let change = change.map_err(|_| "invalid membership change entry".to_owned())?;
             self.changes.insert(entry.index, change);
-        } else if let Ok(request) = Request::decode(&entry.data[..]) {
+        } else if let Ok(request) = Request::decode(entry.data.clone()) {
             self.note_password(request);
         }
         Ok(())
+    }
+
+    fn keep(&mut self, entry: &Entry) {
+        let bytes = |it: &Entry| size_of::<Entry>() + it.data.len();
+        while let Some(replaced) = self.recent.pop_back_if(|it| it.index + 1 != entry.index) {
+            self.recent_bytes -= bytes(&replaced);
+        }
+        self.recent.push_back(entry.clone());
+        self.recent_bytes += bytes(entry);
+        self.log.last = entry.position();
+        while self.recent_bytes > RECENT_BYTES
+            && let Some(old) = self.recent.pop_front_if(|it| it.index <= self.applied)
+        {
+            self.recent_bytes -= bytes(&old);
+        }
     }
 
     fn note_password(&mut self, request: Request) {
@@ -316,9 +308,10 @@ impl Reader {
             }
             self.log.voting = Some(voting);
         }
-        self.log.unapplied = self.unapplied.len();
+        (self.log.applied, self.log.recent.all) = (self.applied, self.recent.into());
         self.log.committed = self.committed.max(self.applied);
         // A restore writes an entry for each member, and a snapshot at the last of them.
+        self.log.is_restored = self.log.last.term <= 1 && self.snapshots.keys().any(|it| *it > 0);
         self.log.is_restored_alone = self.snapshots.contains_key(&1)
             && self.first == 0
             && self.changes.keys().all(|index| *index == 1);

@@ -1,14 +1,23 @@
 //! In-place migration from etcd: builds the store from etcd's database and moves etcd's files
 //! aside. Runs at startup with the data directory locked.
 
+mod agreement;
+mod behind;
 mod etcd_dir;
+mod etcd_entry;
 mod etcd_log;
 mod etcd_peers;
+mod plan;
+mod replay;
 mod restored_alone;
+mod survey;
+mod touched;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Buf;
@@ -17,17 +26,22 @@ use engine::ids::MemberId;
 use engine::node::startup::restore::RestoreEnd;
 use serde::Deserialize;
 
+use self::agreement::{Agreement, Outcome, REMEDY, Source};
 use self::etcd_dir::EtcdDir;
 use self::etcd_log::EtcdLog;
-use crate::config::Config;
+use self::plan::Plan;
+use self::replay::Replayed;
+use crate::config::{Config, version};
 use crate::fatal::Exit;
+use crate::peer::callers::Callers;
+use crate::peer::offer::{self, Offer, Stance};
 use crate::shutdown::Signals;
 use crate::snapshot::file::SnapshotFile;
 use crate::snapshot::fingerprint::Fingerprint;
 use crate::snapshot::records::{self, Start};
-use crate::snapshot::{etcd, term};
+use crate::snapshot::{etcd, reshard, term};
 use crate::tls::Tls;
-use crate::{sizing, store_dir};
+use crate::{sizing, store_dir, whole_file};
 
 /// A value of the bucket `members`.
 #[derive(Deserialize)]
@@ -50,8 +64,12 @@ impl Member {
 
 /// Imports etcd's data from the data directory, if there is any. Returns the locked database file;
 /// an etcd started there blocks while it is open. A stop signal during the import exits the
-/// process, and the next start redoes the import. Also refuses a restore that the flags do not fit.
-pub fn run(config: &Config, tls: Option<&Tls>, signals: &Signals) -> Result<Option<File>, Exit> {
+/// process, and the next start resumes it. Also refuses a restore that the flags do not fit.
+pub fn run(
+    config: &mut Config,
+    tls: Option<&Arc<Tls>>,
+    signals: &Signals,
+) -> Result<Option<File>, Exit> {
     let found = EtcdDir {
         dir: &config.data_dir,
         wal: config.wal_dir.as_deref(),
@@ -77,77 +95,162 @@ pub fn run(config: &Config, tls: Option<&Tls>, signals: &Signals) -> Result<Opti
     }
     found.end().map_err(failed)?;
     restored_alone::check_store(config)?;
+    let joined = behind::join_if_marked(config);
+    joined.map_err(|error| Exit::of_io(behind::FILE, &error))?;
     Ok(held)
 }
 
-/// Builds the store and returns etcd's database file, still locked.
-fn import_database(config: &Config, tls: Option<&Tls>, found: &EtcdDir<'_>) -> Result<File, Exit> {
-    let begun = Instant::now();
+/// Builds the store, unless this member must copy it. Returns etcd's database file, still locked.
+fn import_database(
+    config: &Config,
+    tls: Option<&Arc<Tls>>,
+    found: &EtcdDir<'_>,
+) -> Result<File, Exit> {
+    let (failed, work) = (|error| found.failed(&error), found.work());
     let database = found.hold()?;
     let path = found.dir.join(store_dir::ETCD_DATABASE);
-    let bytes = database.metadata().map_or(0, |about| about.len());
-    tracing::info!(file = %path.display(), bytes, "importing etcd data");
+    let about = database.metadata().map_err(failed)?;
+    tracing::info!(file = %path.display(), bytes = about.len(), "importing etcd data");
     let file = SnapshotFile::open(&path, true, false)?;
-    let (log, mut members) = read_cluster(config, tls, &file, found)?;
-    let count = members.peers.len();
-    check_applied(&log, count > 1 || config.flags.force_new_cluster, found)?;
+    // Every start of etcd writes to its database.
+    let input = (
+        version::OWN,
+        about.len(),
+        about.modified().ok(),
+        config.flags.force_new_cluster,
+    );
+    found.resume(&format!("{input:?}")).map_err(failed)?;
+    let saved = Plan::load(&work).map_err(failed)?;
+    let peer_tls = tls.map(Arc::as_ref);
+    let (log, members) = read_cluster(config, peer_tls, &file, found, saved.is_some())?;
     if log.is_restored_alone {
         restored_alone::check_flags(config)?;
     }
+    let has_others = members.peers.len() > 1 && !log.is_restored;
+    let plan = saved
+        .map_or_else(|| first_plan(config, &log, has_others, &work), Ok)
+        .map_err(failed)?;
+    let source = Source {
+        dir: found,
+        file: &file,
+        log: &log,
+        members: &members,
+        ttl_min_s: config.raft_timing().ttl_min_s(),
+    };
+    let mut agreement = Agreement::new(source, plan, peer_tls);
+    let _serving = has_others.then(|| Callers::listen_with(config, tls, agreement.pages()));
+    let (outcome, offer) = (agreement.reach()?, agreement.offer());
+    if offer.stance == Stance::Pledged {
+        let text = serde_json::json!(offer).to_string();
+        whole_file::write(&work, offer::FILE, &text).map_err(failed)?;
+    }
+    match outcome {
+        Outcome::Join => behind::mark(&work, &members, log.member).map_err(failed)?,
+        Outcome::Import(Replayed { records, end }) => {
+            let file = file.followed_by(Box::new(move |visit| {
+                records
+                    .iter()
+                    .try_for_each(|(key, value)| visit(key, value))
+            }));
+            whole_file::remove(&work.join(behind::FILE)).map_err(failed)?;
+            whole_file::write(&work, reshard::PROPOSAL, &offer.shards.to_string())
+                .map_err(failed)?;
+            build(config, found, (&file, end), (&log, members), offer)?;
+        }
+    }
+    Ok(database)
+}
+
+/// The plan to import this member's own log. Without others to ask, it is final.
+fn first_plan(config: &Config, log: &EtcdLog, has_others: bool, work: &Path) -> io::Result<Plan> {
+    let pin = sizing::pin_cores(&config.flags, config.tuning.as_ref());
+    let usual = sizing::shards(sizing::executors(config.flags.cores, pin));
+    let offer = Offer {
+        cluster: log.cluster,
+        member: log.member,
+        last: log.last,
+        stance: Stance::Open,
+        shards: config.flags.shards.unwrap_or(usual),
+        is_shards_fixed: config.flags.shards.is_some(),
+    };
+    let (log, is_final) = (log.recent.clone(), !has_others);
+    let plan = Plan {
+        offer,
+        log,
+        is_final,
+    };
+    if is_final {
+        plan.save(work)?;
+    }
+    Ok(plan)
+}
+
+fn build(
+    config: &Config,
+    found: &EtcdDir<'_>,
+    (file, mut end): (&SnapshotFile, RestoreEnd),
+    (log, mut members): (&EtcdLog, Members),
+    offer: Offer,
+) -> Result<(), Exit> {
+    let (begun, count) = (Instant::now(), members.peers.len());
     if count == 1 && restored_alone::expects_others(config) {
         // The flags are older than this membership, which sets it apart from a restored one.
         members.version += 1;
     }
-    let mut end = records::read_end(&file)?;
-    end.term = end.term.max(log.term);
+    end.term = end.term.max(log.term).max(offer.last.term);
     // etcd's tools reset the term to 1 when they restore a snapshot.
     if log.term <= 1 || config.flags.force_new_cluster {
         end.term = end.term.max(term::above_all_earlier());
     }
     let cluster = match count {
         1 => log.cluster,
-        _ => shared_id(&file, &log, &members, &end)?,
+        _ => shared_id(file, log, &members, &end, &found.work().join("fingerprint"))?,
     };
-    let pin = sizing::pin_cores(&config.flags, config.tuning.as_ref());
-    let usual = sizing::restored_shards(sizing::executors(config.flags.cores, pin), count);
-    let shards = config.flags.shards.unwrap_or(usual);
     let start = Start {
-        superblock: records::superblock((cluster, log.member), shards),
+        superblock: records::superblock((cluster, log.member), offer.shards),
         members,
         end,
         bump_revision: 0,
+        is_resumable: true,
     };
-    let end = records::write(&file, start, found.dir, found.wal)?;
+    let end = records::write(file, start, found.dir, found.wal)?;
     tracing::info!(
         revision = end.revision,
         members = count,
-        etcd_commit_index = log.committed,
+        etcd_commit_index = offer.last.index,
+        replayed_entries = offer.last.index - log.applied,
         cluster_id = format!("{cluster:x}"),
         took = ?begun.elapsed(),
         "imported etcd data"
     );
-    Ok(database)
+    Ok(())
 }
 
 /// Reads etcd's WAL and membership, and checks that no other member runs etcd. That is reported
-/// before any fault in the data, whose remedies assume that all members have stopped.
+/// before any fault in the data, whose remedies assume that all members have stopped. If that
+/// `was_checked` by an earlier attempt, a silent host does not cost its progress.
 fn read_cluster(
     config: &Config,
     tls: Option<&Tls>,
     file: &SnapshotFile,
     found: &EtcdDir<'_>,
+    was_checked: bool,
 ) -> Result<(EtcdLog, Members), Exit> {
     let is_forced = config.flags.force_new_cluster;
     let read = read_log(file, found).and_then(|log| {
         let members = read_members(file, &log, is_forced, found);
-        if members.is_err() {
-            // The members may be among the changes that the database lacks.
-            check_applied(&log, restored_alone::expects_others(config), found)?;
+        let mut unapplied = log.recent.all.iter().filter(|it| it.index > log.applied);
+        if members.is_err() && unapplied.any(|it| it.kind != 0) {
+            let why = "etcd's log has changes of members that only etcd can apply to this database";
+            return Err(found.refused(&format!("{why}. Nothing was changed. {REMEDY}")));
         }
         Ok((log, members?))
     });
     let (mut others, assume_stopped) = match &read {
-        Ok((_, members)) => (members.peers.clone(), config.flags.assume_etcd_stopped),
+        Ok((_, members)) => (
+            members.peers.clone(),
+            config.flags.assume_etcd_stopped || was_checked,
+        ),
         Err(Exit::MemberRemoved) => return read,
         Err(_) if is_forced => return read,
         // The flags may be stale, so only an answer from etcd counts.
@@ -176,32 +279,6 @@ fn read_log(file: &SnapshotFile, found: &EtcdDir<'_>) -> Result<EtcdLog, Exit> {
         );
         found.refused(&what)
     })
-}
-
-/// Fails if etcd's WAL has changes that the database lacks. Those above the commit index count too:
-/// the leader may have acknowledged them before this member learned of it.
-fn check_applied(log: &EtcdLog, has_others: bool, found: &EtcdDir<'_>) -> Result<(), Exit> {
-    if log.unapplied == 0 {
-        return Ok(());
-    }
-    let remedy = match has_others {
-        false => "Start etcd, put any key, and stop it; then start Stoa again".to_owned(),
-        true => format!(
-            "If the others serve as a Stoa cluster, move this data away and start with \
-             --initial-cluster-state existing. Otherwise stop the clients, start etcd on all \
-             members, put any key, and stop all of them. If etcd cannot get a quorum, take the \
-             member with the highest commit index (here {}): start etcd there with \
-             --force-new-cluster, put any key, stop it, start Stoa, and add the others as new \
-             members (docs/operate/migrate.md)",
-            log.committed
-        ),
-    };
-    Err(found.refused(&format!(
-        "etcd's WAL has {} changes that are not in this database. This happens after a crash or a \
-         stop during writes, and with etcd 3.4 whenever the last change was not a put. Nothing was \
-         changed. {remedy}",
-        log.unapplied
-    )))
 }
 
 /// Combines the membership from the WAL with the names and URLs from the database.
@@ -280,12 +357,13 @@ fn shared_id(
     log: &EtcdLog,
     members: &Members,
     end: &RestoreEnd,
+    saved: &Path,
 ) -> Result<u64, Exit> {
     // Up to 3.4, each member hashed a password with a salt of its own.
     let version = file.value(etcd::CLUSTER, etcd::CLUSTER_VERSION)?;
     let is_old = version.is_some_and(|it| it.starts_with(b"3.3.") || it.starts_with(b"3.4."));
     let is_hashed_locally = |user: &str| is_old || log.hashed_locally.contains(user);
-    let fingerprint = Fingerprint::of(file, members, end, is_hashed_locally)?;
+    let fingerprint = Fingerprint::of(file, members, end, is_hashed_locally, Some(saved))?;
     tracing::info!(%fingerprint, "computed data fingerprint; it must match on all members");
     Ok(fingerprint.cluster_id(log.cluster, 0))
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use engine::node::startup::restore;
+use engine::node::startup::unused::UnusedStore;
 use runtime::disk::DirectDisk;
 use runtime::local::Executor;
 
@@ -45,7 +45,8 @@ pub fn check_store(config: &Config) -> Result<(), Exit> {
     let is_restored_alone = executor.block_on(async {
         let wal = store_dir::wal_mount(config.wal_dir.as_deref());
         let disk = DirectDisk::open_with(&dir, wal).await;
-        restore::is_unused_and_alone(&disk.ok()?).await.ok()
+        let members = UnusedStore::open(disk.ok()?).await.ok()??.members;
+        Some(members.peers.len() == 1 && members.version == 0)
     });
     match is_restored_alone {
         Some(true) => Err(refusal),

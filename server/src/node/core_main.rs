@@ -272,7 +272,7 @@ async fn open_to_members(core: &Rc<Core>, common: &Common) {
     );
     drop(spawn_scheduled(listening));
     let limit = match options::expects_members(&common.config) {
-        true => split::call_interval(options::timing(&common.config), true),
+        true => split::call_interval(common.config.raft_timing(), true),
         false => Duration::ZERO,
     };
     split::wait_if_restored(core, limit).await;

@@ -47,6 +47,7 @@ use crate::peer::founders::Founder;
 use crate::peer::{accept, join, split};
 use crate::shutdown::{self, Signals};
 use crate::snapshot::etcd;
+use crate::snapshot::reshard::{self, Reshard};
 use crate::store_dir::relocate::settle;
 use crate::store_dir::upgrade;
 use crate::tls::Tls;
@@ -67,14 +68,14 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let auth = credentials::for_users(&config)?;
     let places = Endpoints::new(&config)?;
     let peer_addresses = endpoints::of_members(&config)?;
-    let _etcd = import::run(&config, peer_tls.as_deref(), &signals)?;
+    let _etcd = import::run(&mut config, peer_tls.as_ref(), &signals)?;
     let founder = Founder::new(&config);
     join_cluster(&mut config, peer_tls.as_ref(), &signals)?;
     place_store(&config, &signals)?;
     locks.keep()?;
     volume::guard_if_filled(&config.data_dir, config.wal_dir.as_deref());
     let (tuning, why) = find_profile(&config)?;
-    let (cores, shards) = size(&mut config, &tuning, founder);
+    let (cores, shards) = size(&mut config, &tuning, founder, &signals)?;
     let (executors, slots) = fit_to_host(&config, (cores, shards), &tuning, &why)?;
     let (watchdog, pulses, stalls) =
         watchdog::watch(WatchdogConfig::default(), cores, exit_on_stall)
@@ -241,8 +242,7 @@ fn check_nobody_calls(
     if !begins_alone || !options::expects_members(config) || !is_new(config) {
         return Ok(());
     }
-    signals
-        .exit_on_signal_during(|| split::check_nobody_calls(config, tls, options::timing(config)))
+    signals.exit_on_signal_during(|| split::check_nobody_calls(config, tls, config.raft_timing()))
 }
 
 /// Watchdog callback: exits the process because a core has stalled.
@@ -264,7 +264,7 @@ fn fit_to_host(
     let lanes = sizing::lanes(&tuning.wal, cores, shards);
     let connections_max = connections_max(config, cores, shards, tuning)?;
     let cpus = sizing::pinning(sizing::pin_cores(&config.flags, Some(tuning)), cores);
-    let (timing, runtime) = (options::timing(config), config.flags.runtime);
+    let (timing, runtime) = (config.raft_timing(), config.flags.runtime);
     let in_use = runtime_in_use(runtime);
     tracing::info!(
         cores,
@@ -304,13 +304,28 @@ fn find_profile(config: &Config) -> Result<(Profile, String), Exit> {
 }
 
 /// Settles the numbers of executors and shards.
-fn size(config: &mut Config, tuning: &Profile, founder: Founder) -> (u16, u16) {
+fn size(
+    config: &mut Config,
+    tuning: &Profile,
+    founder: Founder,
+    signals: &Signals,
+) -> Result<(u16, u16), Exit> {
     let flags = &mut config.flags;
     let cores = sizing::executors(flags.cores, sizing::pin_cores(flags, Some(tuning)));
     flags.cores = Some(cores);
     let given = flags.shards.or(founder.shards());
-    let known = given.or_else(|| store_dir::shards(&config.data_dir));
-    (cores, known.unwrap_or(sizing::shards(cores)))
+    let (dir, wal, usual) = (
+        &config.data_dir,
+        config.wal_dir.as_deref(),
+        sizing::shards(cores),
+    );
+    if reshard::is_allowed(dir) {
+        signals.exit_on_signal_during(|| Reshard { dir, wal }.run(given, usual))?;
+    }
+    Ok((
+        cores,
+        given.or_else(|| store_dir::shards(dir)).unwrap_or(usual),
+    ))
 }
 
 /// Raises the open file limit and returns the number of client connections it allows.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use engine::format::identity::Identity;
-use engine::group::Timing;
 use engine::group::types::Peer;
 use engine::limits::{
     BATCH_BYTES_MAX, CHECKPOINT_WAL_BYTES, WATCH_RECENT_BYTES, buffer_bytes, staged_bytes_max,
@@ -86,8 +85,8 @@ pub(super) fn node_options(
             },
             ..Limits::default()
         },
-        timing: timing(config),
-        ttl_min_s: ttl_min_s(config),
+        timing: config.raft_timing(),
+        ttl_min_s: config.raft_timing().ttl_min_s(),
         lane: LaneOptions {
             segment_bytes: lanes.segment_bytes,
             durable_writes: profile.wal.durable_writes != DurableWrites::WriteSync,
@@ -132,21 +131,6 @@ pub(super) fn call_limits(config: &Config) -> crate::grpc::Limits {
     limits.warning_apply = flags.warning_apply_duration;
     limits.warning_request = flags.warning_unary_request_duration;
     limits
-}
-
-/// Timing from the flags or etcd's defaults. The tuning profile is ignored: all members need the
-/// same timing regardless of their disks, and a standalone node may gain members later.
-pub(super) fn timing(config: &Config) -> Timing {
-    let raft = config.timing.unwrap_or_default();
-    Timing {
-        heartbeat_ms: raft.heartbeat_interval_ms,
-        election_ms: raft.election_timeout_ms,
-    }
-}
-
-/// Minimum lease TTL.
-fn ttl_min_s(config: &Config) -> i64 {
-    timing(config).ttl_min_s()
 }
 
 #[cfg(test)]

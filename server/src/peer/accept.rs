@@ -106,7 +106,7 @@ async fn receive(
     let (hello, version) = match greeting {
         Greeting::Member(hello, version) => (hello, version),
         Greeting::Page(path) => {
-            pages::answer(wire.io(), &path, own, founder.standing(own)).await?;
+            pages::answer(wire.io(), &path, own, founder.standing(own), founder.origin).await?;
             return Ok(None);
         }
         Greeting::Incompatible(_) => return Ok(None),

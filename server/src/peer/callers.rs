@@ -55,6 +55,9 @@ impl Caller {
     }
 }
 
+/// Returns the page at a path.
+pub type MorePages = Arc<dyn Fn(&str) -> Option<Vec<u8>> + Send + Sync>;
+
 /// The open peer ports. Dropping this frees them.
 pub struct Callers {
     received: Receiver<Caller>,
@@ -66,6 +69,11 @@ impl Callers {
     /// Listens on `--listen-peer-urls`. An address that cannot be bound is skipped here and
     /// reported when the node starts.
     pub fn listen(config: &Config, tls: Option<&Arc<Tls>>) -> Self {
+        Self::listen_with(config, tls, Arc::new(|_| None))
+    }
+
+    /// Like [`Callers::listen`], and also serves `more`.
+    pub fn listen_with(config: &Config, tls: Option<&Arc<Tls>>, more: MorePages) -> Self {
         let ports = config
             .flags
             .listen_peer_urls
@@ -76,7 +84,7 @@ impl Callers {
         let is_over = Arc::new(AtomicBool::new(false));
         let seen = is_over.clone();
         let serving = move || {
-            if let Err(error) = serve(&ports, &sender, &seen) {
+            if let Err(error) = serve(&ports, &sender, &more, &seen) {
                 tracing::warn!(%error, "cannot listen for peer connections");
             }
         };
@@ -122,7 +130,12 @@ fn bind(url: &Url) -> Option<OwnedFd> {
     Some(socket)
 }
 
-fn serve(ports: &[Port], callers: &Sender<Caller>, is_over: &AtomicBool) -> io::Result<()> {
+fn serve(
+    ports: &[Port],
+    callers: &Sender<Caller>,
+    more: &MorePages,
+    is_over: &AtomicBool,
+) -> io::Result<()> {
     let accept = || {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
         let of = |(socket, tls): &Port| Some((accept_with(socket, flags).ok()?, tls.clone()));
@@ -142,9 +155,9 @@ fn serve(ports: &[Port], callers: &Sender<Caller>, is_over: &AtomicBool) -> io::
         while !is_over.load(Relaxed) {
             if let Some((socket, tls)) = next.filter(|_| Rc::strong_count(&callers) <= CALLERS_MAX)
             {
-                let callers = callers.clone();
+                let (callers, greeting) = (callers.clone(), greet(socket, tls, more.clone()));
                 drop(spawn_scheduled(async move {
-                    if let Ok(Some(caller)) = within(GREETING_MAX, greet(socket, tls)).await {
+                    if let Ok(Some(caller)) = within(GREETING_MAX, greeting).await {
                         let _ = callers.try_send(caller);
                     }
                 }));
@@ -157,13 +170,21 @@ fn serve(ports: &[Port], callers: &Sender<Caller>, is_over: &AtomicBool) -> io::
 }
 
 /// Returns the member that called, or `None` for an HTTP request.
-async fn greet(socket: OwnedFd, tls: Option<Arc<Tls>>) -> io::Result<Option<Caller>> {
+async fn greet(
+    socket: OwnedFd,
+    tls: Option<Arc<Tls>>,
+    more: MorePages,
+) -> io::Result<Option<Caller>> {
     let (mut wire, greeting) =
         greeting::greet(CoalescedStream::new(socket)?, tls.as_deref()).await?;
     let io = wire.io();
     let hello = match greeting {
         Greeting::Member(hello, _) => hello,
-        Greeting::Page(path) => return pages::answer_without_data(io, &path).await.map(|()| None),
+        Greeting::Page(path) => {
+            return pages::answer_without_data(io, &path, more(&path))
+                .await
+                .map(|()| None);
+        }
         // Its membership cannot be read, but its hello says whom it expects.
         Greeting::Incompatible(hello) => {
             let (members, token) = Default::default();

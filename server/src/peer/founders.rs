@@ -2,6 +2,7 @@
 //! that suits its machine, and members with different counts refuse each other. A founder that is
 //! refused asks for the other's `Claim`, and re-executes itself with that count if the claim is
 //! stronger than its own. Nothing is deleted: the store is still empty, and keeps its log and vote.
+//! One that was restored is rebuilt instead (`snapshot::reshard`), and joins anew by rule 12.
 //!
 //! A member votes only once it is `Standing::Agreed`, and then yields only to a count under which
 //! a leader was elected. So only one count ever has a majority of voters. A process follows ever
@@ -15,9 +16,11 @@ use engine::limits::SHARDS_MAX;
 use tokio::io::AsyncWriteExt;
 
 use super::hello::Lane;
+use super::offer::Offer;
 use super::pages::{CLUSTER_HEADER, SHARDS_HEADER, STANDING_HEADER};
 use super::{stream, upgrade};
 use crate::config::{Config, Destination, Url};
+use crate::snapshot::reshard;
 use crate::tls::Tls;
 use crate::{Core, reexec};
 
@@ -31,7 +34,7 @@ enum Standing {
     Proposed = 0,
     /// A majority has answered with it.
     Agreed = 1,
-    /// By `--shards`, a restore, or a release that cannot change it.
+    /// By `--shards` of the server or the restore, or by a release that cannot change it.
     Fixed = 2,
     /// A leader was elected with it.
     Elected = 3,
@@ -81,6 +84,10 @@ impl Claim {
 #[derive(Clone, Copy, Debug)]
 pub struct Founder {
     has_flag: bool,
+    /// Whether a restored store may change its count.
+    may_reshard: bool,
+    /// Set if the cluster began with an import from etcd.
+    pub(super) origin: Option<Offer>,
     followed: Option<Claim>,
 }
 
@@ -90,6 +97,8 @@ impl Founder {
         let parts = text.split_once(' ').filter(|_| reexec::has_happened());
         Self {
             has_flag: config.flags.shards.is_some(),
+            may_reshard: reshard::is_allowed(&config.data_dir),
+            origin: Offer::kept(&config.data_dir),
             followed: parts.and_then(|(standing, shards)| Claim::parse(Some(standing), shards)),
         }
     }
@@ -102,7 +111,7 @@ impl Founder {
     fn claim(self, core: &Core) -> Claim {
         let standing = if core.cluster.has_had_leader() {
             Standing::Elected
-        } else if self.has_flag || core.cluster.is_newly_restored() {
+        } else if self.has_flag || core.cluster.is_newly_restored() && !self.may_reshard {
             Standing::Fixed
         } else if core.context().status.is_recovered() {
             Standing::Agreed
@@ -141,6 +150,12 @@ impl Founder {
             reexec::request(Some((VARIABLE, format!("{} {shards}", other.0 as u8))));
         }
     }
+}
+
+/// The shard count of the member that served `page`, if its cluster has elected a leader.
+pub fn elected_shards(page: &Response<'_>) -> Option<u16> {
+    let claim = Claim::parse(page.header(STANDING_HEADER), page.header(SHARDS_HEADER)?)?;
+    (claim.0 == Standing::Elected).then(|| claim.shards())
 }
 
 /// Returns the head of `/version`, which unlike `/members` waits for no leader.

@@ -229,10 +229,11 @@ impl Hello {
             // Member IDs depend only on flags, so they can match even when the data differs.
             if members.peers.contains_key(&self.from) {
                 let why = format!(
-                    "{ids}; check that --initial-cluster is the same on all members; then restore \
-                     the mismatched member from the same snapshot as the others, or delete its \
-                     data directory and start it with --initial-cluster-state existing; if the \
-                     others belong to a former cluster, stop them first"
+                    "{ids}; they began with different data: from other snapshots, from etcd \
+                     members that differed, or with another --initial-cluster; restore the \
+                     mismatched member from the same snapshot as the others, or delete its data \
+                     directory and start it with --initial-cluster-state existing; if the others \
+                     belong to a former cluster, stop them first"
                 );
                 return Err(Status::new(DATA_MISMATCH, why));
             }

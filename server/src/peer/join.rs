@@ -2,12 +2,11 @@
 //! the ID from its peers. Runs once, before any core starts.
 
 use std::collections::BTreeSet;
-use std::io::{self, Read, Write};
-use std::panic::resume_unwind;
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::http1::{self, Response};
+use client::http1::Response;
 use engine::error::Error;
 use engine::group::types::Peer;
 use engine::ids::{ClusterId, MemberId};
@@ -15,13 +14,11 @@ use serde::Deserialize;
 
 use super::callers::{Caller, Callers};
 use super::pages::{CLUSTER_HEADER, LEVEL_HEADER, PROTOCOL_HEADER, SHARDS_HEADER, STALE_HEADER};
-use super::{hello, stream};
+use super::{ask, hello};
 use crate::config::{Config, Destination, Url, version};
 use crate::fatal::{Exit, UNAVAILABLE_AFTER};
 use crate::tls::Tls;
 
-/// Timeout of each socket operation.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// How long to retry while no peer lists this member, since the change takes time to propagate.
 const UNKNOWN_MAX: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(100);
@@ -29,9 +26,6 @@ const RETRY: Duration = Duration::from_millis(100);
 const CALL_MAX: Duration = Duration::from_secs(5);
 /// Limit on the URLs that are asked, which peers and callers can add to.
 const URLS_MAX: usize = 64;
-
-/// Response size limit, larger than any member list.
-const LIST_BYTES_MAX: u64 = 16 << 20;
 
 /// The error for a response without Stoa's headers, such as etcd's.
 const NOT_OURS: &str = "not a Stoa member";
@@ -139,7 +133,7 @@ fn find_cluster(config: &Config, tls: Option<&Arc<Tls>>) -> Result<(u64, Cluster
     let mut urls: BTreeSet<String> = configured.cloned().collect();
     let (mut callers, mut logged, mut refused_at) = (None, String::new(), None);
     loop {
-        let (mut clusters, mut why) = ask(&urls, tls.map(Arc::as_ref));
+        let (mut clusters, mut why) = views(&urls, tls.map(Arc::as_ref));
         let listed = clusters.iter().flat_map(|cluster| &cluster.members);
         let mut learned: Vec<String> = listed.flat_map(|it| it.peer_urls.clone()).collect();
         if clusters.iter().any(|cluster| !cluster.is_stale) {
@@ -196,42 +190,16 @@ fn find_cluster(config: &Config, tls: Option<&Arc<Tls>>) -> Result<(u64, Cluster
 }
 
 /// Asks all `urls` at once. Returns the views of those that have members, and why others failed.
-fn ask(urls: &BTreeSet<String>, tls: Option<&Tls>) -> (Vec<Cluster>, String) {
+fn views(urls: &BTreeSet<String>, tls: Option<&Tls>) -> (Vec<Cluster>, String) {
     let (mut found, mut failures) = (Vec::new(), Vec::new());
-    std::thread::scope(|scope| {
-        let begin =
-            |url| std::thread::Builder::new().spawn_scoped(scope, move || ask_one(url, tls));
-        let asked: Vec<_> = urls.iter().map(|url| (url, begin(url.as_str()))).collect();
-        for (url, thread) in asked {
-            match thread.and_then(|it| it.join().unwrap_or_else(|it| resume_unwind(it))) {
-                Ok(cluster) if !cluster.members.is_empty() => found.push(cluster),
-                Ok(_) => failures.push(format!("{url}: member has no data yet")),
-                Err(error) => failures.push(format!("{url}: {error}")),
-            }
-        }
-    });
-    (found, failures.join(", "))
-}
-
-fn ask_one(url: &str, tls: Option<&Tls>) -> io::Result<Cluster> {
-    let parsed = Url::parse(url).map_err(io::Error::other)?;
-    let mut last = io::Error::other("host name does not resolve");
-    for to in parsed.destinations() {
-        match ask_at(&parsed, &to, tls) {
-            Ok(cluster) => return Ok(cluster),
-            Err(error) => last = error,
+    for (url, answer) in ask::all(urls, "/members", tls) {
+        match answer.and_then(|it| read_answer(&it).map_err(io::Error::other)) {
+            Ok(cluster) if !cluster.members.is_empty() => found.push(cluster),
+            Ok(_) => failures.push(format!("{url}: member has no data yet")),
+            Err(error) => failures.push(format!("{url}: {error}")),
         }
     }
-    Err(last)
-}
-
-fn ask_at(url: &Url, to: &Destination, tls: Option<&Tls>) -> io::Result<Cluster> {
-    let mut stream = stream::connect_blocking((url, to), tls, ANSWER_MAX)?;
-    stream.write_all(&http1::get(url.authority(), "/members"))?;
-    stream.flush()?;
-    let mut answer = Vec::new();
-    stream.take(LIST_BYTES_MAX).read_to_end(&mut answer)?;
-    read_answer(&answer).map_err(io::Error::other)
+    (found, failures.join(", "))
 }
 
 /// Parses a peer's HTTP response to `GET /members`.

@@ -4,9 +4,10 @@
 
 pub mod accept;
 pub(crate) mod admission;
+pub(crate) mod ask;
 pub mod backup_heartbeat;
 pub mod call_head;
-mod callers;
+pub(crate) mod callers;
 pub mod connection;
 pub mod dial;
 pub mod founders;
@@ -18,6 +19,7 @@ pub mod home;
 pub(crate) mod introduction;
 pub mod join;
 pub mod link;
+pub mod offer;
 pub mod outbox;
 pub(crate) mod pages;
 mod redial;

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
 use super::hello::NEWEST;
+use super::offer::{self, Offer};
 use super::stream::within;
 use crate::Core;
 use crate::config::version;
@@ -37,7 +38,13 @@ pub const STALE_HEADER: &str = "X-Stoa-Stale";
 const NEWEST_MAX: Duration = Duration::from_secs(1);
 
 /// Serves one request and closes the connection.
-pub async fn answer(io: &mut dyn Duplex, path: &str, core: &Core, standing: u8) -> io::Result<()> {
+pub async fn answer(
+    io: &mut dyn Duplex,
+    path: &str,
+    core: &Core,
+    standing: u8,
+    origin: Option<Offer>,
+) -> io::Result<()> {
     let mut is_stale = false;
     let found = match path {
         "/members" => {
@@ -57,28 +64,35 @@ pub async fn answer(io: &mut dyn Duplex, path: &str, core: &Core, standing: u8) 
             "etcdcluster": version::of_level(core.context().members().level()),
             "storage": version::of_level(core.context().data_level.get()),
         })),
+        offer::PATH => origin.map(|it| json!(it)),
         _ => None,
     };
     let (cluster, context) = (core.about().cluster, core.context());
     let about = (cluster, context.shards, standing, context.members().level());
+    let found = found.map(|it| format!("{it}\n").into());
     respond(io, found, about, is_stale).await
 }
 
-/// Like [`answer`], for a member without data: it is Stoa, and knows no members.
-pub async fn answer_without_data(io: &mut dyn Duplex, path: &str) -> io::Result<()> {
-    let found = (path == "/members").then(|| json!([]));
+/// Like [`answer`], for a member without data: it is Stoa, and knows no members. `found` is the
+/// page at any other path.
+pub async fn answer_without_data(
+    io: &mut dyn Duplex,
+    path: &str,
+    found: Option<Vec<u8>>,
+) -> io::Result<()> {
+    let found = (path == "/members").then(|| "[]\n".into()).or(found);
     respond(io, found, (0, 0, 0, 0), true).await
 }
 
 async fn respond(
     io: &mut dyn Duplex,
-    found: Option<Value>,
+    found: Option<Vec<u8>>,
     (cluster, shards, standing, level): (u64, u16, u8, u16),
     is_stale: bool,
 ) -> io::Result<()> {
     let (status, text) = match found {
-        Some(found) => ("200 OK", format!("{found}\n")),
-        None => ("404 Not Found", "404 page not found\n".to_owned()),
+        Some(found) => ("200 OK", found),
+        None => ("404 Not Found", "404 page not found\n".into()),
     };
     let headers = [
         ("Content-Type", "application/json"),

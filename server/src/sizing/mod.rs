@@ -14,10 +14,6 @@ const SHARDS_MAX: u16 = 16;
 /// Further executors would only wait for the shards, and each adds hops and peer connections.
 const EXECUTORS_MAX: u16 = 2 * SHARDS_MAX;
 
-/// Stands for the executors of members that cannot compare theirs. It must not change: they may
-/// run different releases.
-const EXECUTORS_ASSUMED: u16 = 8;
-
 const MIB: u64 = 1 << 20;
 
 /// `--pin-cores`, or else the profile's setting.
@@ -42,14 +38,6 @@ pub fn pinning(pin: PinCores, executors: u16) -> cpus::Chosen {
 /// request's work, gRPC and TLS, spreads over all executors anyway.
 pub fn shards(executors: u16) -> u16 {
     executors.div_ceil(2).min(SHARDS_MAX)
-}
-
-/// The shards of a restored or imported store, which each of the `members` builds by itself.
-pub fn restored_shards(executors: u16, members: usize) -> u16 {
-    match members {
-        1 => shards(executors),
-        _ => shards(EXECUTORS_ASSUMED),
-    }
 }
 
 /// The lanes, and the sizes of each.
@@ -81,10 +69,6 @@ mod tests {
     fn shards_are_half_the_executors() {
         let executors = [1, 2, 3, 7, 15, 16, 31, 128];
         assert_eq!(executors.map(shards), [1, 1, 2, 4, 8, 8, 16, 16]);
-        for executors in executors {
-            assert_eq!(restored_shards(executors, 1), shards(executors));
-            assert_eq!(restored_shards(executors, 3), 4);
-        }
     }
 
     #[test]

@@ -109,13 +109,28 @@ impl SnapshotFile {
 
     /// Visits all versions of all keys, in revision order.
     pub fn records(&self, visit: Visit<'_>) -> Result<(), Exit> {
+        self.records_after(0, visit)
+    }
+
+    /// The same for those after `revision`.
+    pub fn records_after(&self, revision: i64, visit: Visit<'_>) -> Result<(), Exit> {
         let Some(mut pairs) = self.bucket(etcd::KEY)? else {
             return Err(self.bad(&"not an etcd database: no bucket `key`"));
         };
+        let from = revision.saturating_add(1).to_be_bytes();
+        if revision > 0 {
+            pairs.cursor.seek(&from);
+        }
         while let Some((key, value)) = pairs.next()? {
             visit(key, value)?;
         }
-        self.later.as_ref().map_or(Ok(()), |later| later(visit))
+        let mut visit = |key: &[u8], value: &[u8]| match *key >= from[..] {
+            true => visit(key, value),
+            false => Ok(()),
+        };
+        self.later
+            .as_ref()
+            .map_or(Ok(()), |later| later(&mut visit))
     }
 
     pub fn bad_record(&self, key: &[u8]) -> Exit {

@@ -2,17 +2,20 @@
 //! different data cannot form a cluster. Used by `restore` and `import`.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use bytes::Buf;
 use engine::auth::Accounts;
 use engine::format::kv_wire::KvFields;
 use engine::group::types::Members;
 use engine::node::startup::restore::RestoreEnd;
-use ring::digest::{Context, SHA256};
+use sha2::digest::common::hazmat::SerializableState;
+use sha2::{Digest, Sha256};
 
-use super::file::{Progress, SnapshotFile};
+use super::file::SnapshotFile;
+use super::scan::{self, Fold, SavePair};
 use super::{accounts, etcd};
 use crate::fatal::Exit;
 
@@ -21,12 +24,13 @@ pub struct Fingerprint([(&'static str, u64); 6]);
 
 impl Fingerprint {
     /// Hashes everything that is taken from `file`, apart from the passwords of users for whom
-    /// `is_hashed_locally` holds.
+    /// `is_hashed_locally` holds. Keeps the progress in the file `saved`.
     pub fn of(
         file: &SnapshotFile,
         members: &Members,
         end: &RestoreEnd,
         is_hashed_locally: impl Fn(&str) -> bool,
+        saved: Option<&Path>,
     ) -> Result<Self, Exit> {
         let (mut leases, mut alarms, mut passwords) = <(Hasher, Hasher, Hasher)>::default();
         for (id, ttl) in &end.leases {
@@ -42,7 +46,7 @@ impl Fingerprint {
         }
         Ok(Self([
             ("members", hash_members(members)),
-            ("keys", hash_keys(file, end.compacted)?),
+            ("keys", hash_keys(file, end.compacted, saved)?),
             ("leases", leases.finish()),
             ("alarms", alarms.finish()),
             ("accounts", hash_accounts(end.accounts.clone())),
@@ -82,32 +86,59 @@ fn hash_members(members: &Members) -> u64 {
 
 /// Hashes the keys that were live at the compaction revision, and all later records. Members differ
 /// in how many of the other records they have deleted so far.
-fn hash_keys(file: &SnapshotFile, compacted: i64) -> Result<u64, Exit> {
-    let mut hash = Hasher::default();
-    hash.add(compacted.max(0).to_le_bytes());
-    let mut live = BTreeMap::new();
-    let progress = Progress::new("hashing", file.bytes());
-    file.records(&mut |key, value| {
-        progress.add(key.len() + value.len());
-        match (etcd::read_revision(key), KvFields::read(value)) {
-            (Some((revision, is_delete)), Some(fields)) if revision.main <= compacted => {
-                // etcdutl bumps the revision with a record that has no key.
-                match is_delete || fields.key.is_empty() {
-                    true => live.remove(fields.key),
-                    false => {
-                        let record = Hasher::default().add(key).add(value).finish();
-                        live.insert(fields.key.to_vec(), record)
-                    }
-                };
-            }
-            _ => drop(hash.add(key).add(value)),
-        }
-        Ok(())
-    })?;
-    for record in live.into_values() {
-        hash.add(record.to_le_bytes());
+fn hash_keys(file: &SnapshotFile, compacted: i64, saved: Option<&Path>) -> Result<u64, Exit> {
+    let mut keys = Keys {
+        compacted,
+        ..Keys::default()
+    };
+    keys.hash.add(compacted.max(0).to_le_bytes());
+    scan::run(file, &mut keys, saved)?;
+    for record in keys.live.into_values() {
+        keys.hash.add(record.to_le_bytes());
     }
-    Ok(hash.finish())
+    Ok(keys.hash.finish())
+}
+
+#[derive(Default)]
+struct Keys {
+    compacted: i64,
+    /// The hash of each key's record at the compaction revision.
+    live: BTreeMap<Vec<u8>, u64>,
+    /// Takes the later records. It is saved under the empty key.
+    hash: Hasher,
+}
+
+impl Fold for Keys {
+    fn visit(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
+        let ((revision, is_delete), fields) =
+            etcd::read_revision(key).zip(KvFields::read(value))?;
+        if revision.main > self.compacted {
+            self.hash.add(key).add(value);
+        } else if is_delete || fields.key.is_empty() {
+            // etcdutl bumps the revision with a record that has no key.
+            self.live.remove(fields.key);
+        } else {
+            let record = Hasher::default().add(key).add(value).finish();
+            self.live.insert(fields.key.to_vec(), record);
+        }
+        Some(())
+    }
+
+    fn save(&self, pair: SavePair<'_>) -> io::Result<()> {
+        pair(&[], &self.hash.0.serialize())?;
+        let mut live = self.live.iter();
+        live.try_for_each(|(key, record)| pair(key, &record.to_le_bytes()))
+    }
+
+    fn load(&mut self, key: Vec<u8>, value: Vec<u8>) -> Option<()> {
+        if key.is_empty() {
+            self.hash.0 = Sha256::deserialize(value[..].try_into().ok()?).ok()?;
+        } else {
+            self.live
+                .insert(key, u64::from_le_bytes(value.try_into().ok()?));
+        }
+        Some(())
+    }
 }
 
 /// Hashes users and roles without the passwords.
@@ -128,22 +159,17 @@ fn hash_accounts(mut all: Accounts) -> u64 {
 }
 
 /// SHA-256 over length-prefixed fields.
-struct Hasher(Context);
-
-impl Default for Hasher {
-    fn default() -> Self {
-        Self(Context::new(&SHA256))
-    }
-}
+#[derive(Default)]
+struct Hasher(Sha256);
 
 impl Hasher {
     fn add(&mut self, field: impl AsRef<[u8]>) -> &mut Self {
-        self.0.update(&(field.as_ref().len() as u64).to_le_bytes());
+        self.0.update((field.as_ref().len() as u64).to_le_bytes());
         self.0.update(field.as_ref());
         self
     }
 
     fn finish(&mut self) -> u64 {
-        std::mem::take(self).0.finish().as_ref().get_u64_le()
+        std::mem::take(self).0.finalize().as_slice().get_u64_le()
     }
 }

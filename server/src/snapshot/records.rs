@@ -22,6 +22,7 @@ use runtime::disk::DirectDisk;
 use runtime::local::Executor;
 
 use super::file::{Progress, SnapshotFile};
+use super::pace::SavePace;
 use super::{accounts, etcd};
 use crate::config::version;
 use crate::fatal::{Exit, boot};
@@ -45,6 +46,8 @@ pub struct Start {
     pub end: RestoreEnd,
     /// Added to the revision. If positive, the store is marked compacted at the new revision.
     pub bump_revision: i64,
+    /// Whether to save the progress, and to go on from what an earlier process has saved.
+    pub is_resumable: bool,
 }
 
 /// The superblock for cluster `ids.0`, member `ids.1`. All members must shard the records alike.
@@ -68,7 +71,7 @@ pub fn level(members: usize) -> u16 {
     }
 }
 
-/// Writes the store into `dir`, which must not hold node data yet, and returns its final state.
+/// Writes the store into `dir`, which must not hold a log yet, and returns its final state.
 pub fn write(
     file: &SnapshotFile,
     start: Start,
@@ -80,22 +83,30 @@ pub fn write(
         members,
         mut end,
         bump_revision,
+        is_resumable,
     } = start;
     let failed = |error: std::io::Error| Exit::of_io(&dir.display().to_string(), &error);
     let executor = Executor::new(Duration::ZERO).map_err(failed)?;
     let memory = sizing::memory::usable();
     let (out, batches) =
         flume::bounded(BATCHES_AHEAD.min(memory as usize / AHEAD_PARTS / BATCH_BYTES));
-    let build = async {
+    let open = async {
+        let disk = DirectDisk::open_with(dir, store_dir::wal_mount(wal)).await;
+        let disk = disk.map_err(failed)?.with_large_writes();
+        let restore = Restore::open(disk, superblock).await;
+        let restore = restore.map_err(|error| boot_exit(file, &error))?;
+        Ok::<_, Exit>(restore.with_members(members).with_memory(memory))
+    };
+    let build = async |mut restore| {
         // Dropped with this future, which ends the reading thread.
         let batches = batches;
-        let disk = DirectDisk::open_with(dir, store_dir::wal_mount(wal))
-            .await
-            .map_err(failed)?;
-        let restore = Restore::create(disk.with_large_writes(), superblock).await;
-        let restore = restore.map_err(|error| boot_exit(file, &error))?;
-        let mut restore = restore.with_members(members).with_memory(memory);
-        let latest = fill(file, &batches, &mut restore).await?;
+        let latest = fill(
+            file,
+            &batches,
+            &mut restore,
+            is_resumable.then(SavePace::start),
+        )
+        .await?;
         // No node may open what came from a damaged file.
         file.verify()?;
         // As in etcd: compaction may have removed every record of the latest revisions.
@@ -108,19 +119,27 @@ pub fn write(
         ended.map_err(|error| boot_exit(file, &error))
     };
     thread::scope(|scope| {
-        let reading = thread::Builder::new().spawn_scoped(scope, move || read(file, &out));
-        reading.map_err(|error| Exit::ExecutorsFailed(spawn_error(error).to_string()))?;
-        executor.block_on(build)
+        executor.block_on(async {
+            let restore = open.await?;
+            let revision = restore.revision();
+            if revision > 0 {
+                tracing::info!(revision, "resuming the interrupted import");
+            }
+            let reading =
+                thread::Builder::new().spawn_scoped(scope, move || read(file, revision, &out));
+            reading.map_err(|error| Exit::ExecutorsFailed(spawn_error(error).to_string()))?;
+            build(restore).await
+        })
     })?;
     sync_name(dir).map_err(failed)?;
     Ok(end)
 }
 
-/// Sends all records to `out`, and then `None`.
-fn read(file: &SnapshotFile, out: &flume::Sender<Option<Batch>>) {
+/// Sends the records `after` a revision to `out`, and then `None`.
+fn read(file: &SnapshotFile, after: i64, out: &flume::Sender<Option<Batch>>) {
     let progress = Progress::new("restoring", file.bytes());
-    let (mut batch, mut bytes, mut latest) = (Vec::new(), BytesMut::new(), 0);
-    let read = file.records(&mut |key, value| {
+    let (mut batch, mut bytes, mut latest) = (Vec::new(), BytesMut::new(), after);
+    let read = file.records_after(after, &mut |key, value| {
         if bytes.capacity() < value.len() {
             bytes = BytesMut::with_capacity(BATCH_BYTES.max(value.len()));
             progress.add(bytes.capacity());
@@ -144,13 +163,17 @@ async fn fill(
     file: &SnapshotFile,
     batches: &flume::Receiver<Option<Batch>>,
     restore: &mut Restore<DirectDisk>,
+    mut pace: Option<SavePace>,
 ) -> Result<i64, Exit> {
     let mut latest = 0;
     while let Some(batch) = batches.recv().expect("the reader does not panic") {
         let (records, revision) = batch?;
         latest = revision;
         for record in records {
-            let pushed = restore.push(record).await;
+            let pushed = match &mut pace {
+                Some(pace) => pace.push(restore, record).await,
+                None => restore.push(record).await,
+            };
             pushed.map_err(|error| boot_exit(file, &error))?;
         }
     }

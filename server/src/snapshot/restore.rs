@@ -16,13 +16,13 @@ use engine::node::startup::restore::RestoreEnd;
 use super::file::SnapshotFile;
 use super::fingerprint::Fingerprint;
 use super::records::{self, Start};
-use super::{etcd, term};
+use super::{etcd, reshard, term};
 use crate::config::number::parse_bool;
 use crate::config::{InitialCluster, PinCores, Url, identity, urls};
 use crate::fatal::Exit;
 use crate::fatal::lock::{self, DataDirLock};
-use crate::sizing;
 use crate::store_dir::relocate::settle;
+use crate::{sizing, whole_file};
 
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -63,8 +63,8 @@ pub struct RestoreArgs {
     /// Accepted for etcd compatibility and ignored; no file is memory-mapped.
     #[arg(long, hide = true)]
     pub initial_memory_map_size: Option<u64>,
-    /// Number of shards, 1 to 1024; must be the same on all members [default: half this host's
-    /// default executors, or 4 with several members]
+    /// Number of shards, 1 to 1024; must be the same on all members [default: chosen when the
+    /// members first start, as for a new cluster]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub shards: Option<u16>,
 }
@@ -100,6 +100,7 @@ struct Target {
     dir: TargetDir,
     wal: Option<TargetDir>,
     bump_revision: i64,
+    has_shards_flag: bool,
 }
 
 impl Target {
@@ -119,6 +120,7 @@ impl Target {
             dir,
             wal,
             bump_revision: args.bump_revision,
+            has_shards_flag: args.shards.is_some(),
         })
     }
 
@@ -129,13 +131,14 @@ impl Target {
             dir,
             wal,
             bump_revision,
+            has_shards_flag,
         } = self;
         let shards = superblock.shards;
         let mut end = records::read_end(file)?;
         end.term = end.term.max(term::above_all_earlier());
         edit(&mut end);
         if members.peers.len() > 1 {
-            let fingerprint = Fingerprint::of(file, &members, &end, |_| false)?;
+            let fingerprint = Fingerprint::of(file, &members, &end, |_| false, None)?;
             superblock.cluster = fingerprint.cluster_id(superblock.cluster, bump_revision);
         }
         // Lock before creating or removing anything: another restore may have started here.
@@ -147,11 +150,15 @@ impl Target {
             members,
             end,
             bump_revision,
+            is_resumable: false,
         };
         let wal_path = wal.as_ref().map(|wal| wal.path.as_path());
         let written = records::write(file, start, &dir.path, wal_path);
         let written = written.and_then(|end| {
             settle(&dir.path, wal_path)?;
+            if !has_shards_flag {
+                reshard::allow(&dir.path).map_err(|error| dir.unusable(&error))?;
+            }
             etcd::create_layout(&dir.path, wal_path);
             Ok(end)
         });
@@ -236,11 +243,7 @@ impl TargetDir {
         let mut paths: Vec<_> = entries.filter(of_node).map(|entry| entry.path()).collect();
         paths.sort_by_key(|path| path.ends_with(RESTORING));
         for path in paths {
-            let _ = if path.is_dir() {
-                fs::remove_dir_all(&path)
-            } else {
-                fs::remove_file(&path)
-            };
+            let _ = whole_file::remove(&path);
         }
         if !self.existed {
             let _ = fs::remove_dir(&self.path);
@@ -264,7 +267,7 @@ fn superblock(args: &RestoreArgs) -> Result<(Superblock, Members), Exit> {
     let token = &args.initial_cluster_token;
     let id = cluster.cluster_id(token).0;
     let own = identity::member_id(advertised, token).0;
-    let usual = sizing::restored_shards(sizing::executors(None, PinCores::Auto), cluster.members());
+    let usual = sizing::shards(sizing::executors(None, PinCores::Auto));
     let superblock = records::superblock((id, own), args.shards.unwrap_or(usual));
     let peer = |(id, name, urls): (MemberId, &str, &[Url])| {
         let peer = Peer {

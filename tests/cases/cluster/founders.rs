@@ -1,15 +1,11 @@
 //! Members on unequal machines agree on a shard count without flags. A used store keeps its own.
 #![allow(clippy::unwrap_used)]
 
-use std::process::Command;
-
 use testkit::client::run;
 use testkit::limit::{Deadline, WAIT_TIMEOUT};
-use testkit::node::stoa;
 use testkit::page::of_each_core;
 use testkit::process::Process;
 use testkit::target::{Kind, Target};
-use tests::snapshots::{restore_command, said};
 
 use super::unstarted::{assert_has, write};
 use super::{connect, put};
@@ -137,26 +133,4 @@ fn wiped_founder_with_another_count_is_still_recognized() {
     targets[1].set_extra(&["--cores=1"]);
     let (_, output) = targets[1].refused().unwrap();
     assert!(output.contains("has served in cluster"), "{output}");
-}
-
-#[test]
-#[ignore = "tests/run system"]
-fn restore_goes_by_the_machine_only_for_one_member() {
-    let (source, stoa) = (
-        Target::start(Kind::StoaByDefault, &[]).unwrap(),
-        stoa().unwrap(),
-    );
-    let file = source.home().join("saved.db");
-    let mut save = Command::new(&stoa);
-    save.args(["snapshot", "save", "--endpoints", &source.endpoint()])
-        .arg(&file);
-    said(save).unwrap();
-    for (cores, shards) in [(&[1][..], shards_of(&source)), (&[1, 3], 4)] {
-        let mut targets = founders(cores);
-        for target in &targets {
-            said(restore_command(target, &stoa, &file, &[])).unwrap();
-        }
-        Target::restart_all(&mut targets).unwrap();
-        all_serve_with(&targets, shards);
-    }
 }

@@ -86,31 +86,24 @@ fn rolling_swap_from_etcd_is_recoverable() {
     for etcd in peer::etcds() {
         let etcd = Kind::EtcdAt(etcd.path);
         let mut members = Target::cluster(&etcd, 3, &[]).unwrap();
-        // The first member gets a database that is behind its log. That of 3.4 has applied nothing.
+        // The first member gets a database that is behind its log.
+        put(&members[0], "first");
         members[0].stop().unwrap();
         let database = members[0].data_dir().join("member/snap/db");
         let behind = fs::read(&database).unwrap();
         members[0].restart().unwrap();
-        put(&members[0], "k");
-        // etcd logs the commit index with the next entry.
-        put(&members[0], "k");
+        let revision = put(&members[0], "k");
         members[0].stop().unwrap();
         fs::write(&database, behind).unwrap();
         members[0].become_kind(Kind::Stoa(2)).unwrap();
         check_refuses(&members[0], 13, "start etcd here again");
 
         members.iter_mut().for_each(Target::kill);
-        let remedy = "start etcd there with --force-new-cluster";
-        check_refuses(&members[0], 13, remedy);
         let member = &mut members[0];
         member.set_extra(&["--force-new-cluster"]);
-        check_refuses(member, 13, remedy);
-        member.become_kind(etcd).unwrap();
         member.restart().unwrap();
-        let revision = put(member, "any");
         member.stop().unwrap();
         // The flags still name three members.
-        member.become_kind(Kind::Stoa(2)).unwrap();
         member.set_extra(&[]);
         let taken = peer_port(member);
         assert_eq!(member.refused().unwrap().0.code(), Some(15));

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::Command;
 
 use testkit::client::{Client, pair, pb, put_op, run, txn};
-use testkit::limit::Deadline;
 use testkit::peer;
 use testkit::target::{Kind, Target};
 use testkit::wait;
@@ -49,43 +48,6 @@ fn imports_data_of_every_etcd_version() {
         run(check_it_lives(&new, seen.revision + 1));
         assert!(new.data_dir().join("member.etcd/snap/db").is_file());
     }
-}
-
-#[test]
-#[ignore = "tests/run compat"]
-fn import_does_not_lose_unapplied_wal_entries() {
-    let mut old = Target::start(Kind::Etcd, &[]).unwrap();
-    // etcd commits its database every 100 ms. Retry until it is killed with writes only in its WAL.
-    loop {
-        let revision = run(async {
-            let client = Client::connect(old.addr()).await.unwrap();
-            for n in 0..50 {
-                client.put_pair(format!("k{n}"), "v").await.unwrap();
-            }
-            let last = client.put_pair("last", "v").await.unwrap();
-            last.header.unwrap().revision
-        });
-        old.kill();
-        let mut new = heir(&old, Kind::Stoa(2), &[]);
-        if new.restart().is_err() {
-            let (status, text) = new.refused().unwrap();
-            assert_eq!(status.code(), Some(13), "{text}");
-            assert!(text.contains("put any key, and stop"), "{text}");
-            break;
-        }
-        run(check_it_lives(&new, revision));
-        old.restart().unwrap();
-    }
-    old.restart().unwrap();
-    run(async {
-        let client = Client::connect(old.addr()).await.unwrap();
-        client.put_pair("any", "v").await.unwrap();
-    });
-    let seen = run(sight(&old, &[], &[]));
-    old.stop().unwrap();
-    let mut new = heir(&old, Kind::Stoa(2), &[]);
-    new.restart().unwrap();
-    run(async { same(&sight(&new, &[], &[]).await, &seen) });
 }
 
 /// `restores` is the program that restores each member from a snapshot of an etcd of `kind`.
@@ -209,50 +171,6 @@ fn members_of_a_cluster_go_on(kind: &Kind) {
     let mut alone = [alone];
     Target::restart_all(&mut alone).unwrap();
     run(check_it_lives(&alone[0], revision));
-}
-
-/// Only members with identical data form the cluster; one that lacks writes has to copy them.
-#[test]
-#[ignore = "tests/run compat"]
-fn imported_members_with_different_data_are_rejected() {
-    let mut members = Target::cluster(&Kind::Etcd, 3, &[]).unwrap();
-    members[2].stop().unwrap();
-    let revision = run(async {
-        let client = Client::connect(members[0].addr()).await.unwrap();
-        write(&client).await;
-        let last = client.put_pair("last", "x").await.unwrap();
-        sight(&members[1], &[], &[]).await;
-        last.header.unwrap().revision
-    });
-    for member in &mut members {
-        member.stop().unwrap();
-        member.become_kind(Kind::Stoa(2)).unwrap();
-    }
-    members[1].set_extra(&["--initial-cluster-state", "existing"]);
-    // The stale member waits for a peer with the same data.
-    let mut alone = members.pop().unwrap();
-    let mut waits = alone.command().spawn().unwrap();
-    let deadline = Deadline::start();
-    while !alone.data_dir().join("member.etcd").exists() {
-        deadline.check();
-        assert!(waits.try_wait().unwrap().is_none(), "it has ended");
-        std::thread::yield_now();
-    }
-    waits.kill().unwrap();
-    waits.wait().unwrap();
-    Target::restart_all(&mut members).unwrap();
-    run(check_it_lives(&members[0], revision));
-    let (status, text) = alone.refused().unwrap();
-    assert!(
-        !status.success() && text.contains("from the same snapshot"),
-        "{text}"
-    );
-    let mut reduced = heir(&alone, Kind::Stoa(2), &["--force-new-cluster"]);
-    reduced.restart().unwrap();
-    std::fs::remove_dir_all(alone.data_dir()).unwrap();
-    alone.set_extra(&["--initial-cluster-state", "existing"]);
-    alone.restart().unwrap();
-    run(check_it_lives(&alone, revision + 1));
 }
 
 /// Simulates a rolling replacement of the binary.

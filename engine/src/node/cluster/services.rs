@@ -19,6 +19,7 @@ use crate::node::cluster::checkpoints::{CheckpointState, Checkpoints};
 use crate::node::cluster::compaction::Compactions;
 use crate::node::cluster::full_members::{FullMembers, REMEDY};
 use crate::node::cluster::hash_checks::HashChecks;
+use crate::node::cluster::install::fetched::Fetched;
 use crate::node::cluster::leadership::Leadership;
 use crate::node::cluster::leadership::epochs::Epochs;
 use crate::node::cluster::local_member::LocalMember;
@@ -53,6 +54,7 @@ impl<E: Env> Services<E> {
         local: LocalMember<E>,
         checkpoints: CheckpointState,
         contacts: BTreeMap<MemberId, Peer>,
+        fetched: Option<Fetched>,
     ) -> Self {
         let local = Rc::new(local);
         let requests = Rc::new(PeerRequests::new(local.context.peers.clone(), local.run));
@@ -66,7 +68,7 @@ impl<E: Env> Services<E> {
             sender: Rc::new(Sender::new(&local, &checkpoints)),
             joining: Rc::new(Joining::new(&local, &roster)),
             epochs: Rc::new(Epochs::new(&local, &leadership)),
-            fetcher: Rc::new(Fetcher::new(&local, &checkpoints, &requests)),
+            fetcher: Rc::new(Fetcher::new(&local, &checkpoints, &requests, fetched)),
             hash_checks: Rc::new(HashChecks::new(&local, &requests)),
             local,
             roster,
@@ -122,6 +124,7 @@ impl<E: Env> Services<E> {
         let (local, context) = (&self.local, &self.local.context);
         self.wait_for_leader().await?;
         self.roster.wait_published().await?;
+        self.fetcher.discard_inherited().await;
         self.regrant_lost_leases().await?;
         // Another compaction may commit meanwhile. After `set_ready`, each is passed on as it does.
         let mut propagated = 0;

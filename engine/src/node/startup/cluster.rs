@@ -11,6 +11,7 @@ use crate::group::codec;
 use crate::group::recovered::GroupLog;
 use crate::group::types::{Entry, LogId, Members, Membership, Payload, Peer};
 use crate::ids::{GroupId, MemberId};
+use crate::node::cluster::install::fetched::Fetched;
 use crate::node::cluster::markers;
 use crate::node::startup::{BootError, NodeOptions, covered};
 
@@ -28,6 +29,8 @@ pub(crate) struct Cluster {
     pub contacts: BTreeMap<MemberId, Peer>,
     /// The level ([`crate::level`]) required to read the data.
     pub level: u16,
+    /// What an interrupted copy of a checkpoint has left.
+    pub fetched: Option<Fetched>,
 }
 
 impl Cluster {
@@ -67,6 +70,7 @@ impl Cluster {
             is_joining,
             contacts,
             level: 0,
+            fetched: None,
         })
     }
 

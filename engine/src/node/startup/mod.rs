@@ -13,6 +13,7 @@ mod cluster;
 pub mod prepare;
 pub mod restore;
 mod stored_index;
+pub mod unused;
 pub mod upgrade;
 
 use std::sync::Arc;
@@ -139,7 +140,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     markers::unmark(disk, markers::INITIALIZING).await?;
     let identity = superblock.identity();
     upgrade::upgrade(disk, &superblock, &options.peer).await?;
-    install::adopt::adopt(disk, &superblock).await?;
+    let fetched = install::adopt::adopt(disk, &superblock).await?;
     let manifest = checkpoint::load_manifest(disk, identity)
         .await?
         .map(Arc::new);
@@ -170,6 +171,7 @@ pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeI
     check_checkpoint(disk, manifest.as_deref(), &logs).await?;
     checkpoint::remove_others(disk, manifest.as_ref().map_or(&[], |it| &it.shards)).await?;
     let mut cluster = Cluster::recover(disk, &logs, manifest.as_deref(), options).await?;
+    cluster.fetched = fetched;
     cluster.check_level(&logs, manifest.as_deref(), options)?;
     let is_from_term_0 = |log: &GroupLog| log.last().is_none_or(|last| last.term == 0);
     let is_restored = manifest.is_some() && logs.iter().all(is_from_term_0);

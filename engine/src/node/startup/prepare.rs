@@ -98,7 +98,8 @@ pub async fn prepare<E: Env>(
     let participant = Rc::new(Participant::new(&shards));
     let local = LocalMember::new(participant.clone(), about.clone(), limits.clone());
     Ok(Rc::new(Core::new(CoreParts {
-        services: local.map(|local| Services::new(local, checkpoints, cluster.contacts)),
+        services: local
+            .map(|local| Services::new(local, checkpoints, cluster.contacts, cluster.fetched)),
         limits,
         about,
         shards,

@@ -5,6 +5,7 @@
 //!
 //! The whole index is held in memory, as in a running node, but at most `PENDING_BYTES` of values
 //! are. A marker file, written first and removed last, keeps a node from opening a partial restore.
+//! Checkpoints on the way let an interrupted one resume.
 
 use std::sync::Arc;
 
@@ -13,27 +14,26 @@ use futures::future::{join, join_all};
 
 use crate::auth::Accounts;
 use crate::env::Disk;
-use crate::format::checkpoint::IndexHead;
+use crate::format::checkpoint::{INDEX_VERSION, IndexHead};
 use crate::format::effects::Meta;
 use crate::format::fault::Fault;
 use crate::format::frame::{ALIGN, HEAD_BYTES};
 use crate::format::manifest::{GroupImage, LogEnd, LogPosition, Manifest, ShardImage};
-use crate::format::superblock::{self, Superblock};
+use crate::format::superblock::Superblock;
 use crate::group::codec::{self, position};
 use crate::group::types::{Members, Vote};
 use crate::ids::{GroupId, LaneId, LeaseId, MemberId, Revision, ShardId};
 use crate::limits::BLOCK_BYTES;
 use crate::mvcc::checkpoint::{self, IndexWriter};
-use crate::mvcc::pages::{PageOptions, Pages, SealRecord};
+use crate::mvcc::pages::{self, PageOptions, Pages, SealRecord};
 use crate::mvcc::{Index, Key, Saver, Value, Version};
 use crate::node::cluster::markers::{self, RESTORING};
 use crate::node::cores::context::state::NodeState;
 use crate::node::cores::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE, ALARM_STANDBY};
 use crate::node::options::WAL_DIR;
-use crate::node::startup::cluster::Cluster;
-use crate::node::startup::{self, BootError};
+use crate::node::startup::{self, BootError, stored_index};
 use crate::request::route::shard_of;
-use crate::wal::{self, Lane, LaneOptions};
+use crate::wal::{Lane, LaneOptions};
 
 /// Maximum bytes of records buffered before sealing, across all shards.
 const PENDING_BYTES: usize = 64 << 20;
@@ -58,9 +58,6 @@ const TERM_MAX: u64 = 1 << 62;
 
 /// Revisions that a restored store must have left: 35 years at a million writes a second.
 const REVISIONS_LEFT_MIN: i64 = 1 << 50;
-
-/// Generation of the restored checkpoint.
-const GENERATION: u64 = 1;
 
 /// One version of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,6 +107,8 @@ pub struct Restore<D: Disk> {
     pending_bytes_max: usize,
     last: Revision,
     members: Members,
+    /// That of the last checkpoint.
+    generation: u64,
 }
 
 /// One shard being restored.
@@ -118,18 +117,29 @@ pub(super) struct Part<D: Disk> {
     pages: Pages<D>,
     pending: Vec<RestoreRecord>,
     pending_bytes: usize,
+    /// The index file of the last checkpoint.
+    saved: ShardImage,
 }
 
 impl<D: Disk> Restore<D> {
-    /// Starts a restore on an empty disk.
+    /// Starts a restore, or goes on after the last [`Restore::save`]. The caller must have removed
+    /// the log and the superblock that an interrupted [`Restore::finish`] may have written.
     ///
     /// # Errors
-    /// The disk is full or failed.
-    pub async fn create(disk: D, superblock: Superblock) -> Result<Self, BootError> {
+    /// The files are damaged or those of another store, or the disk is full or failed.
+    pub async fn open(disk: D, superblock: Superblock) -> Result<Self, BootError> {
+        let saved = checkpoint::load_manifest(&disk, superblock.identity()).await?;
+        let images = saved.as_ref().map_or(&[][..], |it| &it.shards);
+        let (found, wanted) = (images.len() as u16, superblock.shards);
+        if saved.is_some() && found != wanted {
+            return Err(BootError::ShardCount { found, wanted });
+        }
+        let saved = saved.as_ref();
         markers::mark(&disk, RESTORING).await?;
         disk.make_dir(checkpoint::DIR)
             .await
             .map_err(|e| io(checkpoint::DIR, &e))?;
+        checkpoint::remove_others(&disk, images).await?;
         let mut shards = Vec::new();
         for shard in 0..superblock.shards {
             let mut options = PageOptions::new(ShardId(shard), superblock.identity());
@@ -138,8 +148,12 @@ impl<D: Disk> Restore<D> {
             disk.make_dir(&options.dir)
                 .await
                 .map_err(|e| io(&options.dir, &e))?;
-            let pages = Pages::open(disk.clone(), options, 1, &[]).await?;
-            shards.push(Part::new(Index::new(), pages));
+            let (index, pages) = stored_index::load(&disk, options, saved, async || Ok(())).await?;
+            let image = saved.map(|it| it.shards[usize::from(shard)].clone());
+            shards.push(Part {
+                saved: image.unwrap_or_default(),
+                ..Part::new(index, pages)
+            });
         }
         Ok(Self {
             disk,
@@ -147,7 +161,10 @@ impl<D: Disk> Restore<D> {
             pending_bytes_max: PENDING_BYTES.min(SHARD_PENDING_BYTES * shards.len()),
             shards,
             pending_bytes: 0,
-            last: Revision::default(),
+            last: saved.map_or(Revision::default(), |it| {
+                Revision::new(it.settled, i64::MAX)
+            }),
+            generation: saved.map_or(0, |it| it.generation),
             members: Members::default(),
         })
     }
@@ -193,6 +210,50 @@ impl<D: Disk> Restore<D> {
         Ok(())
     }
 
+    /// The revision of the last record, or 0.
+    pub fn revision(&self) -> i64 {
+        self.last.main
+    }
+
+    /// Makes the records durable. The next one must begin a revision.
+    ///
+    /// # Errors
+    /// The disk is full or failed.
+    pub async fn save(&mut self) -> Result<(), BootError> {
+        self.last.sub = i64::MAX;
+        let manifest = self.write_indexes(INDEX_VERSION, self.last.main).await?;
+        for dir in [pages::DIR, ""] {
+            self.disk.sync_dir(dir).await.map_err(|e| io(dir, &e))?;
+        }
+        Ok(checkpoint::commit(&self.disk, &manifest).await?)
+    }
+
+    /// Writes the pages and indexes of the next checkpoint, and returns a manifest with only those.
+    async fn write_indexes(&mut self, version: u16, settled: i64) -> Result<Manifest, BootError> {
+        self.seal().await?;
+        self.generation += 1;
+        let mut images = Vec::new();
+        for (part, shard) in self.shards.iter_mut().zip(0..) {
+            let head = IndexHead {
+                version,
+                identity: self.superblock.identity(),
+                shard: ShardId(shard),
+                generation: self.generation,
+                settled,
+            };
+            images.push(part.write_index(&self.disk, head).await?);
+        }
+        Ok(Manifest {
+            cluster: self.superblock.cluster,
+            member: self.superblock.member,
+            generation: self.generation,
+            settled,
+            groups: vec![GroupImage::default(); images.len()],
+            shards: images,
+            ..Manifest::default()
+        })
+    }
+
     /// Completes the directory so that a node can open it.
     ///
     /// # Errors
@@ -221,20 +282,8 @@ impl<D: Disk> Restore<D> {
         };
         let (all, term) = (std::iter::repeat(covered), end.term.min(TERM_MAX));
         let lane = begin_log(&self.disk, &self.superblock, all, term).await?;
-        self.seal().await?;
-        let mut images = Vec::new();
-        for shard in 0..self.superblock.shards {
-            let part = &mut self.shards[usize::from(shard)];
-            let head = IndexHead {
-                // The other members may run the previous release.
-                version: 1,
-                identity: self.superblock.identity(),
-                shard: ShardId(shard),
-                generation: GENERATION,
-                settled: end.revision,
-            };
-            images.push(part.write_index(&self.disk, head).await?);
-        }
+        // The other members may run a release that knows only version 1.
+        let indexes = self.write_indexes(1, end.revision).await?;
         let group = GroupImage {
             last: Some(covered),
             membership: match self.members.peers.is_empty() {
@@ -243,16 +292,11 @@ impl<D: Disk> Restore<D> {
             },
         };
         let manifest = Manifest {
-            cluster: self.superblock.cluster,
-            member: self.superblock.member,
-            generation: GENERATION,
-            settled: end.revision,
-            epoch: 0,
             compacted: end.compacted.max(0),
-            groups: vec![group; images.len()],
-            shards: images,
+            groups: vec![group; self.shards.len()],
             lanes: vec![lane],
             meta,
+            ..indexes
         };
         checkpoint::commit(&self.disk, &manifest).await?;
         startup::put_superblock(&self.disk, &self.superblock).await?;
@@ -312,6 +356,7 @@ impl<D: Disk> Part<D> {
             index,
             pages,
             pending: Vec::new(),
+            saved: ShardImage::default(),
             pending_bytes: 0,
         }
     }
@@ -370,37 +415,21 @@ impl<D: Disk> Part<D> {
         disk: &D,
         head: IndexHead,
     ) -> Result<ShardImage, BootError> {
-        let mut saver = Saver::begin(&mut self.index, head.settled, false);
-        let mut writer = IndexWriter::begin(disk, head, ShardImage::default()).await?;
+        // Nothing is compacted here, so no saved version is garbage.
+        let versions = self.saved.sections.iter().map(|it| it.versions).sum();
+        let wants_delta =
+            head.version == INDEX_VERSION && checkpoint::suits_delta(&self.saved, versions);
+        let mut saver = Saver::begin(&mut self.index, head.settled, wants_delta);
+        let before = saver.is_delta().then(|| self.saved.clone());
+        let mut writer = IndexWriter::begin(disk, head, before.unwrap_or_default()).await?;
         while writer.push_step(&mut saver, &self.index)? {
             writer.write_out().await?;
         }
-        Ok(writer
+        self.saved = writer
             .finish(&self.pages.files(), self.pages.next_file())
-            .await?)
+            .await?;
+        Ok(self.saved.clone())
     }
-}
-
-/// Whether the store was restored for a single member and has logged no entry since. Changes
-/// nothing on the disk.
-///
-/// # Errors
-/// The data is damaged or unreadable.
-pub async fn is_unused_and_alone<D: Disk>(disk: &D) -> Result<bool, BootError> {
-    let Some(superblock) = superblock::load(disk).await? else {
-        return Ok(false);
-    };
-    let identity = superblock.identity();
-    let manifest = checkpoint::load_manifest(disk, identity).await?;
-    let members = Cluster::kept(manifest.as_ref());
-    let is_alone = members.is_some_and(|it| it.peers.len() == 1 && it.version == 0);
-    let mut groups = manifest.iter().flat_map(|manifest| &manifest.groups);
-    if !is_alone || !groups.all(|group| group.last.is_some_and(|last| last.term == 0)) {
-        return Ok(false);
-    }
-    let lanes = wal::recover_keeping(disk, WAL_DIR, identity, &mut |_, _| 0).await?;
-    let mut frames = lanes.iter().flat_map(|lane| &lane.frames);
-    Ok(!frames.any(|frame| codec::is_entry(frame.head.kind)))
 }
 
 fn io(dir: &str, error: &std::io::Error) -> Fault {

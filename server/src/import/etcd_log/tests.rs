@@ -34,7 +34,7 @@ fn entry_of(kind: u64, index: u64, data: &[u8]) -> (i64, Vec<u8>) {
         kind,
         term: 2,
         index,
-        data: data.to_vec(),
+        data: data.to_vec().into(),
     };
     (ENTRY, entry.encode_to_vec())
 }
@@ -48,6 +48,11 @@ fn read_bytes(bytes: &[u8], applied: u64) -> Result<EtcdLog, String> {
     let file = "0000000000000000-0000000000000000.wal";
     std::fs::write(dir.path().join(file), bytes).unwrap();
     read(dir.path(), applied)
+}
+
+fn changes(log: &EtcdLog) -> usize {
+    let unapplied = log.recent.between(log.applied, log.last).unwrap();
+    unapplied.all.iter().filter(|it| it.has_effect()).count()
 }
 
 /// Field 4: an empty put.
@@ -75,7 +80,7 @@ fn counts_unapplied_store_changes() {
         entry(5, &ALARM_LIST),
         entry(6, &PUT),
     ];
-    let unapplied = |applied, records: &[_]| read_bytes(&log(records), applied).unwrap().unapplied;
+    let unapplied = |applied, records: &[_]| changes(&read_bytes(&log(records), applied).unwrap());
     assert_eq!(unapplied(2, &records), 1);
     assert_eq!(unapplied(6, &records), 0);
     assert_eq!(unapplied(2, &records[..6]), 0);
@@ -96,7 +101,15 @@ fn change(index: u64, kind: u64, member: u64) -> (i64, Vec<u8>) {
 }
 
 fn snapshot(index: u64, voting: Option<Voting>) -> (i64, Vec<u8>) {
-    (SNAPSHOT, Snapshot { index, voting }.encode_to_vec())
+    (
+        SNAPSHOT,
+        Snapshot {
+            index,
+            term: 2,
+            voting,
+        }
+        .encode_to_vec(),
+    )
 }
 
 #[test]
@@ -152,9 +165,18 @@ fn flipped_or_missing_byte_is_detected() {
     for at in 0..end {
         let mut flipped = whole.clone();
         flipped[at] ^= 1;
-        let is_padding = read_bytes(&flipped, 0).is_ok_and(|log| log.unapplied == 2);
+        let is_padding = read_bytes(&flipped, 0).is_ok_and(|log| changes(&log) == 2);
         assert!(is_padding || read_bytes(&flipped, 0).is_err(), "{at}");
     }
     assert!(read_bytes(&whole[..end - 1], 0).is_err());
     assert!(read(tempfile::tempdir().unwrap().path(), 0).is_err());
+}
+
+#[test]
+fn torn_last_record_is_dropped_but_a_hole_is_not() {
+    let mut bytes = log(&[entry(1, &PUT), entry(2, &[7; 2000]), entry(3, &PUT)]);
+    bytes[512..1024].fill(0);
+    assert!(read_bytes(&bytes, 0).is_err());
+    bytes[512..].fill(0);
+    assert_eq!(read_bytes(&bytes, 0).unwrap().last.index, 1);
 }

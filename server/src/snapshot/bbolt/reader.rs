@@ -220,6 +220,8 @@ pub struct Cursor<'a, S> {
     last: Option<Vec<u8>>,
     /// Pages visited. For a valid tree this never exceeds the file's page count.
     visited: u64,
+    /// Keys below this one are passed over.
+    from: Vec<u8>,
 }
 
 impl<'a, S: Source> Cursor<'a, S> {
@@ -239,7 +241,13 @@ impl<'a, S: Source> Cursor<'a, S> {
             stack: vec![(root, 0)],
             last: None,
             visited: 0,
+            from: Vec::new(),
         })
+    }
+
+    /// Passes over the keys below `key`, without reading their pages.
+    pub fn seek(&mut self, key: &[u8]) {
+        self.from = key.to_vec();
     }
 
     #[allow(clippy::should_implement_trait)]
@@ -262,7 +270,11 @@ impl<'a, S: Source> Cursor<'a, S> {
             }
             let at = *next;
             *next += 1;
+            if !self.from.is_empty() && is_below(page, at, &self.from) {
+                continue;
+            }
             if page.is_leaf {
+                self.from.clear();
                 return self.take(at).map(Some);
             }
             let (number, child) = (page.number, child(page, at));
@@ -314,6 +326,24 @@ fn pair(page: &Page, at: usize) -> Option<Element<'_>> {
         page.bytes.get(value..end)?,
         is_bucket,
     ))
+}
+
+/// Whether all keys of an element are below `key`. A branch lists the first key of each child.
+fn is_below(page: &Page, at: usize, key: &[u8]) -> bool {
+    let next_child = || {
+        let element = HEAD_BYTES + (at + 1) * ELEMENT_BYTES;
+        let (place, len) = (
+            u32_at(&page.bytes, element)?,
+            u32_at(&page.bytes, element + 4)?,
+        );
+        page.bytes
+            .get(element + place as usize..)?
+            .get(..len as usize)
+    };
+    match page.is_leaf {
+        true => pair(page, at).is_some_and(|(found, ..)| found < key),
+        false => at + 1 < page.elements && next_child().is_some_and(|first| first <= key),
+    }
 }
 
 fn child(page: &Page, at: usize) -> Option<u64> {

@@ -24,6 +24,7 @@ use crate::mvcc::checkpoint::{load_manifest, manifest_path};
 use crate::mvcc::pages;
 use crate::node::cluster::checkpoints::Checkpoints;
 use crate::node::cluster::install::error::FetchError;
+use crate::node::cluster::install::fetched::Fetched;
 use crate::node::cluster::install::files::{IncomingFile, IndexRewriter, PageRewriter, Rewriter};
 use crate::node::cluster::install::merge::{covered_len, merge};
 use crate::node::cluster::install::{PART_BYTES, adopt};
@@ -56,9 +57,10 @@ const PARTS_AHEAD: usize = 4;
 /// Page files fetched concurrently. With only one, the two disks would wait for each other.
 const FILES_AT_ONCE: usize = 2;
 
-/// Bytes fetched of each page file, by path. Page files are append-only for the life of the sending
-/// process, so this progress carries over to its next checkpoint.
-type Copied = RefCell<BTreeMap<String, u64>>;
+/// The progress is saved after a page file, if it has grown by this much.
+const SAVE_BYTES: u64 = 4 << 20;
+
+type Copied = RefCell<Fetched>;
 
 /// Identifies a peer's checkpoint and the process serving it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +91,10 @@ pub(crate) struct Fetcher<E: Env> {
     full_tries: Cell<u32>,
     /// Replies to any request for a part. While they come, the peer is alive and the link moves.
     replies: Cell<u64>,
+    /// What the previous process had fetched, until it is used or removed.
+    inherited: Cell<Option<Fetched>>,
+    /// Bytes of pages that were fetched since the progress was saved.
+    unsaved: Cell<u64>,
 }
 
 impl<E: Env> Fetcher<E> {
@@ -96,6 +102,7 @@ impl<E: Env> Fetcher<E> {
         local: &Rc<LocalMember<E>>,
         checkpoints: &Rc<Checkpoints<E>>,
         requests: &Rc<PeerRequests>,
+        inherited: Option<Fetched>,
     ) -> Self {
         Self {
             local: local.clone(),
@@ -105,6 +112,23 @@ impl<E: Env> Fetcher<E> {
             next_source: Cell::new(None),
             full_tries: Cell::new(0),
             replies: Cell::new(0),
+            inherited: Cell::new(inherited),
+            unsaved: Cell::new(0),
+        }
+    }
+
+    /// Removes what the previous process had fetched, once the log has made that needless.
+    pub async fn discard_inherited(&self) {
+        if self.inherited.take().is_some() && !self.is_running.replace(true) {
+            self.clear().await;
+            self.is_running.set(false);
+        }
+    }
+
+    /// Frees the disk space of an incomplete copy.
+    async fn clear(&self) {
+        if let Err(fault) = adopt::clear(&self.local.disk, self.local.context.shards).await {
+            tracing::warn!(error = %fault, "failed to remove partial checkpoint");
         }
     }
 
@@ -188,11 +212,7 @@ impl<E: Env> Fetcher<E> {
                     %error,
                     "failed to fetch checkpoint"
                 );
-                // Free the disk space.
-                if let Err(fault) = adopt::clear(&self.local.disk, self.local.context.shards).await
-                {
-                    tracing::warn!(error = %fault, "failed to remove partial checkpoint");
-                }
+                self.clear().await;
                 Err(error)
             }
         }
@@ -225,17 +245,22 @@ impl<E: Env> Fetcher<E> {
     /// Fetches a member's checkpoint and returns the revision of the merged one. If the member
     /// writes a new one meanwhile, switches to it and fetches only the difference.
     async fn copy_checkpoint(&self, from: MemberId) -> Result<i64, FetchError> {
-        adopt::clear(&self.local.disk, self.local.context.shards).await?;
-        let copied = Copied::default();
-        let (mut gone, mut run) = (None, None);
+        let inherited = self.inherited.take().filter(|it| it.member == from.0);
+        if inherited.is_none() {
+            adopt::clear(&self.local.disk, self.local.context.shards).await?;
+        }
+        let (copied, mut gone) = (Copied::new(inherited.unwrap_or_default()), None);
         loop {
             let (version, image) = self.fetch_manifest(from).await?;
             if gone == Some(version) {
                 return Err(FetchError::Unreadable);
             }
-            if run.replace(version.run) != Some(version.run) {
-                copied.borrow_mut().clear();
+            let mut files = std::mem::take(&mut copied.borrow_mut().files);
+            if copied.borrow().run != version.run {
+                files.clear();
             }
+            let (member, run) = (from.0, version.run);
+            copied.replace(Fetched { member, run, files });
             match self.copy(from, version, &image, &copied).await {
                 Err(FetchError::Gone) => gone = Some(version),
                 done => return done,
@@ -305,7 +330,8 @@ impl<E: Env> Fetcher<E> {
     ) -> Result<(), FetchError> {
         let shards = self.local.context.shards;
         // Remove leftovers from an earlier attempt.
-        let is_kept = |path: &str| source.copied.borrow().contains_key(path);
+        let is_kept =
+            |path: &str| path == adopt::PROGRESS || source.copied.borrow().files.contains_key(path);
         adopt::remove_parts(&self.local.disk, shards, is_kept).await?;
         let mut named = BTreeSet::new();
         for shard in self.local.shards.ids() {
@@ -399,6 +425,11 @@ impl<E: Env> Fetcher<E> {
         let mut files = pin!(files.buffer_unordered(self.unless_scarce(FILES_AT_ONCE)));
         while let Some(fetched) = files.next().await {
             fetched?;
+            if self.unsaved.get() >= SAVE_BYTES {
+                self.unsaved.set(0);
+                let fetched = source.copied.borrow().clone();
+                adopt::save_progress(&self.local.disk, self.local.context.shards, &fetched).await?;
+            }
         }
         Ok(())
     }
@@ -413,7 +444,13 @@ impl<E: Env> Fetcher<E> {
         let file = CheckpointFile::Pages(shard, pages.number);
         let path = file.path(&source.shards);
         let bytes = u64::from(pages.blocks) * BLOCK_BYTES as u64;
-        let have = source.copied.borrow().get(&path).copied().unwrap_or(0);
+        let have = source
+            .copied
+            .borrow()
+            .files
+            .get(&path)
+            .copied()
+            .unwrap_or(0);
         if have == bytes {
             return Ok(());
         }
@@ -434,9 +471,10 @@ impl<E: Env> Fetcher<E> {
             Err(error) if error.own_fault().is_some() => return Err(error),
             fetched => fetched,
         };
-        let have = incoming.keep().await?;
+        let (had, have) = (have, incoming.keep().await?);
+        self.unsaved.update(|bytes| bytes + have - had);
         if have > 0 {
-            source.copied.borrow_mut().insert(path.clone(), have);
+            source.copied.borrow_mut().files.insert(path.clone(), have);
         }
         fetched?;
         match have == bytes {

@@ -2,6 +2,7 @@
 //! checkpoint under temporary names. The manifest is written last and is the commit point: if it
 //! exists, the next start renames all the files, resuming if it was interrupted.
 
+use super::fetched::Fetched;
 use crate::env::{Disk, none_if_missing};
 use crate::error::Class;
 use crate::format::document;
@@ -18,6 +19,9 @@ pub(crate) const INCOMING: &str = ".incoming";
 
 const MANIFEST: &str = "MANIFEST.incoming";
 const TEMP: &str = "MANIFEST.incoming.new";
+
+/// The path of a [`Fetched`], which is stored and removed like one more fetched file.
+pub(crate) const PROGRESS: &str = "checkpoint/FETCHED";
 
 /// Directories that hold checkpoint files, relative to the disk root.
 fn dirs(shards: u16) -> impl Iterator<Item = String> {
@@ -48,15 +52,57 @@ pub(crate) async fn remove_parts<D: Disk>(
     shards: u16,
     stays: impl Fn(&str) -> bool,
 ) -> Result<(), Fault> {
+    let paths = list_parts(disk, shards).await?;
+    remove(disk, paths.iter().filter(|path| !stays(path))).await
+}
+
+async fn list_parts<D: Disk>(disk: &D, shards: u16) -> Result<Vec<String>, Fault> {
     document::remove_leftover(disk, checkpoint::DIR, TEMP).await?;
+    let mut paths = Vec::new();
     for dir in dirs(shards) {
-        let paths = incoming(disk, &dir).await?;
-        for path in paths.into_iter().filter(|path| !stays(path)) {
-            let path = path + INCOMING;
-            disk.remove(&path).await.io_context("remove", &path)?;
+        paths.extend(incoming(disk, &dir).await?);
+    }
+    Ok(paths)
+}
+
+async fn remove<D: Disk>(disk: &D, parts: impl Iterator<Item = &String>) -> Result<(), Fault> {
+    for part in parts {
+        let path = part.clone() + INCOMING;
+        disk.remove(&path).await.io_context("remove", &path)?;
+        if part == PROGRESS {
+            // After a power cut it must not describe the files of a later fetch.
+            sync(disk, checkpoint::DIR).await?;
         }
     }
     Ok(())
+}
+
+/// Records `fetched` for the next start.
+pub(crate) async fn save_progress<D: Disk>(
+    disk: &D,
+    shards: u16,
+    fetched: &Fetched,
+) -> Result<(), Fault> {
+    for dir in dirs(shards) {
+        sync(disk, &dir).await?;
+    }
+    let (name, temp) = ("FETCHED.incoming", "FETCHED.new.incoming");
+    document::replace(disk, checkpoint::DIR, name, temp, &fetched.encode()).await
+}
+
+/// Returns the progress of an incomplete fetch. If that is unknown, removes its files.
+async fn load_progress<D: Disk>(disk: &D, shards: u16) -> Result<Option<Fetched>, Fault> {
+    let paths = list_parts(disk, shards).await?;
+    if paths.iter().any(|path| path == PROGRESS)
+        && let Ok(Some(image)) = document::read(disk, &format!("{PROGRESS}{INCOMING}")).await
+        && let Some(fetched) = Fetched::decode(&image)
+        && fetched.files.keys().all(|path| paths.contains(path))
+    {
+        let is_left_over = |path: &&String| *path != PROGRESS && !fetched.files.contains_key(*path);
+        remove(disk, paths.iter().filter(is_left_over)).await?;
+        return Ok(Some(fetched));
+    }
+    remove(disk, paths.iter()).await.map(|()| None)
 }
 
 /// Commits a fetch: fsyncs the directories, then writes the manifest. All files must already be
@@ -68,15 +114,15 @@ pub(crate) async fn complete<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(
     document::replace(disk, checkpoint::DIR, MANIFEST, TEMP, &manifest.encode()).await
 }
 
-/// Installs a completely fetched checkpoint, or removes an incomplete one. Call before reading
-/// anything but the superblock.
+/// Installs a completely fetched checkpoint, or returns the progress of an incomplete one. Call
+/// before reading anything but the superblock.
 ///
 /// # Errors
 /// The disk failed, or the files belong to another member.
 pub(crate) async fn adopt<D: Disk>(
     disk: &D,
     superblock: &Superblock,
-) -> Result<(), CheckpointError> {
+) -> Result<Option<Fetched>, CheckpointError> {
     match install(disk, superblock).await {
         // Otherwise every start would fail here, before it gets to use the reserve.
         Err(error) if error.class() != Class::Fatal => {
@@ -87,11 +133,14 @@ pub(crate) async fn adopt<D: Disk>(
     }
 }
 
-async fn install<D: Disk>(disk: &D, superblock: &Superblock) -> Result<(), CheckpointError> {
+async fn install<D: Disk>(
+    disk: &D,
+    superblock: &Superblock,
+) -> Result<Option<Fetched>, CheckpointError> {
     let identity = superblock.identity();
     let path = join(checkpoint::DIR, MANIFEST);
     let Some(image) = document::read(disk, &path).await? else {
-        return Ok(remove_parts(disk, superblock.shards, |_| false).await?);
+        return Ok(load_progress(disk, superblock.shards).await?);
     };
     let mut manifest = Manifest::decode(&path, &image)?;
     Identity::new(manifest.cluster, manifest.member).check(&identity, &path)?;
@@ -110,7 +159,7 @@ async fn install<D: Disk>(disk: &D, superblock: &Superblock) -> Result<(), Check
     document::remove_leftover(disk, checkpoint::DIR, MANIFEST).await?;
     sync(disk, checkpoint::DIR).await?;
     tracing::info!(settled = manifest.settled, "installed checkpoint from peer");
-    Ok(())
+    Ok(None)
 }
 
 async fn sync<D: Disk>(disk: &D, dir: &str) -> Result<(), Fault> {

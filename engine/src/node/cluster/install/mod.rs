@@ -6,7 +6,7 @@
 //!    keeps running and defers new checkpoints unless its log grows too long or it needs disk
 //!    space. If it does write one, only the difference is copied. Every file records its owner, so
 //!    `files` verifies and rewrites each. No file is needed if the local checkpoint has all the
-//!    peer's revisions.
+//!    peer's revisions. `fetched` carries the progress over a restart.
 //! 3. `merge` makes one manifest of the two, which covers what either did.
 //! 4. The node stops with [`Error::Replaced`](crate::error::Error::Replaced) and is restarted.
 //!    Startup renames the files (`adopt`) before reading anything.
@@ -17,6 +17,7 @@ use std::time::Duration;
 
 pub(crate) mod adopt;
 pub(crate) mod error;
+pub(crate) mod fetched;
 pub(crate) mod files;
 pub(crate) mod merge;
 

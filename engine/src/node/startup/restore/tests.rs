@@ -12,6 +12,7 @@ use crate::env::memory::MemoryDisk;
 use crate::mvcc::checkpoint::{IndexReader, load_manifest};
 use crate::node::cluster::markers::RESTORING;
 use crate::node::options;
+use crate::node::startup::unused::UnusedStore;
 use crate::request::route::HASH_NAME;
 
 const SHARDS: u16 = 3;
@@ -48,7 +49,7 @@ fn delete(main: i64, key: &str) -> RestoreRecord {
 }
 
 async fn fill(disk: &MemoryDisk, records: &[RestoreRecord]) -> Restore<MemoryDisk> {
-    let mut restore = Restore::create(disk.clone(), superblock()).await.unwrap();
+    let mut restore = Restore::open(disk.clone(), superblock()).await.unwrap();
     for record in records {
         restore.push(record.clone()).await.unwrap();
     }
@@ -251,6 +252,56 @@ fn invalid_end_revision_is_rejected() {
                     .unwrap()
                     .is_none()
             );
+        })
+        .unwrap();
+    }
+}
+
+/// Adds the records that are not saved yet, with saves on the way.
+async fn go_on(disk: &MemoryDisk, records: &[RestoreRecord]) -> Restore<MemoryDisk> {
+    let mut restore = Restore::open(disk.clone(), superblock()).await.unwrap();
+    let saved = restore.revision();
+    for record in records.iter().filter(|it| it.revision.main > saved) {
+        restore.push(record.clone()).await.unwrap();
+        if record.revision.main % 10 == 0 {
+            restore.save().await.unwrap();
+        }
+    }
+    restore
+}
+
+#[test]
+fn restore_resumes_after_a_power_cut_at_any_point_and_reads_back_whole() {
+    let record = |main| match main % 9 {
+        0 => delete(main, &format!("k{}", (main - 1) % 13)),
+        _ => put(main, 0, &format!("k{}", main % 13)),
+    };
+    let records = Vec::from_iter((2..45).map(record));
+    let end = RestoreEnd {
+        revision: 50,
+        compacted: 3,
+        term: 8,
+        leases: vec![(7, 100)],
+        alarms: vec![(0, ALARM_STANDBY)],
+        ..RestoreEnd::default()
+    };
+    let members = Members::first([(MemberId(2), Default::default())].into(), &[].into());
+    for operation in 1.. {
+        let disk = MemoryDisk::new(operation);
+        disk.crash_at(operation);
+        if disk.run(go_on(&disk, &records)).is_some() {
+            return assert!(operation > 50, "few cuts were tried");
+        }
+        disk.crash();
+        disk.run(async {
+            let restore = go_on(&disk, &records).await.with_members(members.clone());
+            restore.finish(&end).await.unwrap();
+            let mut store = UnusedStore::open(disk.clone()).await.unwrap().unwrap();
+            let mut found = Vec::new();
+            while let batch @ [_, ..] = &store.read(2000).await.unwrap()[..] {
+                found.extend_from_slice(batch);
+            }
+            assert_eq!((&found, &store.end), (&records, &end), "cut at {operation}");
         })
         .unwrap();
     }

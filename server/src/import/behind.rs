@@ -1,0 +1,48 @@
+//! A member that was too far behind to import joins like one that has lost its data. Its flags are
+//! still etcd's and may say `new` or name no peer, so a file stands in for them while it joins.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::{fs, io};
+
+use engine::group::types::{Members, Peer};
+use engine::ids::MemberId;
+use engine::node::cluster::markers::JOINING;
+
+use crate::config::{ClusterState, Config};
+use crate::snapshot::etcd;
+use crate::{store_dir, whole_file};
+
+/// The peer URLs of the other members by their IDs, as JSON.
+pub const FILE: &str = "member/stoa.behind";
+
+pub fn mark(dir: &Path, members: &Members, own: u64) -> io::Result<()> {
+    let others = members.peers.iter().filter(|(id, _)| id.0 != own);
+    let urls = BTreeMap::from_iter(others.map(|(id, peer)| (id.0, &peer.peer_urls)));
+    whole_file::write(dir, FILE, &serde_json::to_string(&urls)?)
+}
+
+/// Changes `config` so that a marked member joins.
+pub fn join_if_marked(config: &mut Config) -> io::Result<()> {
+    let (dir, file) = (&config.data_dir, config.data_dir.join(FILE));
+    if !file.exists() {
+        return Ok(());
+    }
+    if store_dir::has_store(dir)? && !store_dir::of(dir).join(JOINING).try_exists()? {
+        return fs::remove_file(file);
+    }
+    etcd::create_layout(dir, config.wal_dir.as_deref());
+    let urls: BTreeMap<u64, Vec<String>> = serde_json::from_slice(&fs::read(file)?)?;
+    let peer = |(id, peer_urls)| {
+        (
+            MemberId(id),
+            Peer {
+                peer_urls,
+                ..Peer::default()
+            },
+        )
+    };
+    config.others = urls.into_iter().map(peer).collect();
+    config.flags.initial_cluster_state = ClusterState::Existing;
+    Ok(())
+}
