@@ -164,6 +164,6 @@ fn kubeadm_grows_a_cluster() {
 
 #[test]
 #[ignore = "tests/run release"]
-fn kubeadm_replaces_etcd() {
-    run("kubeadm_replaces_etcd");
+fn image_runs_etcds_backup_jobs() {
+    run("image_runs_etcds_backup_jobs");
 }

@@ -1,23 +1,23 @@
 """Runs the image under kubeadm's own phases, with the programs in STOA_KUBERNETES.
 
 There is no kubelet: `Node` runs a manifest's command, probes it and publishes its mirror pod.
+tests/kubelet has real ones, and takes too long for CI.
 """
 
 import json
 import os
 import shlex
 import subprocess
-from pathlib import Path
 from typing import Any
 
 from hosts import DEADLINE, Host, check, wait
 from packages import Image, share
-from scenarios import Pages, covers, member_ids, stop
+from scenarios import Pages, covers, member_ids
 from stand_ins import ROOT
 
 PROGRAMS = ROOT / "kubernetes"
 MANIFESTS = "/etc/kubernetes/manifests"
-PATCHES = "/etc/kubernetes/patches"
+REPOSITORY, TAG = "localhost/stoa", "3.7.3-stoa"
 
 # With the version given, kubeadm does not look for the latest.
 CONFIGURATION = """\
@@ -25,13 +25,13 @@ apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 localAPIEndpoint: {advertiseAddress: $IP}
 nodeRegistration: {name: $NAME}
-patches: {directory: $PATCHES}
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 kubernetesVersion: $(kubeadm version -o short)
 controlPlaneEndpoint: 10.0.0.1:6443
 encryptionAlgorithm: ECDSA-P256
+etcd: {local: {imageRepository: $REPOSITORY, imageTag: $TAG}}
 """
 
 
@@ -42,16 +42,15 @@ class Node(Host):
         super().__init__(name)
         self.image = image
         self.variables["PATH"] = f"{PROGRAMS}:{self.variables['PATH']}"
-        self.variables |= {"IMAGE": image.name, "KUBECONFIG": "/etc/kubernetes/super-admin.conf"}
-        self.variables["SHARE"] = "tuning/package"
+        self.variables["KUBECONFIG"] = "/etc/kubernetes/super-admin.conf"
         # kubeadm wants a default route. This one ends at the bridge.
         self.sh("""
             ip route add default dev eth0
             rm -rf /etc/kubernetes /etc/resolv.conf; echo nameserver 127.0.0.1 > /etc/resolv.conf
-            mkdir -p /etc/kubernetes/patches /var/lib/etcd
+            mkdir -p /etc/kubernetes /var/lib/etcd
             mount -t tmpfs -o size=512m,mode=700 data /var/lib/etcd
         """)
-        self.sh(f"cat > kubeadm.yaml <<EOF\n{CONFIGURATION}EOF", PATCHES=PATCHES)
+        self.sh(f"cat > kubeadm.yaml <<EOF\n{CONFIGURATION}EOF", REPOSITORY=REPOSITORY, TAG=TAG)
 
     def init(self, *phases: str) -> None:
         for phase in phases:
@@ -74,13 +73,10 @@ class Node(Host):
         """Runs Stoa from its image, and any other program from the host."""
         spec = self.pod(name)["spec"]
         (container,) = spec["containers"]
-        if container["image"] == self.image.name:
+        if container["image"] == f"{REPOSITORY}/etcd:{TAG}":
             paths = {volume["name"]: volume["hostPath"]["path"] for volume in spec["volumes"]}
             volumes = {paths[it["name"]]: it["mountPath"] for it in container["volumeMounts"]}
-            seccomp = container["securityContext"]["seccompProfile"]
-            check(seccomp["type"] == "Localhost", "the container has a profile of its own")
-            profile = Path("/var/lib/kubelet/seccomp", seccomp["localhostProfile"])
-            process = self.image.start(self, container["command"], volumes, profile)
+            process = self.image.start(self, container["command"], volumes)
         else:
             process = self.serve(shlex.join(container["command"]))
         ports = {port["name"]: port["containerPort"] for port in container["ports"]}
@@ -103,7 +99,7 @@ class Node(Host):
         self.sh("tar -xf shared.tar -C /etc/kubernetes")
         self.init("certs all")
         joining = self.serve(
-            f"kubeadm join phase etcd-join --control-plane --patches {PATCHES}"
+            "kubeadm join phase etcd-join --control-plane"
             " --node-name $NAME --apiserver-advertise-address $IP"
         )
         self.start_pod("etcd")
@@ -124,11 +120,10 @@ def nodes(names: str) -> list[Node]:
     return created
 
 
-@covers("kubernetes#kubeadm")
-def kubeadm_grows_a_cluster(pages: Pages) -> None:
+@covers()
+def kubeadm_grows_a_cluster(_: Pages) -> None:
     a, b, c = cluster = nodes("abc")
     for node in cluster:
-        node.run(pages["kubernetes#kubeadm"][0])
         node.set_up_etcdctl()
     a.init("kubeconfig admin", "etcd local")
     first = a.start_pod("etcd")
@@ -148,25 +143,3 @@ def kubeadm_grows_a_cluster(pages: Pages) -> None:
     check("three" in b.get("/registry/configmaps/default/grown"), "the others serve the object")
     a.start_pod("etcd")
     wait("the apiserver is back", lambda: "three" in a.sh("kubectl get configmap grown -o yaml"))
-
-
-@covers("kubernetes#replacing-kubeadms-etcd")
-def kubeadm_replaces_etcd(pages: Pages) -> None:
-    back_up, stop_etcd, start_stoa, resume = pages["kubernetes#replacing-kubeadms-etcd"]
-    (a,) = nodes("a")
-    a.init("etcd local")
-    etcd, apiserver = a.start_pod("etcd"), a.start_pod("kube-apiserver")
-    check(not a.runs_stoa(), "etcd runs at first")
-    written = a.sh("kubectl create configmap kept --from-literal by=etcd -o yaml")
-    a.run(pages["kubernetes#kubeadm"][0])
-    stop(apiserver)
-    a.run(back_up)
-    a.run(stop_etcd)
-    stop(etcd)
-    a.run(start_stoa)
-    a.start_pod("etcd")
-    a.run(resume)
-    a.start_pod("kube-apiserver")
-    check(a.runs_stoa(), "Stoa runs")
-    check(a.sh("kubectl get configmap kept -o yaml") == written, "the object is unchanged")
-    a.sh("kubectl delete configmap kept")

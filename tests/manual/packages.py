@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -203,6 +204,37 @@ def container_image(pages: Pages) -> None:
     image.start(host, ["etcd", "gateway", "start", "--endpoints=member.test:2379"], {})
     read = host.sh("etcdctl --endpoints 127.0.0.1:23790 get kept")
     check("value" in read, "a name is resolved by DNS, and the data outlives its container")
+
+
+@covers()
+def image_runs_etcds_backup_jobs(_: Pages) -> None:
+    image, host = Image(), Host("a")
+    host.sh("rm -f /etc/resolv.conf; touch /etc/resolv.conf; mkdir /var/lib/out")
+    volumes = {"/var/lib/stoa": "/var/lib/etcd", "/var/lib/out": "/tmp"}
+
+    def run(command: str) -> None:
+        code = image.start(host, command.split(), volumes).wait(DEADLINE)
+        check(code == 0, f"{command} succeeds, but its code is {code}")
+
+    server = image.start(host, ["etcd", "--data-dir=old"], volumes)
+    host.wait_until_ready()
+    run("etcdctl put kept value")
+    run("etcdctl snapshot save /tmp/saved.db")
+    run("etcdutl --write-out=table snapshot status /tmp/saved.db")
+    stop(server)
+    host.sh("rm -r /var/lib/stoa/old")
+    run("etcdutl --data-dir=new snapshot restore /tmp/saved.db")
+    image.start(host, ["etcd", "--data-dir=new"], volumes)
+    host.wait_until_ready()
+    check(host.get("kept") == "value", "Stoa serves what etcdutl has restored")
+
+    notices = host.sh(f"zcat {ROOT}/image/rootfs/usr/share/doc/stoa/THIRD-PARTY-etcd.gz")
+    for tool in ["etcdctl", "etcdutl"]:
+        # A Go program lists its modules.
+        program = (ROOT / "image/rootfs/usr/local/bin" / tool).read_text("latin-1")
+        modules = re.findall(r"\n(?:mod|dep)\t(\S+)\t(\S+)", program)
+        missing = [it for it in modules if f"==== {' '.join(it)}" not in notices]
+        check(modules and not missing, f"the licences of all that {tool} links: {missing}")
 
 
 @covers()

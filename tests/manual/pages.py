@@ -33,6 +33,11 @@ class Block:
         return commands + [pending] if pending else commands
 
 
+def needs_kubelet(section: str) -> bool:
+    """Tells whether tests/kubelet runs a section's commands."""
+    return section.startswith(("kubernetes#", "kubeadm-"))
+
+
 def sections(repository: Path) -> dict[str, list[Block]]:
     """Returns the blocks of each section that has any, by names such as `recovery#back-up`."""
     found: dict[str, list[Block]] = {}

@@ -6,7 +6,8 @@ SCENARIO is a function in scenarios.py, and ETCD_DIRECTORY holds etcd, etcdctl a
 root and Python 3.11. The scenario runs in namespaces of its own and keeps its files in memory, so
 its processes, addresses and data end with it. stand_ins.py lists what is not real.
 
-Every scenario fails if a page has a command block that none of them runs.
+Every scenario fails if a page has a command block that none of them runs, except for the pages of
+tests/kubelet.
 """
 
 import argparse
@@ -35,7 +36,7 @@ def run(name: str, binaries: dict[str, Path], etcd_directory: Path) -> None:
     repository = Path(__file__).resolve().parents[2]
     sections = pages.sections(repository)
     covered = {section for _, names in SCENARIOS.values() for section in names}
-    differing = sorted(covered ^ set(sections))
+    differing = sorted(covered ^ {it for it in sections if not pages.needs_kubelet(it)})
     hosts.check(not differing, f"both commands and a scenario for {differing}")
     tests = "".join(file.read_text() for file in repository.glob("tests/cases/*.rs"))
     untested = sorted(set(SCENARIOS) - set(re.findall(r'run(?:_with)?\("(\w+)"', tests)))
