@@ -202,8 +202,8 @@ fn one_pause_does_not_decide_a_search() {
 fn a_plan_passes_only_if_its_rate_was_met_and_its_store_fits() {
     let target = with_small_quota(Kind::Stoa(1));
     for (plan, code, words) in [
-        ("--plan-rate 20", 0, "fits with at least 50%"),
         ("--plan-rate 50", 5, "50/s were not tested"),
+        ("--plan-rate 20", 0, "fits with at least 50%"),
         ("--plan-rate 20 --plan-keys 150000", 3, "too little room"),
     ] {
         capacity(
