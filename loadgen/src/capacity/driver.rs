@@ -143,7 +143,7 @@ impl<'a> Driver<'a> {
     async fn start_watches(&self) -> Result<(), Status> {
         let (options, apiservers) = (self.options.clone(), self.args.apiservers as usize);
         let start = self.session.each(async move |worker, workload| {
-            let (options, prefixes) = (Rc::new(options), workload.watched());
+            let prefixes = workload.watched();
             for number in worker.share.of(apiservers * prefixes.len()) {
                 let slot = Slot::open(&options, number).await?;
                 let prefix = prefixes[number / apiservers].clone();

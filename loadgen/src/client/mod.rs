@@ -7,9 +7,9 @@
 
 pub mod calls;
 mod gate;
-pub mod lazy;
 pub mod metrics;
 mod net;
+mod slot;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use proto::etcdserverpb as pb;
 
 pub use client::{Endpoint, Status, frame};
 pub use gate::Gate;
+pub use slot::{CALL_LIMIT, Slot};
 
 /// Connection options, with the gate that admits the writes of every connection made with them.
 pub type Options = client::Options<Option<Arc<Gate>>>;

@@ -6,13 +6,12 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use proto::etcdserverpb as pb;
 
-use crate::client::lazy::LazyChannel;
-use crate::client::{Channel, Options, Status, calls, within};
+use crate::client::{Channel, Options, Slot, Status, calls, within};
 
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub struct Servers {
-    lines: Vec<LazyChannel>,
+    lines: Vec<Slot>,
     /// The line that answered last.
     current: Cell<usize>,
     /// The line whose server is meant to be down.
@@ -25,7 +24,7 @@ impl Servers {
     pub fn new(options: &Options) -> Result<Servers, String> {
         let numbers = 0..options.parsed_endpoints()?.len();
         Ok(Servers {
-            lines: numbers.map(|n| LazyChannel::new(options, n)).collect(),
+            lines: numbers.map(|n| Slot::fixed(options, n)).collect(),
             current: Cell::new(0),
             absent: Cell::new(None),
             patience: options.dial_limit(),
@@ -67,7 +66,7 @@ impl Servers {
 
     /// Asks all servers at once for their status, in the order of the endpoints.
     pub async fn statuses(&self, limit: Duration) -> Vec<Result<pb::StatusResponse, Status>> {
-        let ask = async |line: &LazyChannel| {
+        let ask = async |line: &Slot| {
             let status = line.call(async |channel| channel.status(&pb::StatusRequest {}).await);
             within(limit, status).await.inspect_err(|status| {
                 if status.code != Status::DEADLINE_EXCEEDED {

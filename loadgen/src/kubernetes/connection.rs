@@ -5,15 +5,14 @@ use std::time::{Duration, Instant};
 
 use proto::etcdserverpb as pb;
 
-use crate::client::lazy::LazyChannel;
-use crate::client::{Channel, Options, Status};
+use crate::client::{Channel, Options, Slot, Status};
 
 pub const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long an unmeasured call is retried after its first failure.
 const RETRY_LIMIT: Duration = Duration::from_secs(30);
 
 pub struct Connection {
-    channels: Vec<LazyChannel>,
+    channels: Vec<Slot>,
     current: Cell<usize>,
 }
 
@@ -21,7 +20,7 @@ impl Connection {
     /// Begins with the endpoint that `first` selects round-robin.
     pub fn new(options: &Options, first: usize) -> Connection {
         let count = options.parsed_endpoints().map_or(1, |all| all.len());
-        let channels = (first..first + count).map(|number| LazyChannel::new(options, number));
+        let channels = (first..first + count).map(|number| Slot::fixed(options, number));
         Connection {
             channels: channels.collect(),
             current: Cell::new(0),
@@ -80,7 +79,7 @@ impl Connection {
 
     /// The next call connects anew, to the first endpoint.
     pub fn close(&self) {
-        self.channels.iter().for_each(LazyChannel::close);
+        self.channels.iter().for_each(Slot::close);
         self.current.set(0);
     }
 }

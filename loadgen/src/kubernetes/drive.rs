@@ -16,7 +16,7 @@ use super::record::Window;
 use super::saturation::Saturation;
 use super::storm;
 use super::worker::Worker;
-use crate::client::lazy::CALL_LIMIT;
+use crate::client::CALL_LIMIT;
 use crate::guard::Guard;
 use crate::model::{STORM_SPREAD, Storm, ZONES};
 use crate::progress::Progress;

@@ -9,8 +9,7 @@ use proto::mvccpb::KeyValue;
 
 use super::api;
 use super::connection::Connection;
-use crate::client::lazy::CALL_LIMIT;
-use crate::client::{Status, within};
+use crate::client::{CALL_LIMIT, Status, within};
 
 /// Cap on the capacity reserved from the server's reported count. Reserving avoids rehashing during
 /// a list, which would stall other calls.

@@ -8,8 +8,7 @@ use super::api;
 use super::cluster::Cluster;
 use super::connection::{Connection, RETRY_DELAY, is_transient};
 use super::list::{Version, version};
-use crate::client::Status;
-use crate::client::lazy::CALL_LIMIT;
+use crate::client::{CALL_LIMIT, Status};
 use crate::model::{Resource, Verb};
 
 const BACKOFF_MAX: Duration = Duration::from_secs(1);

@@ -11,9 +11,9 @@ use tokio::sync::Notify;
 use tokio::task::{JoinSet, yield_now};
 
 use super::record::Record;
-use super::slot::Slot;
 use super::timer::Timer;
 use super::timetable::Timetable;
+use crate::client::Slot;
 use crate::client::Status;
 
 /// Maximum operations in flight in an open loop, of all threads. The rest queue, which counts as

@@ -1,7 +1,7 @@
 //! The load engine: runs successive loads of one [`Source`] over one set of threads and
 //! connections.
 //!
-//! On each thread a `worker` holds reconnecting connections (`slot`). Its `clients` send in a
+//! On each thread a `worker` holds reconnecting connections. Its `clients` send in a
 //! closed loop or by the `timetable` of a `schedule`, and its `record` collects the `results`. They
 //! add up to an `outcome`.
 
@@ -10,7 +10,6 @@ mod outcome;
 mod record;
 pub mod results;
 pub mod schedule;
-mod slot;
 mod timer;
 mod timetable;
 mod worker;
@@ -26,10 +25,10 @@ pub use clients::{Called, Caller, IN_FLIGHT_MAX, Source};
 pub use outcome::{BACKLOG_SLACK, Outcome};
 pub use record::Record;
 pub use schedule::Schedule;
-pub use slot::Slot;
 use worker::EarlyEnd;
 pub use worker::{DRAIN_TIMEOUT, When, Worker};
 
+pub use crate::client::Slot;
 use crate::client::{Options, Status};
 use crate::progress::{Progress, Stop};
 use crate::server_process::Watcher;

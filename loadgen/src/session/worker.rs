@@ -13,9 +13,9 @@ use tokio::time::sleep_until;
 use super::clients::{Clients, Source};
 use super::record::Record;
 use super::schedule::Schedule;
-use super::slot::Slot;
 use super::timer::Timer;
 use super::timetable::Timetable;
+use crate::client::Slot;
 use crate::client::{Options, Status};
 use crate::progress::Stop;
 use crate::threads::{Effort, EffortClock, Share};
@@ -74,7 +74,7 @@ impl Worker {
         conns: usize,
         share: Share,
     ) -> Result<Worker, Status> {
-        let (options, mut slots) = (Rc::new(options), Vec::new());
+        let mut slots = Vec::new();
         for number in share.of(conns) {
             slots.push(Slot::open(&options, number).await?);
         }

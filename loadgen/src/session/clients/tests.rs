@@ -50,15 +50,11 @@ async fn follow(
     let run = async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoints = vec![listener.local_addr().unwrap().to_string()];
-        let slot = Slot::open(
-            &Rc::new(Options {
-                endpoints,
-                ..Options::default()
-            }),
-            0,
-        )
-        .await
-        .unwrap();
+        let options = Options {
+            endpoints,
+            ..Options::default()
+        };
+        let slot = Slot::open(&options, 0).await.unwrap();
         let (warmup, duration) = (Duration::from_millis(20), Duration::from_millis(millis));
         let (record, start) = (Rc::new(Record::default()), Instant::now() + warmup);
         record.begin(start, duration, &schedule);

@@ -1,22 +1,18 @@
 //! Tests of reconnecting after the server goes down.
 #![allow(clippy::unwrap_used)]
 
-use clap::Parser;
 use tokio::net::TcpListener;
 use tokio::task::{LocalSet, yield_now};
 
 use super::*;
 
-#[derive(Parser)]
-struct Line {
-    #[command(flatten)]
-    options: Options,
-}
-
 async fn slot_of(listener: &TcpListener) -> Rc<Slot> {
-    let endpoint = listener.local_addr().unwrap().to_string();
-    let line = Line::parse_from(["test", "--endpoints", &endpoint]);
-    Slot::open(&Rc::new(line.options), 0).await.unwrap()
+    let endpoints = vec![listener.local_addr().unwrap().to_string()];
+    let options = Options {
+        endpoints,
+        ..Options::default()
+    };
+    Slot::open(&options, 0).await.unwrap()
 }
 
 /// Operations that queue up while the server is down must not each make their own connection

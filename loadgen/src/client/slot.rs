@@ -6,12 +6,16 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
 
-use crate::client::{Channel, Options, Status};
+use super::{Channel, Options, Status, within};
+
+pub const CALL_LIMIT: Duration = Duration::from_secs(60);
 
 /// One connection of a run, shared by many clients.
 pub struct Slot {
-    options: Rc<Options>,
+    options: Options,
     number: Cell<usize>,
+    /// Whether it reconnects to the next endpoint, or to the same.
+    moves_on: bool,
     channel: RefCell<Option<Channel>>,
     connecting: Mutex<()>,
     /// Time and error of the last failed connection attempt.
@@ -22,15 +26,36 @@ impl Slot {
     /// Backoff between reconnection attempts.
     pub const PAUSE: Duration = Duration::from_millis(100);
 
-    pub async fn open(options: &Rc<Options>, number: usize) -> Result<Rc<Slot>, Status> {
-        let channel = Channel::connect(options, number).await?;
-        Ok(Rc::new(Slot {
+    /// A connection to the endpoint that `number` selects round-robin, opened on first use.
+    pub fn fixed(options: &Options, number: usize) -> Slot {
+        Slot {
             options: options.clone(),
             number: Cell::new(number),
-            channel: RefCell::new(Some(channel)),
-            connecting: Mutex::new(()),
+            moves_on: false,
+            channel: RefCell::default(),
+            connecting: Mutex::default(),
             failed: RefCell::default(),
-        }))
+        }
+    }
+
+    /// Connects at once, and moves on to the next endpoint whenever the connection breaks.
+    pub async fn open(options: &Options, number: usize) -> Result<Rc<Slot>, Status> {
+        let mut slot = Slot::fixed(options, number);
+        slot.channel().await?;
+        slot.moves_on = true;
+        Ok(Rc::new(slot))
+    }
+
+    /// Drops the connection. The next call reconnects.
+    pub fn close(&self) {
+        self.channel.take();
+    }
+
+    pub async fn call<T>(
+        &self,
+        call: impl AsyncFnOnce(Channel) -> Result<T, Status>,
+    ) -> Result<T, Status> {
+        within(CALL_LIMIT, async { call(self.channel().await?).await }).await
     }
 
     /// The connection, unless it is broken.
@@ -39,7 +64,7 @@ impl Slot {
         channel.as_ref().filter(|c| c.broken().is_none()).cloned()
     }
 
-    /// Returns the connection, reconnecting to the next endpoint if it is broken.
+    /// Returns the connection, reconnecting if it is broken.
     ///
     /// # Errors
     /// `UNAVAILABLE`, after a short backoff, so the caller may retry immediately.
@@ -64,7 +89,8 @@ impl Slot {
         {
             return Err(status.clone());
         }
-        self.number.set(self.number.get() + 1);
+        self.number
+            .set(self.number.get() + usize::from(self.moves_on));
         match Channel::connect(&self.options, self.number.get()).await {
             Ok(channel) => {
                 *self.channel.borrow_mut() = Some(channel.clone());
