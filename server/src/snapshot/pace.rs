@@ -11,12 +11,14 @@ use runtime::disk::DirectDisk;
 const DUE_BYTES: usize = 16 << 20;
 const DUE_AFTER: Duration = Duration::from_secs(1);
 
-/// But work goes on for N times as long as the last save took, up to a limit.
+/// But work goes on for N times as long as the last save took, up to a limit, or until half of
+/// what this process has done is unsaved.
 const REST_FACTOR: u32 = 8;
 const REST_MAX: Duration = Duration::from_secs(30);
 
 pub struct SavePace {
     bytes: usize,
+    saved_bytes: usize,
     saved_at: Instant,
     rest: Duration,
 }
@@ -25,6 +27,7 @@ impl SavePace {
     pub fn start() -> Self {
         Self {
             bytes: 0,
+            saved_bytes: 0,
             saved_at: Instant::now(),
             rest: Duration::ZERO,
         }
@@ -35,11 +38,13 @@ impl SavePace {
         self.bytes += bytes;
         let worked = self.saved_at.elapsed();
         let is_due = self.bytes >= DUE_BYTES || worked >= DUE_AFTER;
-        (is_due && worked >= self.rest).then(Instant::now)
+        let is_overdue = self.bytes >= self.saved_bytes.max(DUE_BYTES);
+        (is_overdue || is_due && worked >= self.rest).then(Instant::now)
     }
 
     pub fn saved(&mut self, begun: Instant) {
-        *self = Self::start();
+        self.saved_bytes += std::mem::take(&mut self.bytes);
+        self.saved_at = Instant::now();
         self.rest = (begun.elapsed() * REST_FACTOR).min(REST_MAX);
     }
 
