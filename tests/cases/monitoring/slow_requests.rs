@@ -86,9 +86,8 @@ fn all_slow_requests_are_counted_but_only_some_logged() {
     let mut target = Target::start(Kind::Stoa(1), &LOG_ALL).unwrap();
     let begun = std::time::Instant::now();
     on(&target, async |client| {
-        for _ in 0..500 {
-            client.get("k", "").await.unwrap();
-        }
+        let gets = (0..500).map(|_| client.get("k", ""));
+        futures::future::try_join_all(gets).await.unwrap();
     });
     let most = 20 * (begun.elapsed().as_secs() as usize + 2);
     assert!(samples(target.addr())["etcd_server_slow_apply_total"] >= 500.0);

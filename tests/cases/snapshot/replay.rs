@@ -3,7 +3,8 @@
 use std::fs;
 use std::time::Instant;
 
-use testkit::client::run;
+use testkit::client::pb::request_op::Request;
+use testkit::client::{pb, run};
 use testkit::peer;
 use testkit::target::{Kind, Target};
 use tests::differ::contest::Known;
@@ -28,6 +29,17 @@ fn heir_after(etcd: &mut Target, work: impl AsyncFnOnce(&Target)) -> Target {
     new
 }
 
+/// Releases before 3.6 crash on an unknown sort target.
+fn drop_sorting(txn: &mut pb::TxnRequest) {
+    for op in txn.success.iter_mut().chain(&mut txn.failure) {
+        match &mut op.request {
+            Some(Request::RequestRange(it)) => (it.sort_target, it.sort_order) = (0, 0),
+            Some(Request::RequestTxn(it)) => drop_sorting(it),
+            _ => {}
+        }
+    }
+}
+
 async fn write_at_random(etcd: &Target, script: &mut Script, known: &mut Known) {
     use Call::{Alarm, Compact, Delete, Grant, Put, Revoke, Txn};
     let client = connect(etcd).await;
@@ -37,9 +49,12 @@ async fn write_at_random(etcd: &Target, script: &mut Script, known: &mut Known) 
     };
     for _ in 0..600 {
         if let Step::Call(
-            call @ (Put(_) | Delete(_) | Txn(_) | Compact(_) | Grant(_) | Revoke(_) | Alarm(_)),
+            mut call @ (Put(_) | Delete(_) | Txn(_) | Compact(_) | Grant(_) | Revoke(_) | Alarm(_)),
         ) = script.next(*known)
         {
+            if let Txn(txn) = &mut call {
+                drop_sorting(txn);
+            }
             call.ask(&client, setting).await;
             known.revision = client.get("k", "").await.unwrap().header.unwrap().revision;
         }

@@ -32,7 +32,6 @@ fn fill(member: &Target) -> StoreState {
                 client.put_pair(format!("k{n}"), value).await.unwrap();
             }
         }
-        client.compact_at(9, true).await.unwrap();
     });
     state(member)
 }
@@ -69,7 +68,7 @@ fn start_impatiently(member: &Target) -> Process {
             })
         })
     };
-    (0..10).find_map(attempt).expect("every start began anew")
+    (0..20).find_map(attempt).expect("every start began anew")
 }
 
 #[test]
@@ -77,6 +76,7 @@ fn start_impatiently(member: &Target) -> Process {
 fn import_outlasts_its_starts() {
     let mut members = Target::cluster(&Kind::Etcd, 2, &[]).unwrap();
     fill(&members[0]);
+    run(async { connect(&members[0]).await.compact_at(9, true).await }).unwrap();
     let seen = state(&members[1]);
     for member in &mut members {
         member.stop().unwrap();
@@ -118,12 +118,20 @@ fn copy_of_a_checkpoint_outlasts_its_starts() {
     let mut members =
         Target::cluster(&Kind::StoaByDefault, 3, &["--shards=8", "--cores=1"]).unwrap();
     members[2].stop().unwrap();
-    let seen = fill(&members[run(Target::leader(&members))]);
-    for member in &members[..2] {
-        run(async { connect(member).await.defragment(&Default::default()).await }).unwrap();
+    for _ in 0..2 {
+        fill(&members[run(Target::leader(&members))]);
+        for member in &members[..2] {
+            run(async { connect(member).await.defragment(&Default::default()).await }).unwrap();
+        }
     }
+    let seen = state(&members[0]);
     let _ready = start_impatiently(&members[2]);
     same(&state(&members[2]), &seen);
+    let sent = |it: &Target| samples(it.addr()).remove("etcd_network_snapshot_send_success");
+    assert!(
+        members.iter().any(|it| sent(it) >= Some(1.0)),
+        "the log was enough"
+    );
     let left = files(&members[2].data_dir(), |name| name.ends_with(".incoming")).unwrap();
     assert!(left.is_empty(), "{left:?}");
 }
