@@ -20,6 +20,8 @@ pub const LIST_OBJECTIVE: &str = "30s";
 pub const HISTORY: Duration = Duration::from_secs(300);
 /// The time over which a storm's work arrives. Kubelets sync their status this often.
 pub const STORM_SPREAD: Duration = Duration::from_secs(10);
+/// From the creation of a pod until it is ready.
+pub const POD_READY_MS: u64 = 2000;
 /// A cluster usually spans three zones.
 pub const ZONES: usize = 3;
 /// Updates of a node that fails or returns: its conditions and two taints.
@@ -135,7 +137,7 @@ impl Storm {
     /// The time in which its writes are due. A restart takes as long as its lists.
     pub fn length(self) -> Option<Duration> {
         match self {
-            Storm::Create => Some(STORM_SPREAD),
+            Storm::Create => Some(STORM_SPREAD + Duration::from_millis(POD_READY_MS)),
             Storm::Zone => Some(2 * STORM_SPREAD),
             Storm::Restart => None,
         }

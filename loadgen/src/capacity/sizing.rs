@@ -101,7 +101,7 @@ impl Sizing {
         let seen = self
             .footprint
             .memory
-            .ok_or("no member reported its memory")?;
+            .ok_or("no member's memory was measured")?;
         // The part of the planned store that the measured memory does not include.
         let rest = (1.0 - seen.store_bytes as f64 / store).max(0.0);
         let index = self.index_bytes(product) * rest;

@@ -35,7 +35,10 @@ pub fn report(args: &Args, found: &AllFound) -> Report {
     facts.push(("final trial", format!("{:?}", args.hold)));
     Report {
         command: "capacity",
-        title: "Highest rates that meet the objective".to_owned(),
+        title: match args.question {
+            Some(model) => format!("Capacity for {} nodes", number::count(model.nodes as u64)),
+            None => "Highest rates that meet the objective".to_owned(),
+        },
         json: all(args, found, &verdict),
         verdict: Some((verdict.tone, verdict.text)),
         facts: report::facts(facts),
