@@ -5,8 +5,12 @@ import textwrap
 from dataclasses import dataclass
 from pathlib import Path
 
-# Its commands change the host's kernel. tests/cases/host_settings.rs checks their script.
-NOT_RUN = {"tuning"}
+NOT_RUN = {
+    # Its commands change the host's kernel. tests/cases/host_settings.rs checks their script.
+    "tuning",
+    # Its verdicts rest on the machine's speed. The load generator's tests use smaller sizes.
+    "qualify",
+}
 NOT_COMMANDS = {"json", "mermaid", "text", "toml", "yaml"}
 
 FENCED = r"^ *```(?P<language>\w*)\n(?P<fenced>(?:.*\n)*?) *```$"
