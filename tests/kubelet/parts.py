@@ -44,7 +44,7 @@ def new(cluster: Cluster) -> None:
 
     # The kubelet starts the member again, without data, before anyone intervenes.
     b.sh("kill -STOP $(pgrep -x etcd); rm -r /var/lib/etcd/member; kill -KILL $(pgrep -x etcd)")
-    wait("the member restarts", lambda: b.sh("ls /var/lib/etcd/member"))
+    wait("the member refuses", lambda: b.sh("grep -r 'exit code 14' /var/log/pods/*_etcd-*"))
     for step in ["stop-the-member", "set-the-data-aside", "lost-member", "start-the-member"]:
         cluster.follow(RECOVERY + step, on=b)
     objects = cluster.expect(objects, "the loss of a member's data")
