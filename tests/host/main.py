@@ -1,4 +1,4 @@
-"""Tests Stoa on an emulated Debian host: under systemd, under Podman and through power cuts."""
+"""Tests Stoa on an emulated Debian host: under systemd, Podman and a kubelet, and in power cuts."""
 
 import argparse
 import os
@@ -14,6 +14,7 @@ from pathlib import Path
 import controls
 import image
 import package
+import pod
 import power
 from checks import Failure
 from guest import Machine
@@ -21,7 +22,7 @@ from guest import Machine
 HERE = Path(__file__).resolve().parent
 REPOSITORY = HERE.parents[1]
 HOME = REPOSITORY / os.environ.get("CARGO_TARGET_DIR", "target") / "host"
-PARTS = ["install", "upgrade", "image", "controls", "power", "aarch64"]
+PARTS = ["install", "upgrade", "image", "pod", "controls", "power", "aarch64"]
 # Debian's packages.
 GUEST_NEEDS = ["qemu-system-x86", "debootstrap", "eatmydata", "e2fsprogs"]
 AARCH64_NEEDS = ["qemu-user", "gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross", "iproute2"]
@@ -43,7 +44,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(dir=HOME) as work:
         files = Path(work, "files")
         if needs_guest:
-            gather(files, arguments.packages, with_released="upgrade" in parts)
+            gather(files, arguments.packages, parts)
             subprocess.check_call([HERE / "make-guest", HOME / "guest"])
         failed = [part for part in parts if not passes(part, files)]
     if failed:
@@ -57,7 +58,7 @@ def require(packages: list[str]) -> None:
         raise Failure(f"first run: apt-get install {' '.join(missing)}")
 
 
-def gather(files: Path, packages: Path | None, with_released: bool) -> None:
+def gather(files: Path, packages: Path | None, parts: list[str]) -> None:
     """Fills a directory with what the guest finds in /mnt, and makes an image of it."""
     if packages is None:
         packages = HOME / "packages"
@@ -69,7 +70,9 @@ def gather(files: Path, packages: Path | None, with_released: bool) -> None:
     shutil.copy(only(packages, "*-amd64.oci.tar"), files / "stoa.oci.tar")
     tarball = only(packages, "*-amd64.tar.gz")
     subprocess.check_call(["tar", "-xf", tarball, "-C", files, "--strip-components=1"])
-    if with_released:
+    if "pod" in parts:
+        pod.gather(files, HOME.parent)
+    if "upgrade" in parts:
         subprocess.check_call([REPOSITORY / "tests/peer/released", "--packages"])
         shutil.copy(only(HOME / "released", "*.deb"), files / "released.deb")
     subprocess.check_output(["/sbin/mkfs.ext4", "-q", "-d", files, f"{files}.img", "1G"])
@@ -90,6 +93,7 @@ def passes(part: str, files: Path) -> bool:
         "install": package.install,
         "upgrade": package.upgrade,
         "image": image.containers,
+        "pod": lambda it: pod.memory_limit(it, files / "stoa.oci.tar"),
         "controls": lambda it: controls.controls(it, files / "bin/stoa-loadgen"),
         "power": power.cuts,
         "aarch64": lambda _: subprocess.check_call(HERE / "aarch64"),
