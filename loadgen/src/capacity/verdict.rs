@@ -93,7 +93,7 @@ fn fits(args: &Args, one: &Found) -> (Verdict, String) {
     let asked = number::rate(demand.operations_per_second);
     let bound = one.searched.limit().map_or("", |_| "at least ");
     let headroom = match (spare(one) * 100.0).floor() {
-        ..0.0 => String::new(),
+        ..0.0 => " as played, but the search showed no headroom".to_owned(),
         percent => format!(" with {bound}{percent}% to spare on its rate"),
     };
     match (

@@ -51,7 +51,7 @@ async fn get(options: &Options, number: usize, path: &str) -> Option<String> {
         let mut socket = dialler.socket::<OnTokio>(b"http/1.1").await.ok()?;
         // An HTTP/1.0 response is never chunked.
         let host = dialler.endpoint.authority();
-        let request = client::http1::head(&format!("GET {path} HTTP/1.0"), &[("Host", &*host)]);
+        let request = client::http1::head(format!("GET {path} HTTP/1.0"), &[("Host", &*host)]);
         socket.write_all(&request).await.ok()?;
         socket.flush().await.ok()?;
         let mut page = Vec::new();
