@@ -218,6 +218,10 @@ fn measure(args: &Args, server: Server, nodes: u32) -> Result<(bool, Vec<String>
     let options = tls.as_ref().map_or(plain(&members), |it| it.options(&all));
     let [json, log] = ["play.json", "play.log"].map(|name| members[0].home().join(name));
     let mut player = player(&options, nodes, args.duration)?;
+    if args.kill_leader {
+        // One for each member, or none might be connected to the leader.
+        player.arg(format!("--apiservers={}", args.members));
+    }
     let mut player = Process::spawn(player.args(["--keep-keys", "--json"]).arg(&json), &log)?;
     let killed = args
         .kill_leader
