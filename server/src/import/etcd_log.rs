@@ -11,6 +11,7 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
 use prost::Message;
+use prost::encoding::{decode_key, decode_varint};
 
 use super::etcd_entry::{Entries, Entry, Request};
 use crate::peer::ask;
@@ -25,6 +26,9 @@ const SNAPSHOT: i64 = 5;
 
 /// How much of the applied entries is kept for members that are behind.
 const RECENT_BYTES: usize = ask::BYTES_MAX / 2;
+
+/// The most that comes before the data of a [`Record`].
+const RECORD_HEAD_BYTES: usize = 14;
 
 /// `walpb.Record`.
 #[derive(Clone, PartialEq, Message)]
@@ -168,7 +172,22 @@ fn is_torn(file: &[u8], at: usize) -> bool {
     let len = file[at..]
         .first_chunk()
         .map_or(0, |it| u32::from_le_bytes(*it));
-    written.is_multiple_of(512) && written < at + 8 + len as usize
+    // No checksum covers the length, so a damaged one would pass for that of a long record.
+    let begun = file.get(at + 8..written).unwrap_or_default();
+    let is_intact = begun.len() <= RECORD_HEAD_BYTES || stated_len(begun) == Some(len.into());
+    written.is_multiple_of(512) && written < at + 8 + len as usize && is_intact
+}
+
+/// The length of the [`Record`] that begins with these bytes.
+fn stated_len(begun: &[u8]) -> Option<u64> {
+    let mut left = begun;
+    loop {
+        let (field, _) = decode_key(&mut left).ok()?;
+        let value = decode_varint(&mut left).ok()?;
+        if field == 3 {
+            return value.checked_add((begun.len() - left.len()) as u64);
+        }
+    }
 }
 
 /// State accumulated while reading records.

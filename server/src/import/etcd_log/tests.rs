@@ -180,3 +180,14 @@ fn torn_last_record_is_dropped_but_a_hole_is_not() {
     bytes[512..].fill(0);
     assert_eq!(read_bytes(&bytes, 0).unwrap().last.index, 1);
 }
+
+#[test]
+fn damaged_length_is_no_torn_record() {
+    let second = log(&[entry(1, &PUT)]).len() - 64;
+    // One of these logs ends with a sector.
+    for size in (0..512).step_by(8) {
+        let mut bytes = log(&[entry(1, &PUT), entry(2, &PUT), entry(3, &vec![7; size])]);
+        bytes[second + 2] ^= 1;
+        assert!(read_bytes(&bytes, 0).is_err(), "{size}");
+    }
+}
