@@ -128,11 +128,8 @@ impl<'a> Agreement<'a> {
             // They were restored, or imported by an older release. The fingerprint decides.
             return self.import(survey.shards(self.offer())).map(Some);
         }
-        let is_stuck = |id| {
-            self.offer_of(id, survey)
-                .is_some_and(|it| it.stance == Stance::Stuck)
-        };
-        if !self.is_majority(|id| !is_stuck(id)) {
+        let offers = Vec::from_iter(self.voters.iter().map(|id| self.offer_of(*id, survey)));
+        if !may_agree(&offers) {
             sleep(LINGER);
             let others = "too many other members cannot catch up with etcd's log, and tell why";
             return Err(self.refusal(self.obstacle.as_deref().unwrap_or(others)));
@@ -165,7 +162,8 @@ impl<'a> Agreement<'a> {
         Ok(())
     }
 
-    /// The log that a majority has pledged.
+    /// The log that a majority has pledged. An election proves one too, whose voters a member that
+    /// is behind may not know.
     fn chosen(&self, survey: &Survey) -> Option<Position> {
         let pledge = |id| {
             self.offer_of(id, survey)
@@ -173,7 +171,10 @@ impl<'a> Agreement<'a> {
                 .map(|it| it.last)
         };
         let mut pledges = self.voters.iter().copied().filter_map(pledge);
-        pledges.find(|last| self.is_majority(|id| pledge(id) == Some(*last)))
+        pledges.find(|last| {
+            survey.elected_shards(*last).is_some()
+                || self.is_majority(|id| pledge(id) == Some(*last))
+        })
     }
 
     /// Step 3.
@@ -313,5 +314,43 @@ impl<'a> Agreement<'a> {
 
     fn plan(&self) -> MutexGuard<'_, Plan> {
         self.plan.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Whether a majority can still pledge one log. `offers` has each voter's, unless it is silent.
+fn may_agree(offers: &[Option<Offer>]) -> bool {
+    let with = |stance| {
+        offers
+            .iter()
+            .flatten()
+            .filter(move |it| it.stance == stance)
+    };
+    let alike = |one: &Offer| {
+        with(Stance::Pledged)
+            .filter(|it| it.last == one.last)
+            .count()
+    };
+    let free = offers.len() - with(Stance::Stuck).count() - with(Stance::Pledged).count();
+    free + with(Stance::Pledged).map(alike).max().unwrap_or(0) > offers.len() / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn split_pledges_end_the_wait_once_nobody_can_decide() {
+        let offer = |stance, index| {
+            let last = Position { term: 2, index };
+            Some(Offer {
+                last,
+                stance,
+                ..Offer::default()
+            })
+        };
+        let [ten, eleven] = [10, 11].map(|index| offer(Stance::Pledged, index));
+        let [open, stuck] = [Stance::Open, Stance::Stuck].map(|stance| offer(stance, 11));
+        assert!(may_agree(&[ten, eleven, open]) && may_agree(&[ten, stuck, None]));
+        assert!(!may_agree(&[ten, eleven, stuck]) && !may_agree(&[open, stuck, stuck]));
     }
 }
