@@ -97,6 +97,7 @@ pub fn check(mut flags: Flags, settings: Settings) -> Result<Config, String> {
         auto_compaction,
         log,
         tuning,
+        etcd_member_id: None,
         flags,
         notes,
     };
@@ -311,7 +312,7 @@ fn first_cluster(
         flags.initial_advertise_peer_urls = urls;
     }
     let found = cluster(flags, settings).or_else(|why| {
-        if !store_dir::has_store(data_dir).unwrap_or(true) && !store_dir::has_etcd_data(data_dir) {
+        if !store_dir::has_store(data_dir).unwrap_or(true) && !store_dir::is_etcd_member(data_dir) {
             return Err(why);
         }
         notes.push(format!(

@@ -67,6 +67,8 @@ pub struct Config {
     /// The members of a new cluster, including this one.
     pub initial_cluster: InitialCluster,
     pub member_id: MemberId,
+    /// The ID with which a member joins that was too far behind to import etcd's data.
+    pub etcd_member_id: Option<MemberId>,
     /// The other initial members, by ID.
     pub others: BTreeMap<MemberId, Peer>,
     /// The initial members that are learners, possibly including this one.

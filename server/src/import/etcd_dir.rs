@@ -26,9 +26,6 @@ const IMPORTING: &str = "IMPORTING";
 /// Where etcd's files are moved. A number is appended if the name is taken.
 const ASIDE: &str = "member.etcd";
 
-/// Holds the progress of the import, and in `member` the files that it leaves beside the store.
-const WORK: &str = "member.import";
-
 /// What building a store creates in its directory, apart from the WAL. The marker comes last.
 const PARTS: [&str; 5] = [
     superblock::NAME,
@@ -118,8 +115,8 @@ impl EtcdDir<'_> {
     /// Refuses to create a store if `--wal-dir` holds the WAL of an etcd whose data is elsewhere.
     pub fn check_new(&self) -> Result<(), Exit> {
         let Some(wal) = self.wal else { return Ok(()) };
-        let has_store = store_dir::has_store(self.dir);
-        if has_store.map_err(|error| self.failed(&error))? || !etcd::has_log(wal) {
+        let has_store = store_dir::has_store(self.dir).map_err(|error| self.failed(&error))?;
+        if has_store || store_dir::is_etcd_member(self.dir) || !etcd::has_log(wal) {
             return Ok(());
         }
         Err(Exit::BadConfig(format!(
@@ -194,7 +191,7 @@ impl EtcdDir<'_> {
     }
 
     pub fn work(&self) -> PathBuf {
-        self.dir.join(WORK)
+        self.dir.join(store_dir::IMPORT_WORK)
     }
 
     /// Keeps the progress of an earlier attempt only if that had the same `input`.

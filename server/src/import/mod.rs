@@ -96,7 +96,7 @@ pub fn run(
     found.end().map_err(failed)?;
     restored_alone::check_store(config)?;
     let joined = behind::join_if_marked(config);
-    joined.map_err(|error| Exit::of_io(behind::FILE, &error))?;
+    joined.map_err(|error| Exit::of_io(store_dir::BEHIND, &error))?;
     Ok(held)
 }
 
@@ -152,7 +152,7 @@ fn import_database(
                     .iter()
                     .try_for_each(|(key, value)| visit(key, value))
             }));
-            whole_file::remove(&work.join(behind::FILE)).map_err(failed)?;
+            whole_file::remove(&work.join(store_dir::BEHIND)).map_err(failed)?;
             whole_file::write(&work, reshard::PROPOSAL, &offer.shards.to_string())
                 .map_err(failed)?;
             build(config, found, (&file, end), (&log, members), offer)?;

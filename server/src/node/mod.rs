@@ -205,7 +205,8 @@ fn join_cluster(
     signals: &Signals,
 ) -> Result<(), Exit> {
     let joins = config.flags.initial_cluster_state == ClusterState::Existing;
-    match joins && !config.others.is_empty() && is_new(config) {
+    let lacks_store = volume::lacks_store(&config.data_dir, config.wal_dir.as_deref());
+    match joins && !config.others.is_empty() && lacks_store {
         true => signals.exit_on_signal_during(|| join::join(config, tls)),
         false => check_nobody_calls(config, tls, signals),
     }

@@ -39,9 +39,14 @@ pub(super) fn check(dir: &Path, wal: Option<&Path>, state: ClusterState) -> Resu
     )))
 }
 
-/// Whether a node would create a new store in `dir`. `wal` is the separate WAL directory, if any.
+/// Whether `dir` belongs to no member yet, so that the flags decide which cluster it is of.
 pub(super) fn is_new(dir: &Path, wal: Option<&Path>) -> bool {
-    if store_dir::has_store(dir).unwrap_or(true) || store_dir::has_etcd_data(dir) {
+    !store_dir::is_etcd_member(dir) && lacks_store(dir, wal)
+}
+
+/// Whether a node would create a new store in `dir`. `wal` is the separate WAL directory, if any.
+pub(super) fn lacks_store(dir: &Path, wal: Option<&Path>) -> bool {
+    if store_dir::has_store(dir).unwrap_or(true) {
         return false;
     }
     let places = [dir, &store_dir::of(dir)];

@@ -236,11 +236,14 @@ fn own_urls(config: &Config) -> BTreeSet<String> {
     own.map(|url| url.as_str().to_owned()).collect()
 }
 
-/// The member with this one's advertised URLs. An exact match needs no DNS, so it comes first.
+/// The member with this one's ID or advertised URLs. Equal URLs need no DNS, so they come first.
 fn find_own<'a>(config: &Config, cluster: &'a Cluster) -> Option<&'a Listed> {
     let (own, members) = (own_urls(config), || cluster.members.iter());
+    let known = members().find(|it| config.etcd_member_id == Some(MemberId(it.id)));
     let exact = members().find(|it| it.peer_urls.iter().cloned().collect::<BTreeSet<_>>() == own);
-    exact.or_else(|| members().find(|it| has_urls(&own, &it.peer_urls)))
+    known
+        .or(exact)
+        .or_else(|| members().find(|it| has_urls(&own, &it.peer_urls)))
 }
 
 /// A URL that does not resolve, and so may hide that a member of `cluster` is this one.

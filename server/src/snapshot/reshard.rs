@@ -21,6 +21,7 @@ use runtime::local::Executor;
 use super::pace::SavePace;
 use crate::fatal::Exit;
 use crate::fatal::boot::boot_exit;
+use crate::store_dir::BUILT;
 use crate::store_dir::relocate::PARTS;
 use crate::whole_file::{self, create_dir, remove, sync};
 use crate::{sizing, store_dir};
@@ -29,7 +30,6 @@ use crate::{sizing, store_dir};
 pub const PROPOSAL: &str = "member/stoa.shards";
 
 const BUILDING: &str = "member/stoa.building";
-const BUILT: &str = "member/stoa.built";
 
 /// Takes the new log in `--wal-dir`.
 const NEW_WAL: &str = "stoa.building";

@@ -17,6 +17,15 @@ const SUPERBLOCK_BYTES_MAX: u64 = 1 << 20;
 /// The database in etcd's data directory.
 pub const ETCD_DATABASE: &str = "member/snap/db";
 
+/// Holds the progress of an import, and in `member` the files that it leaves beside the store.
+pub const IMPORT_WORK: &str = "member.import";
+
+/// Marks a member that was too far behind to import, until it has joined.
+pub const BEHIND: &str = "member/stoa.behind";
+
+/// Holds the parts of a store with another shard count, until they are in place.
+pub const BUILT: &str = "member/stoa.built";
+
 /// The directory of the store whose data directory is `dir`.
 pub fn of(dir: &Path) -> PathBuf {
     dir.join(STORE)
@@ -33,8 +42,10 @@ pub fn is_default_wal(dir: &Path, wal_dir: &Path) -> bool {
     let real = |path: &Path| path.canonicalize().ok();
     let is_default = wal_dir.ends_with("member/wal")
         && real(dir).is_some_and(|dir| wal_dir.ancestors().nth(2).and_then(real) == Some(dir));
-    let is_imported = [dir, &of(dir)].iter().any(|at| at.join(WAL_DIR).exists());
-    is_default && !wal_dir.join(WAL_DIR).exists() && (has_etcd_data(dir) || is_imported)
+    let is_imported = [dir, &of(dir), &dir.join(BUILT)]
+        .iter()
+        .any(|at| at.join(WAL_DIR).exists());
+    is_default && !wal_dir.join(WAL_DIR).exists() && (is_etcd_member(dir) || is_imported)
 }
 
 /// Whether a store exists, either in its final location or still at the top level.
@@ -58,4 +69,11 @@ pub fn shards(dir: &Path) -> Option<u16> {
 /// directory for a new one would be worse.
 pub fn has_etcd_data(dir: &Path) -> bool {
     dir.join(ETCD_DATABASE).try_exists().unwrap_or(true)
+}
+
+/// Whether `dir` is that of an etcd member that has yet to import or copy its data. Like one with a
+/// store, it ignores the flags that form a cluster.
+pub fn is_etcd_member(dir: &Path) -> bool {
+    let is_behind = |at: &Path| at.join(BEHIND).exists();
+    has_etcd_data(dir) || is_behind(dir) || is_behind(&dir.join(IMPORT_WORK))
 }

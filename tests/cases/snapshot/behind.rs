@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use testkit::client::{pair, pb, run};
-use testkit::process::{Process, READY, done};
+use testkit::process::{Process, READY, done, free_port};
 use testkit::target::{Kind, Target};
 use testkit::{peer, wait};
 use tests::users::{ask, connect};
@@ -166,6 +166,52 @@ fn member_that_missed_a_new_role_waits_and_copies_the_data() {
     behind.wait_for_line(READY, from, LIMIT).unwrap();
     all_go_on_from(&members, &seen);
     drop((first, behind));
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn member_that_missed_a_removal_copies_the_data() {
+    let mut members = cluster(&Kind::Etcd, 4);
+    let leader = run(Target::leader(&members));
+    members.swap(0, leader);
+    stop(&mut members, 2);
+    let id = run(members[3].status()).unwrap().header.unwrap().member_id;
+    let remove = pb::MemberRemoveRequest { id };
+    // etcd refuses until its members have been connected for 5 s.
+    wait::until(|| run(async { connect(&members[0]).await.member_remove(&remove).await }));
+    members.truncate(3);
+    put(&members[0], "removed");
+    let seen = state(&members[1]);
+    swap(&mut members, &Kind::Stoa(2));
+    Target::restart_all(&mut members[..2]).unwrap();
+    members[2].restart().unwrap();
+    all_go_on_from(&members, &seen);
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn member_with_outdated_flags_joins_after_a_kill_while_it_moves_etcds_files() {
+    let mut members = cluster(&Kind::Etcd, 3);
+    stop(&mut members, 2);
+    let seen = state(&members[1]);
+    swap(&mut members, &Kind::Stoa(2));
+    Target::restart_all(&mut members[..2]).unwrap();
+    let (dir, wal) = (members[2].data_dir(), members[2].home().join("wal"));
+    fs::rename(dir.join("member/wal"), &wal).unwrap();
+    members[2].set_extra(&[
+        &format!("--wal-dir={}", wal.display()),
+        &format!(
+            "--initial-advertise-peer-urls=http://127.0.0.1:{}",
+            free_port().unwrap()
+        ),
+    ]);
+    // The link is in the way of etcd's WAL, so the member ends when it has moved the database.
+    std::os::unix::fs::symlink("nowhere", wal.join("member.etcd")).unwrap();
+    let (_, text) = members[2].refused().unwrap();
+    assert!(text.contains("moved etcd's files aside"), "{text}");
+    fs::remove_file(wal.join("member.etcd")).unwrap();
+    members[2].restart().unwrap();
+    all_go_on_from(&members, &seen);
 }
 
 #[test]

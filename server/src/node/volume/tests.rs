@@ -38,3 +38,11 @@ fn wal_dir_inside_data_dir_is_not_data() {
     std::fs::create_dir(&wal).unwrap();
     assert!(is_new(dir, Some(&wal)) && !is_new(dir, None));
 }
+
+#[test]
+fn default_wal_dir_is_ignored_while_a_new_wal_moves_into_place() {
+    let home = tempfile::tempdir().unwrap();
+    let dir = home.path();
+    std::fs::create_dir_all(dir.join(store_dir::BUILT).join(WAL_DIR)).unwrap();
+    assert!(store_dir::is_default_wal(dir, &dir.join("member/wal")));
+}
