@@ -16,7 +16,7 @@ use rand::{RngExt, SeedableRng};
 use crate::client::calls::{self, Values, op, paths, put};
 use crate::client::frame;
 use crate::guard::CAPACITY;
-use crate::model::{Model, Resource, Verb};
+use crate::model::{GETS_PER_REPLACEMENT, Model, PER_REPLACEMENT, PODS_PER_APP, Resource, Verb};
 use crate::session::{Called, Caller, Slot, Source};
 use crate::shape::Written;
 use crate::threads::Share;
@@ -26,6 +26,10 @@ pub const KEY_BYTES: usize = CAPACITY.len() + "keys/00000000".len();
 /// Twice the largest value.
 const FILLER_BYTES: usize = 2 << 20;
 const RANGE_KEYS: i64 = 100;
+/// The objects of each type that rollouts work on at a time.
+const ROLLING_KEYS: usize = 32;
+/// A prime, which spreads those objects over the store.
+const STRIDE: usize = 1_000_003;
 
 /// The available workloads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -74,6 +78,8 @@ struct Component {
     keys: usize,
     value_bytes: usize,
     weight: f64,
+    /// If rollouts use the keys, the operations of theirs after which they turn to one more.
+    turnover: Option<usize>,
 }
 
 /// A weighted mix of operations.
@@ -90,6 +96,7 @@ pub struct Workload {
     /// Counts on, so that no trial reads the keys that the one before left in a cache.
     next_seed: AtomicU64,
     written_bytes: AtomicU64,
+    rollout_operations: AtomicUsize,
 }
 
 impl Workload {
@@ -105,18 +112,26 @@ impl Workload {
             keys,
             value_bytes,
             weight: 1.0,
+            turnover: None,
         };
         Workload::new(name, vec![only], seed)
     }
 
     /// Builds the model's mix of writes and reads on at most `keys` objects per type.
     pub fn kubernetes(model: &Model, keys: usize, seed: u64) -> Workload {
+        let watched = PER_REPLACEMENT.iter().filter(|it| it.0.is_cached());
+        let per_pod = watched.fold(GETS_PER_REPLACEMENT, |sum, it| sum + it.2) as usize;
         let component = |op, resource: Resource, value_bytes, rate: f64| Component {
             op,
             prefix: format!("{CAPACITY}{}/", resource.name()),
             keys: model.objects_at(Duration::MAX, resource).clamp(1, keys),
             value_bytes,
             weight: rate / model.operations_per_second(),
+            turnover: match resource {
+                Resource::Leases | Resource::Nodes | Resource::Events => None,
+                Resource::Pods => Some(per_pod),
+                _ => Some(per_pod * PODS_PER_APP),
+            },
         };
         let write = |(resource, verb, rate)| match verb {
             // A delete logs only its key, so model it as a tiny write.
@@ -139,6 +154,7 @@ impl Workload {
             filler: Values::new(seed, FILLER_BYTES).cut(FILLER_BYTES),
             next_seed: seed.into(),
             written_bytes: 0.into(),
+            rollout_operations: 0.into(),
         }
     }
 
@@ -227,7 +243,14 @@ impl Workload {
             left < 0.0
         });
         let drawn = drawn.unwrap_or(&self.mix[0]);
-        (drawn, key(drawn, random.random_range(0..drawn.keys)))
+        let number = match drawn.turnover {
+            Some(turnover) => {
+                let first = self.rollout_operations.fetch_add(1, Relaxed) / turnover;
+                random.random_range(first..first + ROLLING_KEYS) * STRIDE % drawn.keys
+            }
+            None => random.random_range(0..drawn.keys),
+        };
+        (drawn, key(drawn, number))
     }
 
     /// The path and the request of a random operation.
@@ -330,5 +353,17 @@ mod tests {
         let pairs = workload.fill(Share::WHOLE);
         let pods = pairs.filter(|pair| pair.key.windows(6).any(|w| w == b"/pods/"));
         assert_eq!(pods.count(), 100);
+    }
+
+    /// Each further pod would cost a read from the disk that no cluster makes.
+    #[test]
+    fn kubernetes_mix_uses_as_many_pods_as_a_cluster_replaces() {
+        let model = Model::of_nodes(5000);
+        let workload = Workload::kubernetes(&model, usize::MAX, 1);
+        let (minute, mut random) = (model.operations_per_second() * 60.0, workload.random());
+        let drawn = (0..minute as usize).map(|_| workload.draw(&mut random));
+        let pods = drawn.filter(|it| it.0.prefix.ends_with("/pods/"));
+        let pods = std::collections::HashSet::<_>::from_iter(pods.map(|it| it.1)).len();
+        assert!((550..700).contains(&pods), "{pods} instead of 600");
     }
 }
