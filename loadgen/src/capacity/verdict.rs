@@ -35,7 +35,7 @@ impl Conclusion {
                 let says =
                     format!("{nodes} nodes, {pods} pods, {changes} changes a second: {says}");
                 question = answer(&model, one, fits, &says);
-                sentences.push(says);
+                sentences.insert(0, says);
             } else if one.sizing.demand.given || one.over_quota.is_some() {
                 sentences.push(format!("Plan for {}: {says}", one.name));
             }
@@ -45,7 +45,9 @@ impl Conclusion {
                 caveats.extend(caveats_of(args, one));
             }
         }
-        caveats.extend(cut.map(|_| "The run was ended early.".to_owned()));
+        if cut.is_some_and(|it| !sentences.concat().contains(it.text())) {
+            caveats.push("The run was ended early.".to_owned());
+        }
         let is_limited = found.all.iter().any(|one| one.searched.limit().is_some());
         let is_planned = found.all.iter().all(|one| one.sizing.demand.given);
         let tone = verdict.tone(is_limited && !is_planned || !caveats.is_empty());

@@ -210,6 +210,7 @@ pub fn report(runs: [&Saved; 2], within: u32) -> Result<Report, String> {
         let warnings = items(&summary["warnings"]).iter();
         parts.extend(warnings.map(|one| Part::Warning(format!("{side}: {}", text(one)))));
     }
+    parts.push(Part::Heading("Figures".to_owned()));
     let mut tables = vec![differed(&differences)];
     for group in pairs.chunk_by(|one, next| one.figure.group == next.figure.group) {
         let name = cell(&group[0].figure.group);

@@ -57,6 +57,9 @@ fn verdict(args: &Args, found: &Found) -> (Tone, String) {
     if !left_out.is_empty() {
         met += &format!(", but without {}", left_out.join(" or "));
     }
+    if shown.verdict() != Verdict::Met {
+        met += ", in too few writes for a p99";
+    }
     let step = if found.verdict().is_within() {
         shown
     } else {
@@ -65,6 +68,7 @@ fn verdict(args: &Args, found: &Found) -> (Tone, String) {
     let why = format!("for {}: {}.", step.nodes(), step.reason());
     let text = match found.verdict() {
         Verdict::Met => format!("{met}."),
+        Verdict::Missed if step.shortage.is_some() => format!("Nothing was played {why}"),
         Verdict::Missed => format!("The objectives were missed {why}"),
         Verdict::Violation => format!("Consistency violation, unless others wrote too, {why}"),
         _ if args.find_nodes && found.search.size() > 0.0 => format!("{met}. Inconclusive {why}"),

@@ -17,7 +17,7 @@ struct Page<'a> {
     when: String,
     took: String,
     warnings: Vec<&'a str>,
-    parts: Vec<&'a Part>,
+    parts: [Vec<&'a Part>; 2],
 }
 
 impl Report {
@@ -26,10 +26,8 @@ impl Report {
     /// # Errors
     /// Template rendering fails, which no report content can cause.
     pub fn html(&self, run: &Run) -> io::Result<String> {
-        let is_heading = |part: &Part| matches!(part, Part::Heading(_));
-        let heading = self.parts.iter().position(is_heading);
         // Warnings before the first heading apply to the whole run and appear next to the verdict.
-        let (early, rest) = self.parts.split_at(heading.unwrap_or(self.parts.len()));
+        let (early, rest) = super::lead_and_rest(&self.parts);
         let others = early.iter().filter(|part| part.warning().is_none());
         let began = run.began_text();
         let page = Page {
@@ -39,7 +37,7 @@ impl Report {
             began,
             took: number::plain(run.seconds),
             warnings: early.iter().filter_map(Part::warning).collect(),
-            parts: others.chain(rest).collect(),
+            parts: [others.collect(), rest.iter().collect()],
         };
         page.render().map_err(io::Error::other)
     }

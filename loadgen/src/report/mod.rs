@@ -57,6 +57,12 @@ pub struct Report {
     pub json: Value,
 }
 
+/// The parts before the first heading, which lead a report, and the others. The facts go between.
+fn lead_and_rest(parts: &[Part]) -> (&[Part], &[Part]) {
+    let heading = parts.iter().position(|it| matches!(it, Part::Heading(_)));
+    parts.split_at(heading.unwrap_or(parts.len()))
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tone {
     /// Nothing went wrong, and there was no objective to meet.

@@ -23,37 +23,10 @@ impl Report {
             number::plain(run.seconds)
         );
         page.line(&page.styled(&dim, &took));
+        let (lead, rest) = super::lead_and_rest(&self.parts);
+        page.parts(lead);
         page.facts(&self.facts);
-        let is_shown = |part: &&Part| {
-            matches!(part, Part::Plot(Plot::Rates { .. })) || !matches!(part, Part::Plot(_))
-        };
-        let mut parts = self.parts.iter().filter(is_shown).peekable();
-        while let Some(part) = parts.next() {
-            match part {
-                // Only plots stand below it.
-                Part::Heading(_) if matches!(parts.peek(), None | Some(Part::Heading(_))) => {}
-                Part::Heading(text) => {
-                    page.gap();
-                    page.line(&page.styled(&bold, &clean(text)));
-                }
-                Part::Text(text) => {
-                    page.gap();
-                    page.paragraph("", text);
-                }
-                Part::Warning(text) => {
-                    page.gap();
-                    let word = page.styled(&Style::new().yellow().bold(), "warning:");
-                    page.paragraph(&word, text);
-                }
-                Part::Table(table) => page.table(table),
-                Part::Plot(Plot::Rates { title, series }) => {
-                    if let Some((name, points)) = series.first() {
-                        page.table(&bars(title, name, points));
-                    }
-                }
-                Part::Plot(_) => {}
-            }
-        }
+        page.parts(rest);
         if let Some((tone, text)) = &self.verdict {
             page.gap();
             let style = match tone {
@@ -89,6 +62,39 @@ struct Page {
 }
 
 impl Page {
+    fn parts(&mut self, parts: &[Part]) {
+        let is_shown = |part: &&Part| {
+            matches!(part, Part::Plot(Plot::Rates { .. })) || !matches!(part, Part::Plot(_))
+        };
+        let mut parts = parts.iter().filter(is_shown).peekable();
+        while let Some(part) = parts.next() {
+            match part {
+                // Only plots stand below it.
+                Part::Heading(_) if matches!(parts.peek(), None | Some(Part::Heading(_))) => {}
+                Part::Heading(text) => {
+                    self.gap();
+                    self.line(&self.styled(&Style::new().bold(), &clean(text)));
+                }
+                Part::Text(text) => {
+                    self.gap();
+                    self.paragraph("", text);
+                }
+                Part::Warning(text) => {
+                    self.gap();
+                    let word = self.styled(&Style::new().yellow().bold(), "warning:");
+                    self.paragraph(&word, text);
+                }
+                Part::Table(table) => self.table(table),
+                Part::Plot(Plot::Rates { title, series }) => {
+                    if let Some((name, points)) = series.first() {
+                        self.table(&bars(title, name, points));
+                    }
+                }
+                Part::Plot(_) => {}
+            }
+        }
+    }
+
     fn styled(&self, style: &Style, text: &str) -> String {
         let style = style.clone().force_styling(self.coloured);
         style.apply_to(text).to_string()
@@ -122,11 +128,10 @@ impl Page {
     }
 
     fn facts(&mut self, facts: &[(String, String)]) {
-        let width = facts
-            .iter()
-            .map(|(name, _)| measure_text_width(name))
-            .max()
-            .unwrap_or(0);
+        let Some(width) = facts.iter().map(|it| measure_text_width(&it.0)).max() else {
+            return;
+        };
+        self.gap();
         let dim = Style::new().dim();
         for (name, value) in facts {
             let name = clean(name);

@@ -124,6 +124,26 @@ fn text_aligns_numbers_and_ends_with_verdict() {
 }
 
 #[test]
+fn the_deciding_figures_come_before_the_settings() {
+    let report = Report {
+        facts: super::facts([("settings", String::new())]),
+        parts: vec![
+            Part::Text("deciding".into()),
+            Part::Heading("others".into()),
+            Part::Text("".into()),
+        ],
+        ..Report::default()
+    };
+    for page in [report.text(&run(), false), report.html(&run()).unwrap()] {
+        assert!(
+            ["deciding", "settings", "others"]
+                .map(|it| page.rfind(it).unwrap())
+                .is_sorted()
+        );
+    }
+}
+
+#[test]
 fn long_text_is_wrapped() {
     let report = Report {
         parts: vec![Part::Warning("word ".repeat(60))],
