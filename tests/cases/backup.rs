@@ -153,6 +153,31 @@ fn moment_is_restored_unless_the_backup_missed_it() {
 
 #[test]
 #[ignore = "tests/run system"]
+fn a_running_backup_uses_renewed_certificates() {
+    let [authority, next] = [TestCa::new(), TestCa::new()];
+    authority.make("own", 1, &["127.0.0.1"]);
+    next.make("own", 2, &["127.0.0.1"]);
+    let flags = "--cert-file DIR/own.pem --key-file DIR/own.key --trusted-ca-file DIR/ca.pem";
+    let TlsServer { mut target, url } = TlsServer::start(&Kind::Stoa(2), &authority, flags);
+    let files = [
+        ("cacert", "ca.pem"),
+        ("cert", "own.pem"),
+        ("key", "own.key"),
+    ];
+    let flags = files.map(|(flag, file)| format!("--{flag}={}", authority.file(file).display()));
+    let mut backup = Backup::prepare(url);
+    backup.start(&flags.each_ref().map(String::as_str));
+    for (_, file) in files {
+        std::fs::rename(next.file(file), authority.file(file)).unwrap();
+    }
+    target.restart().unwrap();
+    let expected = put(&target, "after", "the renewal");
+    backup.catch_up();
+    assert_eq!(state(&backup.restored("")), expected);
+}
+
+#[test]
+#[ignore = "tests/run system"]
 fn later_leases_and_users_are_restored_over_tls() {
     let authority = TestCa::new();
     authority.make("own", 1, &["127.0.0.1"]);

@@ -61,16 +61,15 @@ def recovery(cluster: Cluster) -> None:
     a, b, c = cluster.nodes
     cluster.create(names_stoa=True)
     objects = cluster.write()
-    start, restart = cluster.pages[RECOVERY + "back-up-continuously"]
+    (start,) = cluster.pages[RECOVERY + "back-up-continuously"]
     cluster.run(start, on=a)
     wait("the backup has begun", lambda: a.sh("stoa backup list /var/lib/stoa-backup"))
+    a.sh("curl -fs --compressed 127.0.0.1:2382/metrics | grep ^stoa_backup_")
+    a.sh("kubeadm certs check-expiration | grep ^etcd-server")
     a.variables["MOMENT"] = a.sh("date -u +%FT%T.%3NZ")
     cluster.write()
     (make_snapshot, _) = cluster.pages["backup#restore-a-revision-or-moment"]
     wait("the backup has reached the moment", lambda: a.run(make_snapshot))
-    process = a.sh("pgrep -x stoa")
-    a.run(restart)
-    wait("the backup restarts", lambda: a.sh("pgrep -x stoa") != process)
     cluster.restore()
     objects = cluster.expect(objects, "a restore from the continuous backup")
 

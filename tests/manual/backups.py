@@ -28,7 +28,7 @@ def lose_and_fetch(pages: Pages, host: Host, service: subprocess.Popen[bytes]) -
     create, copy = pages["backup#copy-it-off-site"]
     (fetch,) = pages["backup#lost-site"]
     host.sh("mkdir -p /etc/cron.hourly")
-    host.run(create, REPOSITORY=f"{host.home}/off-site")
+    host.run(create, OFF_SITE=f"{host.home}/off-site")
     for _ in range(2):
         host.run(copy)
     check(host.sh("restic snapshots --json | jq length") == "2\n", "no copy displaces a recent one")
