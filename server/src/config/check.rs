@@ -89,10 +89,7 @@ pub fn check(mut flags: Flags, settings: Settings) -> Result<Config, String> {
         peer_tls,
         auth,
         initial_cluster,
-        quota_bytes: match flags.quota_backend_bytes {
-            0 => Some(limits::QUOTA_BYTES_DEFAULT),
-            bytes => u64::try_from(bytes).ok(),
-        },
+        quota_bytes: quota_bytes(&flags),
         timing,
         auto_compaction,
         log,
@@ -122,6 +119,14 @@ impl Config {
         self.member_id = identity::member_id(&flags.initial_advertise_peer_urls, token);
         self.others = others(cluster, &flags.name, token);
         self.cluster_id = cluster.cluster_id(token);
+    }
+}
+
+/// As in etcd, 0 stands for the default, and a negative size for no quota.
+fn quota_bytes(flags: &Flags) -> Option<u64> {
+    match flags.quota_backend_bytes {
+        0 => Some(limits::QUOTA_BYTES_DEFAULT),
+        bytes => u64::try_from(bytes).ok(),
     }
 }
 
