@@ -37,7 +37,7 @@ pub fn server<E: Env>(
             outbox,
             running: FxHashMap::default(),
             prune_at: PRUNE_AT_MIN,
-            admission: Admission::default(),
+            admission: Admission::new(core.context().memory.clone()),
         };
         Box::new(move |frame: Frame, is_member| match frame.kind {
             Kind::Call => calls.begin(frame, is_member),
@@ -69,6 +69,7 @@ impl<E: Env> Calls<E> {
         let Some(head) = CallHead::take(&mut payload, self.api.member) else {
             return self.reject(token, &Status::new(Code::Unimplemented, "unknown method"));
         };
+        self.api.core.relieve_memory();
         let reservation = match self.admission.admit(bytes, is_member, unread) {
             Ok(reservation) => reservation,
             Err(error) => return self.reject(token, &Status::from(error)),

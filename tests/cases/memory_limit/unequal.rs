@@ -140,6 +140,22 @@ fn majority_that_a_burst_has_overfilled_can_be_freed() {
 
 #[test]
 #[ignore = "tests/run release"]
+fn leader_survives_a_forwarded_burst_that_only_its_followers_can_hold() {
+    let cluster = Cluster::start(&[ROOMY_MIB, SMALL_MIB, ROOMY_MIB]);
+    run(async {
+        steps::make_leader(&cluster, SMALL).await;
+        let puts = LARGE.puts(0..LARGE.count_in(1));
+        let put = async |it: &Client| it.txn(&puts).await;
+        let followers = [0, 2].repeat(2 * SMALL_MIB as usize).into_iter();
+        let burst = followers.map(|at| cluster.members[at].attempt("a put", &put));
+        futures::future::join_all(burst).await;
+        cluster.must(At::Member(0), "a later put", put).await;
+        cluster.assert_alive("the burst");
+    });
+}
+
+#[test]
+#[ignore = "tests/run release"]
 fn follower_refuses_a_forwarded_response_that_only_the_leader_can_hold() {
     let cluster = Cluster::start(&[ROOMY_MIB, SMALL_MIB]);
     run(async {
