@@ -154,7 +154,13 @@ fn rationed_reads_limit_the_rating() {
     let (_, disk) = qualify(throttle.command(&loadgen().unwrap()), dir.path(), "20s");
     let mut numbers = disk["stoa"]["numbers"].as_array().into_iter().flatten();
     match numbers.find(|one| one["what"] == "random reads") {
-        Some(reads) => assert!(reads["nodes"].as_u64().unwrap() < 1000, "{reads}"),
+        Some(reads) => {
+            // The kernel lets up to two tenths of a second through at once.
+            let is_past_burst = reads["samples"].as_u64().unwrap() >= 100;
+            let nodes = reads["nodes"].as_u64().unwrap();
+            assert!(nodes < 1000 || !is_past_burst, "{reads}");
+            assert!(disk["nodes"].as_u64() <= Some(nodes), "{disk:#}");
+        }
         // The reads come last, and on a busy disk the time may run out. Then nothing is promised.
         None => assert!(
             matches!(disk["verdict"].as_str(), None | Some("unfit")),

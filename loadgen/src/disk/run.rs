@@ -16,7 +16,7 @@ use crate::progress::{Progress, Stop};
 
 /// Filling one file may take `1 / SETUP_PARTS` of the duration.
 const SETUP_PARTS: u32 = 40;
-/// Each case of the survey takes `1 / SURVEY_PARTS` of the duration.
+/// Each case of the survey takes `1 / SURVEY_PARTS` of the duration, and no other case less.
 const SURVEY_PARTS: u32 = 120;
 
 #[derive(Clone, Copy, Debug)]
@@ -129,7 +129,8 @@ impl Run<'_> {
     fn round(&mut self, cases: &[(Case, u32)], reserved: u32) {
         let mut weights = reserved + cases.iter().map(|(_, weight)| weight).sum::<u32>();
         for (case, weight) in cases {
-            self.measure(*case, self.left() / weights * *weight);
+            let share = self.left() / weights * *weight;
+            self.measure(*case, length(share, self.settings.time));
             weights -= weight;
         }
     }
@@ -173,6 +174,15 @@ impl Run<'_> {
     }
 }
 
+/// How long a case runs whose `share` of the `duration` is left. A rationed disk lets a burst
+/// through, so a run that is late skips its last cases rather than measure each for an instant.
+fn length(share: Duration, duration: Duration) -> Duration {
+    match share.is_zero() {
+        true => share,
+        false => share.max(duration / SURVEY_PARTS),
+    }
+}
+
 /// The serial cases again, since a disk may slow down, weighted in thousandths of the time that is
 /// `left`. Each WAL gets a quarter, or what it needs for [`plan::SYNCS_WANTED`] and a margin. The
 /// baselines get the rest, if that is worth measuring. What limits a verdict is confirmed too.
@@ -206,6 +216,13 @@ fn second_round(results: &Results, left: Duration) -> Vec<(Case, u32)> {
 mod tests {
     use super::*;
     use crate::disk::world;
+
+    #[test]
+    fn late_run_measures_no_case_for_an_instant() {
+        let ms = Duration::from_millis;
+        let lengths = [0, 3, 900].map(|share| length(ms(share), ms(60_000)));
+        assert_eq!(lengths, [0, 500, 900].map(ms));
+    }
 
     #[test]
     fn the_second_round_goes_to_wals_that_lack_syncs_and_to_the_limit() {
