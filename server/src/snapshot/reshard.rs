@@ -2,7 +2,7 @@
 //! knows neither the server's settings nor the other members, so without `--shards` its count is
 //! only a proposal, like that of a new founder (`peer::founders`).
 //!
-//! The store is restored from itself into [`BUILDING`]. Renaming that to [`BUILT`] commits the
+//! The store is restored from itself into `BUILDING`. Renaming that to [`BUILT`] commits the
 //! change, and its parts then replace the store's. The next start resumes either step.
 
 use std::path::Path;
