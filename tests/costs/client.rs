@@ -62,7 +62,8 @@ impl Client {
         answers
     }
 
-    async fn call(self, method: Method, requests: Vec<Request>) -> Vec<Answer> {
+    /// Dropping the future cancels the call.
+    pub async fn call(self, method: Method, requests: Vec<Request>) -> Vec<Answer> {
         sleep(requests[0].0.saturating_sub(now())).await;
         let token = self.token.as_deref().map(|token| ("token", token));
         let head = request("stoa", &path(method), token.as_slice()).body(());

@@ -7,6 +7,7 @@
 
 mod client;
 mod cluster;
+mod locks;
 mod measure;
 mod network;
 mod row;

@@ -19,7 +19,7 @@ const ROOT: &str = "root";
 /// Issues requests with one caller's credentials. Can outlive the call.
 #[derive(Clone)]
 pub(super) struct Client<E: Env> {
-    api: Api<E>,
+    pub api: Api<E>,
     meta: Metadata,
 }
 

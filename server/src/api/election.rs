@@ -1,20 +1,18 @@
 //! Election: elections run by the server, for clients without an election library.
 
 use std::convert::Infallible;
-use std::rc::Rc;
 
 use bytes::Bytes;
 use engine::env::Env;
 use engine::event::KeyValue;
 use engine::keys::KeyRange;
-use proto::etcdserverpb as pb_kv;
 use proto::mvccpb;
 use proto::v3electionpb as pb;
 
-use super::client::{Client, unknown};
-use super::queue::{self, Changes, Entered, QueueKey};
-use super::queue_watch::QueueWatches;
+use super::client::unknown;
+use super::queue::{self, Changes, QueueKey};
 use super::store::Store;
+use super::waiter::{Goal, Waiter, Won};
 use super::{Api, decode};
 use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status};
 
@@ -23,9 +21,13 @@ impl<E: Env> Api<E> {
         let request: pb::CampaignRequest = decode(message)?;
         let name = request.name.clone();
         self.store(meta).await.map_err(unknown)?;
-        let client = self.client(meta);
-        let enter = enter(client.clone(), self.queues.clone(), request);
-        let (place, revision) = queue::stand(&self.core, client, enter).await?;
+        let waiter = Waiter {
+            client: self.client(meta),
+            name: request.name,
+            lease: request.lease,
+            goal: Goal::Leadership(request.value),
+        };
+        let Won { place, revision } = waiter.win().await?;
         Ok(Reply::encode(&pb::CampaignResponse {
             header: self.pb_header(revision),
             leader: Some(pb::LeaderKey {
@@ -44,7 +46,12 @@ impl<E: Env> Api<E> {
         let client = self.client(meta);
         let lease = queue::lease(&client, place.lease).await;
         place.lease = lease.map_err(unknown)?;
-        let revision = proclaim(&client, &place, request.value).await?;
+        let update = queue::update(&place, request.value);
+        let reply = client.txn(&update).await.map_err(unknown)?;
+        if !reply.succeeded {
+            return Err(Status::new(Code::Unknown, "election: not leader"));
+        }
+        let revision = queue::revision(reply.header);
         Ok(Reply::encode(&pb::ProclaimResponse {
             header: self.pb_header(revision),
         }))
@@ -65,8 +72,8 @@ impl<E: Env> Api<E> {
         let request: pb::ResignRequest = decode(message)?;
         let place = place(request.leader)?;
         self.store(meta).await.map_err(unknown)?;
-        let left = queue::leave(&self.client(meta), &place).await;
-        let revision = left.map_err(unknown)?;
+        let left = self.client(meta).txn(&queue::removal(&place)).await;
+        let revision = queue::revision(left.map_err(unknown)?.header);
         Ok(Reply::encode(&pb::ResignResponse {
             header: self.pb_header(revision),
         }))
@@ -162,49 +169,6 @@ async fn first<E: Env>(
     let reply = store.range(&request).await.map_err(unknown)?;
     let pairs = queue::pairs(&reply).map_err(unknown)?;
     Ok((reply.revision, pairs.into_iter().next()))
-}
-
-/// Updates a candidate's value if its key is still in the queue. Returns the revision.
-async fn proclaim<E: Env>(
-    client: &Client<E>,
-    place: &QueueKey,
-    value: Bytes,
-) -> Result<i64, Status> {
-    let txn = pb_kv::TxnRequest {
-        compare: vec![queue::created_at(place.key.clone(), place.created)],
-        success: vec![queue::put(place.key.clone(), value, place.lease)],
-        failure: Vec::new(),
-    };
-    let reply = client.txn(&txn).await.map_err(unknown)?;
-    match reply.succeeded {
-        true => Ok(queue::revision(reply.header)),
-        false => Err(Status::new(Code::Unknown, "election: not leader")),
-    }
-}
-
-/// Registers the lease as a candidate, or reuses its existing key.
-async fn enter<E: Env>(
-    client: Client<E>,
-    queues: Rc<QueueWatches<E>>,
-    request: pb::CampaignRequest,
-) -> Result<Entered<impl Future<Output = Result<(QueueKey, i64), Status>>>, Status> {
-    let (lease, value) = (request.lease, request.value.clone());
-    let taken = queue::take(&client, &request.name, lease, value).await?;
-    let (place, is_new) = (taken.place.clone(), taken.former.is_none());
-    let wait = async move {
-        let mine = taken.place;
-        if taken.former.is_some_and(|value| value != request.value) {
-            proclaim(&client, &mine, request.value).await?;
-        }
-        let turn = queues.turn(&request.name, &mine, taken.revision).await;
-        turn.map_err(unknown)?;
-        Ok((mine, taken.revision))
-    };
-    Ok(Entered {
-        place,
-        is_new,
-        wait,
-    })
 }
 
 fn pair(kv: KeyValue) -> mvccpb::KeyValue {

@@ -27,6 +27,7 @@ mod queue_watch;
 mod relay;
 pub mod removal;
 mod store;
+pub mod waiter;
 mod watch;
 
 use std::pin::pin;
@@ -63,6 +64,7 @@ pub struct Api<E: Env> {
     links: Option<Rc<relay::Relay<E>>>,
     removal: Arc<removal::Removal>,
     queues: Rc<queue_watch::QueueWatches<E>>,
+    winners: Option<Arc<waiter::RecentWinners>>,
     auth: Arc<Authenticator>,
     /// Streams that end when there is no leader.
     leader_watch: Rc<leader_watch::LeaderWatch>,
@@ -93,6 +95,7 @@ impl<E: Env> Api<E> {
             member: about.member,
             header: HeaderBase::new(about.cluster, about.member.0),
             links: None,
+            winners: None,
             removal: Arc::default(),
             auth,
             leader_watch: Rc::default(),
@@ -115,6 +118,13 @@ impl<E: Env> Api<E> {
             self.core
                 .spawn(self.leader_watch.clone().watch(need, self.core.clone()));
         }
+        self
+    }
+
+    /// Shares the recent winners of locks and elections with the member's other cores.
+    #[must_use]
+    pub fn with_winners(mut self, winners: Arc<waiter::RecentWinners>) -> Self {
+        self.winners = Some(winners);
         self
     }
 

@@ -10,6 +10,7 @@ use tuning::Profile;
 use super::broken::Failures;
 use super::endpoints::Endpoints;
 use crate::api::removal::Removal;
+use crate::api::waiter::RecentWinners;
 use crate::auth::Authenticator;
 use crate::config::{Config, Destination};
 use crate::metrics::Metrics;
@@ -21,6 +22,7 @@ use crate::tls::Tls;
 
 pub(super) struct Common {
     pub removal: Arc<Removal>,
+    pub winners: Arc<RecentWinners>,
     pub failures: Failures,
     pub shared: Shared,
     /// The cores compare their times, so they share its origin.

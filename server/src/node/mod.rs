@@ -85,6 +85,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     credentials::reload_on_change([&tls, &peer_tls], &metrics);
     let common = Arc::new(Common {
         removal: Arc::default(),
+        winners: Arc::default(),
         failures: flume::bounded(1),
         peer_addresses,
         to_cores,

@@ -41,6 +41,7 @@ impl Serving {
         let request_bytes_max = flags.max_request_bytes as usize;
         let api = Api::new(core.clone(), request_bytes_max, common.auth.clone())
             .with_links(links, common.removal.clone())
+            .with_winners(common.winners.clone())
             .with_metrics(common.metrics.core(core.context().core.0).cloned());
         let limits = options::call_limits(&common.config);
         let cores = usize::from(core.context().cores);

@@ -307,6 +307,7 @@ impl Contest {
         }
         self.unobserve();
         self.settle().await;
+        self.queues.restarted_at = self.known.revision;
         self.watched.clear();
         self.stalled.clear();
         let ends = std::thread::scope(|scope| {

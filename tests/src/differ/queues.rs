@@ -23,11 +23,14 @@ pub(super) struct Queues {
     waits: BTreeMap<usize, Wait>,
     /// Observed elections, with the last reported leader key and revision.
     followed: BTreeMap<Bytes, Option<(Bytes, i64)>>,
+    /// The revision at the last restart.
+    pub restarted_at: i64,
 }
 
 struct Wait {
     step: Step,
     name: Bytes,
+    key: Bytes,
     /// Create revision of the candidate's key.
     entered: i64,
 }
@@ -91,8 +94,18 @@ impl Contest {
         };
         let mine = place(name, lease);
         let all = self.sessions[0].look(&queue(name)).await;
-        if all.iter().skip(1).any(|kv| kv.key == mine) {
+        let is_waiting = self.queues.waits.values().any(|wait| wait.key == mine);
+        if is_waiting || all.iter().skip(1).any(|kv| kv.key == mine) {
             // There is no way to detect when a duplicate request has started to wait.
+            return self.skip();
+        }
+        let is_forgotten =
+            |kv: &pb::KeyValue| kv.version == 1 && kv.create_revision <= self.queues.restarted_at;
+        if all
+            .first()
+            .is_some_and(|kv| kv.key == mine && is_forgotten(kv))
+        {
+            // Unlike etcd, Stoa would write the key again (docs/reference/limits.md).
             return self.skip();
         }
         let number = self.number;
@@ -111,6 +124,7 @@ impl Contest {
         let wait = Wait {
             step: step.clone(),
             name: name.clone(),
+            key: mine,
             entered,
         };
         self.queues.waits.insert(number, wait);
