@@ -174,9 +174,10 @@ impl Entries {
         front.map_or(Some(next), |slot| slot.lsn)
     }
 
-    pub fn last_recovered(&self) -> Option<LogId> {
-        let is_recovered = |slot: &&Slot| slot.lsn.is_none() && !slot.waits;
-        let last = self.slots.iter().take_while(is_recovered).last();
+    /// The last entry that was recovered at startup, or logged since then below `lsn`.
+    pub fn last_before(&self, lsn: Lsn) -> Option<LogId> {
+        let is_before = |slot: &&Slot| slot.lsn < Some(lsn) && !slot.waits;
+        let last = self.slots.iter().take_while(is_before).last();
         last.map(|slot| slot.id)
     }
 

@@ -210,9 +210,9 @@ impl LogStore {
         self.entries().oldest_needed(next)
     }
 
-    /// The last entry that was recovered at startup, unless it is purged.
-    pub fn last_recovered(&self) -> Option<LogId> {
-        self.entries().last_recovered()
+    /// The last unpurged entry that was recovered at startup, or logged since then below `lsn`.
+    pub fn last_before(&self, lsn: Lsn) -> Option<LogId> {
+        self.entries().last_before(lsn)
     }
 
     /// Whether another lane held frames of this group at startup.

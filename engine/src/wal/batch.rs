@@ -13,8 +13,8 @@ use crate::format::segment::{HEADER_BYTES, Header};
 use crate::ids::LaneId;
 use crate::limits::{BLOCK_BYTES, WAL_BUFFER_BYTES, WAL_ROUND_BYTES, WAL_ROUND_WRITES};
 
-/// Spacing of the samples that `bytes_since` uses.
-const MARK_BYTES: u64 = 64 << 10;
+/// The most samples that a segment gets in [`State::marks`].
+const SEGMENT_MARKS: u64 = 512;
 
 /// A segment whose header is written or queued.
 pub(super) struct Segment<F> {
@@ -118,8 +118,9 @@ pub(super) struct State<F: DiskFile> {
     pub(super) is_urgent: bool,
     /// Only a segment that frames are waiting for is created.
     pub(super) defers_spares: bool,
-    /// Periodic samples of (LSN, lane bytes before it).
+    /// Periodic samples of (LSN, `position` before it).
     pub(super) marks: VecDeque<(u64, u64)>,
+    /// The disk space of all frames so far. A write takes whole blocks, however small its frames.
     position: u64,
     buffer_bytes: usize,
     pub(super) passing: Passing,
@@ -267,7 +268,15 @@ impl<F: DiskFile> State<F> {
         matches!(self.queue.back(), Some(Work::Frames(chunk)) if chunk.fits(size))
     }
 
-    /// Lane bytes from `lsn` to the end, to within 64 KiB.
+    /// The latest sampled LSN that `bytes` of disk space follow, or 0 if the lane is shorter.
+    pub(super) fn start_of_last(&self, bytes: u64) -> u64 {
+        let far = self
+            .marks
+            .partition_point(|mark| self.position - mark.1 >= bytes);
+        far.checked_sub(1).map_or(0, |mark| self.marks[mark].0)
+    }
+
+    /// Disk space from the last sample at or before `lsn` to the end.
     pub(super) fn bytes_since(&self, lsn: u64) -> u64 {
         if lsn >= self.next_lsn {
             return 0;
@@ -325,12 +334,12 @@ impl<F: DiskFile> State<F> {
         chunk.frames += 1;
         chunk.dones.extend(done);
         let offset = chunk.offset + sector::offset_of(at + HEAD_BYTES) as u64;
-        self.cursor = chunk.offset + blocks_for(chunk.used) as u64;
+        let cursor = chunk.offset + blocks_for(chunk.used) as u64;
         self.next_lsn += 1;
         chunk.bytes += size;
         self.queued_bytes += size;
         let (segment, offset, len) = (segment.number, offset as u32, len as u32);
-        self.move_position(lsn, self.position + size as u64);
+        self.move_cursor(lsn, cursor);
         Ok((
             Lsn(lsn),
             FrameLocation {
@@ -343,13 +352,15 @@ impl<F: DiskFile> State<F> {
         ))
     }
 
-    /// Counts the bytes of the frames from `lsn` on.
-    fn move_position(&mut self, lsn: u64, position: u64) {
+    /// Moves past the blocks of the frames from `lsn` on.
+    fn move_cursor(&mut self, lsn: u64, cursor: u64) {
+        let spacing = self.options.segment_bytes / SEGMENT_MARKS;
         let last = self.marks.back();
-        if last.is_none_or(|mark| self.position >= mark.1 + MARK_BYTES) {
+        if last.is_none_or(|mark| self.position >= mark.1 + spacing) {
             self.marks.push_back((lsn, self.position));
         }
-        self.position = position;
+        self.position += cursor - self.cursor;
+        self.cursor = cursor;
     }
 
     /// Gives up the end for the bypass, unless there is work or trouble. Call it between rounds.
@@ -367,15 +378,15 @@ impl<F: DiskFile> State<F> {
         Some(End {
             next,
             offset: self.cursor,
-            position: self.position,
         })
     }
 
     /// Moves past the frames of the bypass, and returns their number and their bytes on the disk.
     pub(super) fn follow(&mut self, end: End, is_writing: bool) -> (u64, u64) {
         let passed = (end.next.lsn - self.next_lsn, end.offset - self.cursor);
-        self.move_position(self.next_lsn, end.position);
-        (self.next_lsn, self.chain, self.cursor) = (end.next.lsn, end.next.chain, end.offset);
+        self.move_cursor(self.next_lsn, end.offset);
+        self.next_lsn = end.next.lsn;
+        self.chain = end.next.chain;
         self.durable = self.next_lsn - 1 - u64::from(is_writing);
         passed
     }

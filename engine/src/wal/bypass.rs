@@ -16,8 +16,6 @@ pub(super) struct End {
     pub next: FramePosition,
     /// In the segment's file.
     pub offset: u64,
-    /// The size of all earlier frames.
-    pub position: u64,
 }
 
 /// What the lane needs to repeat a write.

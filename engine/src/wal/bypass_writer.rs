@@ -88,7 +88,6 @@ impl<D: Disk> BypassWriter<D> {
             end.next.lsn += 1;
             end.next.chain = frame::crc_of(&encoded);
             end.offset += len as u64;
-            end.position += size as u64;
             Some((file, at, encoded))
         })?;
         let mut buf = file.alloc(len);

@@ -320,22 +320,14 @@ impl<D: Disk> Lane<D> {
         Lsn(self.current().next_lsn)
     }
 
-    /// Bytes in the lane from `lsn` to the end, to within 64 KiB.
+    /// Disk space that the frames from `lsn` on take, or a little more.
     pub fn bytes_since(&self, lsn: Lsn) -> u64 {
         self.current().bytes_since(lsn.0)
     }
 
-    /// The lowest LSN that fewer than `bytes` follow.
+    /// Where the last `bytes` of the lane's disk space begin, or a little earlier.
     pub fn start_of_last(&self, bytes: u64) -> Lsn {
-        let (mut low, mut high) = (0, self.next().0 + 1);
-        while low < high {
-            let middle = low.midpoint(high);
-            match self.bytes_since(Lsn(middle)) < bytes {
-                true => high = middle,
-                false => low = middle + 1,
-            }
-        }
-        Lsn(low)
+        Lsn(self.current().start_of_last(bytes))
     }
 
     /// Disk space taken by unreleased segments, counting each at its full size.

@@ -222,7 +222,7 @@ fn render_logs(cores: &[&PeerMetrics], page: &mut Page) {
     page.head(
         name,
         "Bytes of write-ahead log kept from before the last checkpoint, for lagging members. A \
-         member with under 1 GiB of memory keeps less than this.",
+         member with under 1 GiB of memory or disk keeps less than this.",
         "gauge",
     );
     page.sample(name, &[], engine::limits::KEPT_LOG_BYTES);

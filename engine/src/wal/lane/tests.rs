@@ -318,12 +318,12 @@ fn completion_callback_may_append() {
 }
 
 #[test]
-fn bytes_since_tracks_appends() {
+fn bytes_since_counts_a_block_for_each_small_write() {
     let disk = MemoryDisk::new(1);
     let (lane, _) = disk.run(open(&disk, small(64))).unwrap().unwrap();
     assert_eq!(lane.bytes_since(Lsn(1)), 0);
     for index in 1..=200 {
-        lane.append(head(index), &[&[0; 4032]], None).unwrap();
+        lane.append(head(index), &[&[0; 30]], None).unwrap();
         settle(&disk, &lane);
     }
     let near = |lsn, want: u64| {
@@ -339,7 +339,7 @@ fn bytes_since_tracks_appends() {
     assert_eq!(lane.bytes_since(Lsn(201)), 0);
     lane.release(Lsn(150));
     settle(&disk, &lane);
-    near(101, 100 * 4096);
+    near(151, 50 * 4096);
 }
 
 #[test]

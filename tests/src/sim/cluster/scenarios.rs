@@ -14,6 +14,7 @@ use crate::sim::network::is_replication;
 use crate::sim::workload::Request;
 
 mod accounts;
+mod age;
 mod allocations;
 mod bad_sectors;
 mod bounds;

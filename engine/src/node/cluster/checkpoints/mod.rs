@@ -343,9 +343,7 @@ impl<E: Env> Checkpoints<E> {
             self.refill_reserve().await;
         }
         // A lane knows only what its present shards need.
-        if needs.iter().any(|need| need.needs_other_lanes) {
-            return Ok(());
-        }
+        let has_moved = needs.iter().any(|need| need.needs_other_lanes);
         // `None` is the least: entries from an earlier era are needed until the next checkpoint.
         let mut oldest: BTreeMap<LaneId, Option<Lsn>> = BTreeMap::new();
         for (shard, need) in self.local.shards.ids().zip(&needs) {
@@ -353,12 +351,12 @@ impl<E: Env> Checkpoints<E> {
             let least = least.or_insert(need.oldest);
             *least = need.oldest.min(*least);
         }
-        let released = oldest.iter().filter_map(|(lane, lsn)| {
-            let (writer, lsn) = (LaneWriter::<E>::remote(&self.local.context, *lane), (*lsn)?);
-            Some(writer.call(async move |lane| {
-                lane.release(lsn).await;
+        let released = oldest.iter().map(|(lane, lsn)| {
+            let needed = lsn.filter(|_| !has_moved);
+            LaneWriter::<E>::remote(&self.local.context, *lane).call(async move |lane| {
+                lane.release(needed).await;
                 Ok(())
-            }))
+            })
         });
         join_all(released)
             .await

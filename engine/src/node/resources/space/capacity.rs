@@ -15,6 +15,9 @@ use crate::wal::Lane;
 /// The log may preallocate 1/N of the capacity.
 const LOG_PARTS: u64 = 4;
 
+/// The log that is kept for lagging members may take 1/N of the capacity.
+const KEPT_LOG_PARTS: u64 = 16;
+
 /// A page file is 1/N of the capacity.
 const FILE_PARTS: u64 = 32;
 
@@ -157,6 +160,7 @@ impl DiskCapacity {
         }
         let segments = options.lane.segment_bytes.saturating_mul(lanes);
         let limits = &mut options.limits;
+        limits.kept_log_bytes = limits.kept_log_bytes.min(self.log / KEPT_LOG_PARTS / lanes);
         let file = self.data / FILE_PARTS - self.data / FILE_PARTS % BLOCK_BYTES as u64;
         limits.page_file_bytes = file.clamp(PAGE_FILE_BYTES_MIN, PAGE_FILE_BYTES);
         let shards = u64::from(options.shards.unwrap_or(options.cores).max(1));

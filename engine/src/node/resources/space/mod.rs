@@ -10,6 +10,7 @@
 //! - The reserve covers a checkpoint, a segment per lane and half a page file. It is refilled
 //!   before the log may take freed space. A disk quota may not show in the free space, so while it
 //!   cannot be allocated, puts wait and no spare segment is made.
+//! - The log that is kept for lagging members goes before a put is refused.
 //! - Each start opens a segment per lane. One that leaves too little for the next start, or finds
 //!   the reserve too small, takes a checkpoint first, so any number of restarts succeed.
 
@@ -69,6 +70,8 @@ pub struct DiskSpace {
     live: Padded<AtomicU64>,
     /// By lane.
     rooms: Box<[Arc<Room>]>,
+    /// Shortages, with those that a checkpoint may yet end.
+    noticed_shortages: AtomicU64,
     /// Shortages that count as a full disk.
     shortages: AtomicU64,
     /// Counts checkpoint starts and ends, successful or not. Odd while one is in progress.
@@ -174,6 +177,11 @@ impl DiskSpace {
     /// Whether the log, the pages or the reserve are out of space. Puts are rejected meanwhile.
     pub fn is_full(&self) -> bool {
         self.shortages.load(SeqCst) > 0
+    }
+
+    /// Whether a checkpoint has to free all that it can, or the disk will count as full.
+    pub(crate) fn is_short(&self) -> bool {
+        self.noticed_shortages.load(SeqCst) > 0 || self.is_reserve_released()
     }
 
     /// Whether the reserve has been released for a checkpoint. Nothing else may use that space

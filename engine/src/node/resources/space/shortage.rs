@@ -37,6 +37,11 @@ impl SpaceShortage {
         let noticed = self.noticed.get();
         self.noticed
             .set((!has_room).then_some(noticed.unwrap_or(turns)));
+        if noticed.is_none() && !has_room {
+            space.noticed_shortages.fetch_add(1, SeqCst);
+        } else if noticed.is_some() && has_room {
+            space.noticed_shortages.fetch_sub(1, SeqCst);
+        }
         let is_full = match noticed {
             _ if has_room => false,
             // No checkpoint runs until replay finishes, so replay must not wait for one.

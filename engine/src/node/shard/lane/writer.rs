@@ -35,10 +35,16 @@ pub struct LaneSurvey {
     pub end: LogEnd,
     /// The LSN that the next frame will get.
     pub next: Lsn,
-    /// Earlier frames need not be kept for lagging members.
-    pub kept_from: Lsn,
-    /// Whether the lane's files take much more space than its frames need.
-    pub has_excess: bool,
+    pub retention: Retention,
+}
+
+/// Which of the entries that a checkpoint covers stay in the log, for lagging members.
+#[derive(Clone, Copy, Debug)]
+pub enum Retention {
+    Everything,
+    /// Those from this frame on, but none from before the process started.
+    Since(Lsn),
+    Nothing,
 }
 
 pub(crate) struct LaneWriter<E: Env> {
@@ -46,12 +52,16 @@ pub(crate) struct LaneWriter<E: Env> {
     pub lane: Lane<E::Disk>,
     pub remote_appends: RemoteAppends<E::Disk>,
     space: LogSpace<E>,
-    /// Bytes that are retained after a checkpoint, for lagging members.
+    /// Disk space that is retained after a checkpoint, for lagging members.
     kept_bytes: u64,
     /// The last durable frame at the last poll, if later ones were waiting.
     awaited: Cell<Option<Lsn>>,
     /// What is logged from here on counts toward the next checkpoint.
     released: Cell<Lsn>,
+    /// The excess that the last checkpoint could not release, so it is no reason for another.
+    excess_left: Cell<u64>,
+    /// The first frame that this process has logged.
+    first: Lsn,
     /// Shortage of space for a segment.
     shortage: SpaceShortage,
 }
@@ -67,6 +77,8 @@ impl<E: Env> LaneWriter<E> {
             context: context.clone(),
             remote_appends: RemoteAppends::new(context.clone(), lane.clone()),
             released: Cell::new(lane.next()),
+            excess_left: Cell::new(0),
+            first: lane.next(),
             space: LogSpace {
                 lane: lane.clone(),
                 disk,
@@ -109,8 +121,21 @@ impl<E: Env> LaneWriter<E> {
         LaneSurvey {
             end: self.lane.end(),
             next: self.lane.next(),
-            kept_from: self.lane.start_of_last(self.kept_bytes),
-            has_excess: self.excess_bytes() > 0,
+            retention: self.retention(),
+        }
+    }
+
+    fn retention(&self) -> Retention {
+        if self.context.is_alone() || self.context.space.is_short() {
+            return Retention::Nothing;
+        }
+        let kept_from = self.lane.start_of_last(self.kept_bytes);
+        // A recovered entry holds all segments of earlier runs, however empty, and each start adds
+        // one. A quiet member would never log enough to release them.
+        if kept_from >= self.first || self.excess_bytes() > 0 {
+            Retention::Since(kept_from)
+        } else {
+            Retention::Everything
         }
     }
 
@@ -120,16 +145,18 @@ impl<E: Env> LaneWriter<E> {
         self.space.append_for_checkpoint(frames).await
     }
 
-    /// Releases the frames below `needed`. Returns once their files are gone.
-    pub async fn release(&self, needed: Lsn) {
-        self.lane.release(needed);
-        // Log retained for other members does not count toward the next checkpoint.
-        self.released.set(match self.context.is_alone() {
-            true => needed,
-            false => self.lane.next(),
-        });
+    /// Ends a checkpoint: releases the frames below `needed`, if any, and returns once their files
+    /// are gone. What stays does not count toward the next checkpoint, which would leave it too.
+    pub async fn release(&self, needed: Option<Lsn>) {
+        // A lone member retains only what the checkpoint does not cover.
+        let uncovered = needed.filter(|_| self.context.is_alone());
+        self.released.set(uncovered.unwrap_or(self.lane.next()));
+        if let Some(needed) = needed {
+            self.lane.release(needed);
+            self.lane.wait_released().await;
+        }
+        self.excess_left.set(self.excess_bytes());
         self.publish_size();
-        self.lane.wait_released().await;
     }
 
     /// Disk space that the lane takes beyond a few segments and the log retained for other members.
@@ -147,7 +174,7 @@ impl<E: Env> LaneWriter<E> {
     /// much larger. Each start opens a new segment, so a restart loop would otherwise fill the disk
     /// with nearly empty segments.
     fn publish_size(&self) {
-        let excess = self.excess_bytes();
+        let excess = self.excess_bytes().saturating_sub(self.excess_left.get());
         let bytes = self.lane.bytes_since(self.released.get()).max(excess);
         self.context.space.set_log_bytes(self.context.core, bytes);
     }

@@ -16,7 +16,7 @@ use crate::mvcc::Saver;
 use crate::mvcc::checkpoint::{IndexWriter, suits_delta};
 use crate::node::cores::context::remote::Remote;
 use crate::node::shard::data::ShardData;
-use crate::node::shard::lane::writer::{LaneSurvey, LaneWriter};
+use crate::node::shard::lane::writer::{LaneSurvey, LaneWriter, Retention};
 use crate::node::shard::sealing::seal_all;
 use crate::node::shard::upkeep::coverage::Coverage;
 use crate::node::shard::upkeep::reclaim::Reclaimer;
@@ -207,23 +207,16 @@ impl<E: Env> Checkpointer<E> {
         Ok(self.log_need())
     }
 
-    /// Returns the entry to purge through, now that a checkpoint is durable. A cluster retains
-    /// covered entries for lagging members.
+    /// Returns the entry to purge through, as far as the checkpoint covers it.
     fn purge_point(&self, lane: &LaneSurvey) -> Option<LogId> {
-        let is_far = |lsn| self.data.context.is_alone() || lsn < lane.kept_from;
-        let retained_enough = self.coverage.to_purge(lane.next, is_far);
-        // A recovered entry holds all segments of earlier runs, however empty, and each start adds
-        // one. A quiet member would never log enough to release them. If the shard has moved, the
-        // entry holds up every lane.
-        let recovered = match lane.has_excess || self.group.log().has_moved() {
-            true => self
-                .group
-                .log()
-                .last_recovered()
-                .min(self.coverage.covered()),
-            false => None,
-        };
-        retained_enough.max(recovered)
+        let log = self.group.log();
+        match lane.retention {
+            Retention::Nothing => self.coverage.covered(),
+            Retention::Since(lsn) => log.last_before(lsn),
+            // The recovered entries of a shard that has moved hold up every lane.
+            Retention::Everything if log.has_moved() => log.last_before(Lsn(0)),
+            Retention::Everything => None,
+        }
     }
 
     fn log_need(&self) -> LogNeed {

@@ -6,7 +6,6 @@ use std::collections::VecDeque;
 
 use crate::group::types::LogId;
 use crate::ids::Epoch;
-use crate::wal::Lsn;
 
 #[derive(Default)]
 pub(crate) struct Coverage {
@@ -17,9 +16,6 @@ pub(crate) struct Coverage {
     /// The highest level ([`crate::level`]) of any applied batch, and the last entry with that
     /// level.
     highest: Cell<Option<(u16, LogId)>>,
-    /// For each checkpoint whose entries are retained for lagging members: the log's end at that
-    /// time and the last entry covered.
-    covered_before: RefCell<VecDeque<(Lsn, LogId)>>,
 }
 
 impl Coverage {
@@ -83,18 +79,6 @@ impl Coverage {
         }
         self.covered.get()
     }
-
-    /// Records a durable checkpoint at log position `now`. Returns the entry to purge through: the
-    /// last one covered by a checkpoint whose position satisfies `is_far`.
-    pub fn to_purge(&self, now: Lsn, is_far: impl Fn(Lsn) -> bool) -> Option<LogId> {
-        let mut before = self.covered_before.borrow_mut();
-        before.extend(self.covered.get().map(|covered| (now, covered)));
-        let mut purged = None;
-        while let Some((_, covered)) = before.pop_front_if(|(at, _)| is_far(*at)) {
-            purged = Some(covered);
-        }
-        purged
-    }
 }
 
 #[cfg(test)]
@@ -122,14 +106,5 @@ mod tests {
         coverage.logged(entry(0), Epoch(1), Some(9));
         coverage.clamp(5);
         assert_eq!(coverage.advance(5, Epoch(1)), Some(entry(0)));
-    }
-
-    #[test]
-    fn covered_entries_stay_until_their_checkpoint_is_far_behind() {
-        let coverage = Coverage::new(Some(entry(0)));
-        assert_eq!(coverage.to_purge(Lsn(10), |_| false), None);
-        coverage.logged(entry(1), Epoch(1), None);
-        coverage.advance(1, Epoch(1));
-        assert_eq!(coverage.to_purge(Lsn(20), |at| at.0 < 15), Some(entry(0)));
     }
 }

@@ -71,6 +71,8 @@ fn only_one_concurrent_transfer_succeeds() {
 #[test]
 fn follows_leader_whose_addition_is_unapplied() {
     scenario(3, |cluster| {
+        // The new member needs the whole log, since `withhold` also stops checkpoints.
+        cluster.kept_log_bytes.set(1 << 30);
         let [first, behind, second] = cluster.started();
         cluster.withhold(&[(behind, 1)]);
         drop(cluster.transfer(first, second));

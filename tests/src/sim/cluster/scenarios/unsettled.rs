@@ -60,6 +60,8 @@ fn puts(keys: impl Iterator<Item = String>) -> TxnRequest {
 fn a_member_without_a_quorum_serves_its_history() {
     for cores in [1, 2] {
         let cluster = unwatched(3, cores.into());
+        // Catching up from a checkpoint would end the watch.
+        cluster.kept_log_bytes.set(1 << 30);
         cluster
             .members()
             .for_each(|it| it.executors.set((cores, 1)));

@@ -52,6 +52,7 @@ fn a_small_disk_keeps_two_fifths_for_data() {
             );
             assert!(segment_bytes >= WAL_SEGMENT_BYTES_MIN);
             assert!(options.limits.checkpoint_bytes <= (mib << 20) / 4);
+            assert!(options.limits.kept_log_bytes * u64::from(lanes) <= (mib << 20) / 16);
         }
     }
 }
