@@ -29,8 +29,7 @@ pub mod tls;
 pub mod whole_file;
 mod workers;
 
-/// A core of the engine, by default on this server's runtime.
-pub type Core<E = runtime::NodeEnv> = engine::node::frontend::Core<E>;
+pub use engine::node::frontend::Core;
 
 #[cfg(test)]
 mod testing;

@@ -7,8 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::env::MemoryDisk;
 use engine::env::memory::OpKind;
-use engine::env::{Env, MemoryDisk};
+use engine::env::task::now_ns;
 use engine::format::identity::Identity;
 use engine::group::types::Peer;
 use engine::ids::MemberId;
@@ -20,7 +21,7 @@ use server::auth::{Authenticator, Passwords};
 use server::grpc::context::Node;
 use server::grpc::{Limits, conn};
 use server::net::drain::Drain;
-use tests::sim::clock::{SimClock, SimEnv};
+use tests::sim::clock::SimClock;
 use tests::sim::executor::Executor;
 use tests::sim::network::OUTSIDE;
 use tests::sim::node::{self, RESERVE_BYTES, Shape};
@@ -58,7 +59,7 @@ impl Time for SimTime {
     type Sleep = Sleep;
 
     fn now_ns(&self) -> u64 {
-        SimEnv::now_ns()
+        now_ns()
     }
 
     fn sleep(&self, duration: Duration) -> Sleep {
@@ -82,7 +83,7 @@ pub struct Counts {
 
 struct Core {
     end: End,
-    node: Rc<Node<Api<SimEnv>, SimTime>>,
+    node: Rc<Node<Api, SimTime>>,
 }
 
 pub struct Cluster {

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use engine::env::{Env, Peers};
+use engine::env::Peers;
+use engine::env::task::now_ns;
 use engine::ids::MemberId;
 use engine::node::cores::message::{PeerMessage, peer_wire};
 use futures::StreamExt;
@@ -18,7 +19,6 @@ use server::peer::dial::Paths;
 use server::peer::frame::{Frame, Kind};
 use server::peer::link::CallServer;
 use server::peer::{hello, outbox};
-use tests::sim::clock::SimEnv;
 use tests::sim::node::SimCore;
 use tests::sim::tasks::{sleep, spawn_in};
 use tokio::io::DuplexStream;
@@ -27,7 +27,7 @@ use tokio::io::DuplexStream;
 pub const PIPE_BYTES: usize = 1 << 20;
 
 pub fn now() -> Duration {
-    Duration::from_nanos(SimEnv::now_ns())
+    Duration::from_nanos(now_ns())
 }
 
 /// One core's connections, by member and urgency.

@@ -20,12 +20,10 @@ use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 
 use self::content::{Random, mix};
-use self::handle::Slot;
+use self::handle::{Backend, Slot};
 use self::tree::{FileRef, Tree};
-use super::OpenMode;
+use super::{Disk, OpenMode};
 use crate::limits::BLOCK_BYTES;
-
-pub use self::handle::{MemoryBuf, MemoryFile};
 
 /// The kinds of operation that make data durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +61,15 @@ pub type SyncDelay = Rc<dyn Fn() -> LocalBoxFuture<'static, ()>>;
 #[derive(Clone)]
 pub struct MemoryDisk {
     world: Rc<RefCell<World>>,
+    handle: Disk,
+}
+
+impl std::ops::Deref for MemoryDisk {
+    type Target = Disk;
+
+    fn deref(&self) -> &Disk {
+        &self.handle
+    }
 }
 
 /// Wake flag for the future that [`MemoryDisk::run`] polls.
@@ -151,9 +158,16 @@ impl MemoryDisk {
             random: Random(seed),
             ..World::default()
         };
-        Self {
-            world: Rc::new(RefCell::new(world)),
-        }
+        let world = Rc::new(RefCell::new(world));
+        let handle = Rc::new(Backend {
+            world: world.clone(),
+        });
+        Self { world, handle }
+    }
+
+    /// The handle that the engine takes.
+    pub fn shared(&self) -> Disk {
+        self.handle.clone()
     }
 
     /// Sets whether operations complete as soon as they are submitted.
@@ -288,28 +302,6 @@ impl MemoryDisk {
             files.push((path.to_owned(), content.live().to_vec()));
         });
         files
-    }
-
-    fn generation(&self) -> u64 {
-        self.world.borrow().generation
-    }
-
-    async fn submit(&self, generation: u64, path: &str, op: Op) -> Rc<Slot> {
-        let is_sync = matches!(
-            op,
-            Op::Sync(_) | Op::SyncDir | Op::Write { durable: true, .. }
-        );
-        let delay = self.world.borrow().delay.clone();
-        if let Some(delay) = delay.filter(|_| is_sync) {
-            delay().await;
-        }
-        let slow = self.world.borrow().slow_path.clone();
-        if let Some((_, delay)) = slow.filter(|(prefix, _)| path.starts_with(prefix)) {
-            delay().await;
-        }
-        let slot = Rc::new(Slot::default());
-        self.world.borrow_mut().submit(generation, path, op, &slot);
-        slot
     }
 }
 

@@ -1,6 +1,7 @@
 //! One small trait per external resource, so that the same engine runs on real executors and in the
-//! simulator.
+//! simulator. All are bound at run time, so that it is compiled once.
 
+mod buffer;
 mod channels;
 pub mod disk;
 #[cfg(any(test, feature = "testing"))]
@@ -13,29 +14,16 @@ pub mod task;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::future::Future;
 use std::time::Duration;
 
-pub use disk::{Disk, DiskFile, OpenMode, none_if_missing, write_zeros};
+pub use buffer::{ALIGN_BYTES, DirectBuf};
+pub use disk::{
+    Disk, DiskBackend, DiskFile, FileBackend, IoFuture, OpenMode, none_if_missing, write_zeros,
+};
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryDisk;
 
 use crate::ids::{CoreId, MemberId};
-
-/// The engine's runtime dependencies, bundled into one type parameter.
-pub trait Env: Copy + 'static {
-    type Disk: Disk;
-
-    /// Spawns a detached task on this core. It does not run before the caller yields.
-    fn spawn(task: impl Future<Output = ()> + 'static);
-
-    /// Resolves after `duration`. A zero duration yields until every other ready task has run once
-    /// and the runtime has polled its I/O ring, which a task that merely wakes itself could starve.
-    fn sleep(duration: Duration) -> impl Future<Output = ()> + 'static;
-
-    /// The time by which [`Env::sleep`] goes, in nanoseconds since an arbitrary fixed point.
-    fn now_ns() -> u64;
-}
 
 /// A monotonic clock. Only the outermost layer reads it; lower layers take the time as an argument.
 pub trait Clock: 'static {

@@ -1,5 +1,4 @@
-//! openraft's runtime, on the [`Env`] that the thread is bound to. Binding at run time keeps the
-//! environment out of openraft's types, so that it is compiled once.
+//! openraft's runtime, on the [executor](super::task::Executor) that the thread is bound to.
 
 use std::cell::Cell;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
@@ -8,86 +7,40 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::channel::oneshot::{self, Canceled};
-use futures::future::{Either, LocalBoxFuture, Map, Select, select};
+use futures::future::{Either, Map, Select, select};
 use openraft::AsyncRuntime;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use thiserror::Error as ThisError;
 
-use super::Env;
 use super::channels::{LocalMpsc, LocalMutex, LocalOneshot, LocalWatch};
-
-type Task = LocalBoxFuture<'static, ()>;
+use super::task::{Task, now_ns, sleep, spawn};
 
 /// Runs a future to its end on a new executor.
 pub type BlockOn = fn(Pin<&mut dyn Future<Output = ()>>);
 
-#[derive(Clone, Copy)]
-struct Binding {
-    spawn: fn(Task),
-    sleep: fn(Duration) -> Task,
-    now_ns: fn() -> u64,
-}
-
 thread_local! {
-    static BINDING: Cell<Option<Binding>> = const { Cell::new(None) };
     static BLOCK_ON: Cell<Option<BlockOn>> = const { Cell::new(None) };
 }
 
-/// Makes this thread's Raft groups run on `E`.
-pub fn bind<E: Env>() {
-    BINDING.set(Some(Binding {
-        spawn: |task| E::spawn(task),
-        sleep: |duration| Box::pin(E::sleep(duration)),
-        now_ns: E::now_ns,
-    }));
-}
-
-/// Runs openraft's test suite for runtimes on `E`.
+/// Runs openraft's test suite for runtimes.
 ///
 /// # Panics
 /// A test fails.
 #[cfg(any(test, feature = "testing"))]
-pub fn check<E: Env>(block_on: BlockOn) {
-    bind::<E>();
+pub fn check(block_on: BlockOn) {
     BLOCK_ON.set(Some(block_on));
     openraft_rt::testing::Suite::<RaftRuntime>::test_all();
 }
 
-fn binding() -> Binding {
-    BINDING
-        .get()
-        .expect("the thread is bound before it runs a group")
-}
-
-pub(crate) fn spawn(task: impl Future<Output = ()> + 'static) {
-    spawn_boxed(Box::pin(task));
-}
-
-pub(crate) fn spawn_boxed(task: Task) {
-    (binding().spawn)(task);
-}
-
-pub(crate) fn sleep(duration: Duration) -> Task {
-    (binding().sleep)(duration)
-}
-
-/// The output of `future`, or `None` if it takes longer than `limit`.
-pub(crate) async fn within<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
-    match select(pin!(future), sleep(limit)).await {
-        Either::Left((output, _)) => Some(output),
-        Either::Right(_) => None,
-    }
-}
-
-/// A point in time on [`Env::now_ns`].
+/// A point in time on [`now_ns`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Instant(u64);
 
 impl Instant {
     /// Reads the environment's clock, which in the simulator is virtual.
     pub fn current() -> Self {
-        Self((binding().now_ns)())
+        Self(now_ns())
     }
 
     pub fn elapsed(self) -> Duration {

@@ -2,7 +2,8 @@
 
 use std::io::{self, ErrorKind};
 
-use super::{Disk, DiskFile, OpenMode};
+use super::{Disk, OpenMode};
+use crate::env::DirectBuf;
 use crate::limits::BLOCK_BYTES;
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
@@ -11,7 +12,7 @@ const BLOCK: u64 = BLOCK_BYTES as u64;
 ///
 /// # Panics
 /// If the disk breaks the contract of [`super::disk`].
-pub async fn run<D: Disk>(disk: D) {
+pub async fn run(disk: Disk) {
     let checks = async {
         files(&disk).await?;
         handles(&disk).await?;
@@ -29,20 +30,20 @@ fn kind<T>(result: io::Result<T>) -> Option<ErrorKind> {
 }
 
 /// Allocates `blocks` blocks, checks that they are zeroed and fills them with `fill`.
-fn block<F: DiskFile>(file: &F, blocks: usize, fill: u8) -> F::Buf {
-    let mut buf = file.alloc(blocks * BLOCK_BYTES);
+fn block(blocks: usize, fill: u8) -> DirectBuf {
+    let mut buf = DirectBuf::zeroed(blocks * BLOCK_BYTES);
     assert_eq!(buf.as_ref(), vec![0; blocks * BLOCK_BYTES], "a new buffer");
     buf.as_mut().fill(fill);
     buf
 }
 
-async fn files<D: Disk>(disk: &D) -> io::Result<()> {
+async fn files(disk: &Disk) -> io::Result<()> {
     let file = disk.open("a", OpenMode::CREATE).await?;
     assert_eq!(file.len().await?, 0);
     assert!(file.read(0, 10).await?.is_empty());
-    file.write(0, block(&file, 2, 1)).await?;
-    file.write(BLOCK, block(&file, 1, 2)).await?;
-    file.write(3 * BLOCK, block(&file, 1, 3)).await?;
+    file.write(0, block(2, 1)).await?;
+    file.write(BLOCK, block(1, 2)).await?;
+    file.write(3 * BLOCK, block(1, 3)).await?;
     file.sync().await?;
     assert_eq!(file.len().await?, 4 * BLOCK);
     let all = file.read(0, 4 * BLOCK_BYTES).await?;
@@ -65,10 +66,10 @@ async fn files<D: Disk>(disk: &D) -> io::Result<()> {
 }
 
 /// Checks grown buffers and cloned handles. Uses the file that [`files`] created.
-async fn handles<D: Disk>(disk: &D) -> io::Result<()> {
+async fn handles(disk: &Disk) -> io::Result<()> {
     let file = disk.open("a", OpenMode::WRITE).await?;
-    let mut grown = file.with_capacity(3 * BLOCK_BYTES);
-    file.grow(&mut grown, BLOCK_BYTES);
+    let mut grown = DirectBuf::empty(3 * BLOCK_BYTES);
+    grown.grow(BLOCK_BYTES);
     assert_eq!(grown.as_ref(), [0; BLOCK_BYTES], "a grown buffer");
     grown.as_mut().fill(9);
     file.write(4 * BLOCK, grown).await?;
@@ -77,8 +78,8 @@ async fn handles<D: Disk>(disk: &D) -> io::Result<()> {
 
     let other = file.clone();
     let (left, right) = futures::join!(
-        file.write(0, block(&file, 1, 7)),
-        other.write(2 * BLOCK, block(&other, 1, 8))
+        file.write(0, block(1, 7)),
+        other.write(2 * BLOCK, block(1, 8))
     );
     left.and(right)?;
     drop(file);
@@ -86,7 +87,7 @@ async fn handles<D: Disk>(disk: &D) -> io::Result<()> {
     Ok(())
 }
 
-async fn modes<D: Disk>(disk: &D) -> io::Result<()> {
+async fn modes(disk: &Disk) -> io::Result<()> {
     let again = disk.open("a", OpenMode::CREATE).await;
     assert_eq!(kind(again), Some(ErrorKind::AlreadyExists), "created twice");
     for mode in [OpenMode::READ, OpenMode::WRITE] {
@@ -95,7 +96,7 @@ async fn modes<D: Disk>(disk: &D) -> io::Result<()> {
     }
     let reader = disk.open("a", OpenMode::READ).await?;
     assert_eq!(reader.read(0, 1).await?[..], [7]);
-    let written = reader.write(0, block(&reader, 1, 1)).await;
+    let written = reader.write(0, block(1, 1)).await;
     assert!(written.is_err(), "wrote through a reader");
 
     let durable = OpenMode {
@@ -103,19 +104,19 @@ async fn modes<D: Disk>(disk: &D) -> io::Result<()> {
         ..OpenMode::WRITE
     };
     let file = disk.open("a", durable).await?;
-    file.write(0, block(&file, 1, 5)).await?;
+    file.write(0, block(1, 5)).await?;
     assert_eq!(reader.read(0, 1).await?[..], [5], "a stale read");
     let both = OpenMode {
         create_new: true,
         ..durable
     };
     let file = disk.open("durable", both).await?;
-    file.write(0, block(&file, 1, 6)).await?;
+    file.write(0, block(1, 6)).await?;
     assert_eq!(file.len().await?, BLOCK);
     Ok(())
 }
 
-async fn names<D: Disk>(disk: &D) -> io::Result<()> {
+async fn names(disk: &Disk) -> io::Result<()> {
     let handle = disk.open("a", OpenMode::READ).await?;
     disk.rename("a", "b").await?;
     let gone = disk.open("a", OpenMode::READ).await;
@@ -138,7 +139,7 @@ async fn names<D: Disk>(disk: &D) -> io::Result<()> {
     disk.sync_dir("").await
 }
 
-async fn directories<D: Disk>(disk: &D) -> io::Result<()> {
+async fn directories(disk: &Disk) -> io::Result<()> {
     assert_eq!(kind(disk.list("x").await), Some(ErrorKind::NotFound));
     let orphan = disk.open("x/y/f", OpenMode::CREATE).await;
     assert_eq!(kind(orphan), Some(ErrorKind::NotFound));

@@ -1,4 +1,4 @@
-//! An [`Env`] for unit tests. Tasks run on the test's thread in the order in which they were woken,
+//! The executor of unit tests. Tasks run on the test's thread in the order of their wake-ups,
 //! and only while the test waits. Time is virtual, and moves once all tasks have stalled.
 
 use std::cell::{Cell, RefCell};
@@ -7,13 +7,13 @@ use std::mem::ManuallyDrop;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
-use std::time::Duration;
 
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::LocalBoxFuture;
 
-use super::{Clock, Entropy, Env, MemoryDisk};
+use super::task::Executor;
+use super::{Clock, Entropy};
 
 /// The virtual time after which [`run`] gives up.
 const PATIENCE_NS: u64 = 60_000_000_000;
@@ -34,27 +34,21 @@ thread_local! {
 #[derive(Clone, Copy)]
 pub struct TestEnv;
 
-impl Env for TestEnv {
-    type Disk = MemoryDisk;
-
-    fn spawn(task: impl Future<Output = ()> + 'static) {
+pub(super) static EXECUTOR: Executor = Executor {
+    spawn: |task| {
         TASKS.with_borrow_mut(|tasks| {
             READY.with_borrow_mut(|ready| ready.push_back(tasks.len()));
-            tasks.push(Some(task.boxed_local()));
+            tasks.push(Some(task));
         });
-    }
-
-    fn sleep(duration: Duration) -> impl Future<Output = ()> + 'static {
+    },
+    sleep: |duration| {
         let (timer, expired) = oneshot::channel();
         let due_ns = NOW_NS.get().saturating_add(duration.as_nanos() as u64);
         TIMERS.with_borrow_mut(|timers| timers.entry(due_ns).or_default().push(timer));
-        expired.map(drop)
-    }
-
-    fn now_ns() -> u64 {
-        NOW_NS.get()
-    }
-}
+        Box::pin(expired.map(drop))
+    },
+    now_ns: || NOW_NS.get(),
+};
 
 impl Clock for TestEnv {
     fn now_ns(&self) -> u64 {

@@ -20,7 +20,7 @@ use rkyv::util::AlignedVec;
 
 use super::fault::{Fault, IoContext, join};
 use super::raw::{put, u16_at, u32_at};
-use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
+use crate::env::{DirectBuf, Disk, OpenMode, none_if_missing};
 use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
 
 pub const HEAD_BYTES: usize = 32;
@@ -92,8 +92,8 @@ impl Kind {
 ///
 /// # Errors
 /// If the disk is full, the old document remains current. After any other error, either may be.
-pub async fn replace<D: Disk>(
-    disk: &D,
+pub async fn replace(
+    disk: &Disk,
     dir: &str,
     name: &str,
     temp: &str,
@@ -120,17 +120,17 @@ pub async fn replace<D: Disk>(
 }
 
 /// Creates and syncs the file at `path`, but not its directory.
-pub(crate) async fn write_new<D: Disk>(disk: &D, path: &str, image: &[u8]) -> Result<(), Fault> {
+pub(crate) async fn write_new(disk: &Disk, path: &str, image: &[u8]) -> Result<(), Fault> {
     let opened = disk.open(path, OpenMode::CREATE).await;
     let file = opened.io_context("create", path)?;
-    let mut buf = file.alloc(image.len());
+    let mut buf = DirectBuf::zeroed(image.len());
     buf.as_mut().copy_from_slice(image);
     file.write(0, buf).await.io_context("write", path)?;
     file.sync().await.io_context("sync", path)
 }
 
 /// Reads the whole file at `path`. Returns `None` if it does not exist.
-pub async fn read<D: Disk>(disk: &D, path: &str) -> Result<Option<bytes::Bytes>, Fault> {
+pub async fn read(disk: &Disk, path: &str) -> Result<Option<bytes::Bytes>, Fault> {
     let opened = none_if_missing(disk.open(path, OpenMode::READ).await);
     let Some(file) = opened.io_context("open", path)? else {
         return Ok(None);
@@ -144,7 +144,7 @@ pub async fn read<D: Disk>(disk: &D, path: &str) -> Result<Option<bytes::Bytes>,
 }
 
 /// Removes the temporary file of an interrupted [`replace`], if there is one.
-pub async fn remove_leftover<D: Disk>(disk: &D, dir: &str, temp: &str) -> Result<(), Fault> {
+pub async fn remove_leftover(disk: &Disk, dir: &str, temp: &str) -> Result<(), Fault> {
     let path = join(dir, temp);
     let removed = none_if_missing(disk.remove(&path).await);
     removed.io_context("remove", &path).map(drop)

@@ -1,21 +1,21 @@
 //! A buffered sequential writer for the files of a checkpoint.
 
 use super::fault::{Fault, IoContext};
-use crate::env::{Disk, DiskFile, OpenMode};
+use crate::env::{DirectBuf, Disk, DiskFile, OpenMode};
 use crate::limits::{BLOCK_BYTES, WRITE_BYTES};
 
 /// Appends to a file in large writes. The file is incomplete until [`FileWriter::finish`] returns.
-pub struct FileWriter<D: Disk> {
-    file: D::File,
+pub struct FileWriter {
+    file: DiskFile,
     path: String,
     offset: u64,
     /// Buffered bytes. The caller appends to this.
     pub out: Vec<u8>,
 }
 
-impl<D: Disk> FileWriter<D> {
+impl FileWriter {
     /// Creates the file. Fails if it exists.
-    pub async fn create(disk: &D, path: String) -> Result<Self, Fault> {
+    pub async fn create(disk: &Disk, path: String) -> Result<Self, Fault> {
         let file = disk.open(&path, OpenMode::CREATE).await;
         Ok(Self {
             file: file.io_context("create", &path)?,
@@ -26,7 +26,7 @@ impl<D: Disk> FileWriter<D> {
     }
 
     /// Opens an existing file to append at offset `len`, which must be block-aligned.
-    pub async fn go_on(disk: &D, path: String, len: u64) -> Result<Self, Fault> {
+    pub async fn go_on(disk: &Disk, path: String, len: u64) -> Result<Self, Fault> {
         let file = disk.open(&path, OpenMode::WRITE).await;
         Ok(Self {
             file: file.io_context("open", &path)?,
@@ -64,7 +64,7 @@ impl<D: Disk> FileWriter<D> {
 
     async fn write(&mut self, len: usize) -> Result<(), Fault> {
         for piece in self.out[..len].chunks(WRITE_BYTES) {
-            let mut buf = self.file.alloc(piece.len());
+            let mut buf = DirectBuf::zeroed(piece.len());
             buf.as_mut().copy_from_slice(piece);
             let written = self.file.write(self.offset, buf).await;
             written.io_context("write", &self.path)?;

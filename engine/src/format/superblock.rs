@@ -73,7 +73,7 @@ impl Superblock {
 ///
 /// After a crash, the directory is either complete or has no superblock, in which case the call can
 /// be repeated.
-pub async fn create<D: Disk>(disk: &D, block: &Superblock, dirs: &[&str]) -> Result<(), Fault> {
+pub async fn create(disk: &Disk, block: &Superblock, dirs: &[&str]) -> Result<(), Fault> {
     let mut parents = BTreeSet::new();
     for dir in dirs {
         disk.make_dir(dir)
@@ -98,7 +98,7 @@ pub async fn create<D: Disk>(disk: &D, block: &Superblock, dirs: &[&str]) -> Res
 }
 
 /// Reads the superblock. Returns `None` if the directory was never fully initialized.
-pub async fn load<D: Disk>(disk: &D) -> Result<Option<Superblock>, Fault> {
+pub async fn load(disk: &Disk) -> Result<Option<Superblock>, Fault> {
     let image = document::read(disk, NAME).await?;
     image
         .map(|image| Superblock::decode(NAME, &image))
@@ -106,7 +106,7 @@ pub async fn load<D: Disk>(disk: &D) -> Result<Option<Superblock>, Fault> {
 }
 
 /// Gives the superblock the current version, if it has the former. Returns whether it had.
-pub async fn raise<D: Disk>(disk: &D) -> Result<bool, Fault> {
+pub async fn raise(disk: &Disk) -> Result<bool, Fault> {
     let image = document::read(disk, NAME).await?.unwrap_or_default();
     let Ok(payload) = FORMER_KIND.decode(NAME, &image) else {
         return Ok(false);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::replica::Replica;
 use super::types::Payload;
-use crate::env::raft_runtime::{sleep, spawn};
+use crate::env::task::{sleep, spawn};
 use crate::error::Error;
 use crate::limits::WAL_FILL_BYTES;
 

@@ -19,7 +19,8 @@ use super::message::{Head, LogMessage, Outcome, VoteKind};
 use super::network::{Network, failure};
 use super::pipeline::Pipeline;
 use super::raft::{Ballot, Types};
-use crate::env::raft_runtime::{Instant, within};
+use crate::env::raft_runtime::Instant;
+use crate::env::task::within;
 use crate::ids::MemberId;
 
 /// openraft's connection to one member.

@@ -70,7 +70,6 @@ use self::stall::{Lengths, StallWatch};
 use self::takeover::Takeover;
 use self::types::{Entry, LogId, Members};
 use crate::env::raft_runtime::Instant;
-use crate::env::{Env, raft_runtime};
 use crate::ids::{GroupId, MemberId};
 use crate::wal::FrameReader;
 
@@ -137,8 +136,7 @@ impl Group {
     ///
     /// # Errors
     /// The log contradicts itself or the checkpoint.
-    pub async fn open<E: Env>(mut start: Start) -> Result<Self, GroupError> {
-        raft_runtime::bind::<E>();
+    pub async fn open(mut start: Start) -> Result<Self, GroupError> {
         let (step_bytes, cache_bytes) = (start.apply_step_bytes, start.cache_bytes);
         let (unapplied_bytes_max, decreed) = (start.unapplied_bytes_max, start.decreed.take());
         let commits = Rc::new_cyclic(|commits: &Weak<Commits>| {

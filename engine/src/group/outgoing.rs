@@ -10,8 +10,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use super::lane_access::{Frame, LaneAccess, OnPlaced, Place};
-use crate::env::Disk;
-use crate::env::raft_runtime::spawn;
+use crate::env::task::spawn;
 use crate::error::Class;
 use crate::ids::LaneId;
 use crate::wal::{Lane, WalError};
@@ -19,19 +18,19 @@ use crate::wal::{Lane, WalError};
 /// Frames that wait for space in the lane. A task appends them for as long as there are any.
 type Waiting = Rc<RefCell<VecDeque<Frame>>>;
 
-pub struct Outgoing<D: Disk> {
-    lane: Lane<D>,
+pub struct Outgoing {
+    lane: Lane,
     waiting: Waiting,
 }
 
-impl<D: Disk> Outgoing<D> {
-    pub fn new(lane: Lane<D>) -> Self {
+impl Outgoing {
+    pub fn new(lane: Lane) -> Self {
         let waiting = Rc::default();
         Self { lane, waiting }
     }
 }
 
-impl<D: Disk> LaneAccess for Outgoing<D> {
+impl LaneAccess for Outgoing {
     fn id(&self) -> LaneId {
         LaneId(self.lane.end().lane)
     }
@@ -57,12 +56,12 @@ impl<D: Disk> LaneAccess for Outgoing<D> {
     }
 }
 
-fn append<D: Disk>(lane: &Lane<D>, frame: Frame) -> Result<Place, WalError> {
+fn append(lane: &Lane, frame: Frame) -> Result<Place, WalError> {
     lane.append(frame.head, &[&frame.payload], frame.done)
 }
 
 /// Appends the waiting frames as space allows. If the lane fails, their callbacks get the error.
-async fn drain<D: Disk>(lane: Lane<D>, waiting: Waiting, on_placed: OnPlaced) {
+async fn drain(lane: Lane, waiting: Waiting, on_placed: OnPlaced) {
     let first_len = || waiting.borrow().front().map(|frame| frame.payload.len());
     while let Some(len) = first_len() {
         let placed = lane.wait_for_space(len).await.and_then(|()| {

@@ -14,8 +14,7 @@ use super::GroupError;
 use super::raft::{Batch, Types};
 use super::replica::Replica;
 use super::types::{LogId, Members, Payload};
-use crate::env::raft_runtime::sleep;
-use crate::env::task::boxed;
+use crate::env::task::{boxed, sleep};
 
 #[derive(Clone, Copy)]
 pub struct Proposals<'a> {

@@ -17,7 +17,7 @@ use super::network::Network;
 use super::raft::{Ballot, Types};
 use super::types::{Entry, LogId, Members, Membership};
 use super::{GroupError, Owner, Start, Timing};
-use crate::env::raft_runtime::spawn;
+use crate::env::task::spawn;
 use crate::error::Error;
 use crate::group::raft;
 use crate::group::raft::NOBODY;

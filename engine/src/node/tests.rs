@@ -9,8 +9,9 @@ use futures::StreamExt;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use futures::future::try_join_all;
 
+use crate::env::task::spawn;
 use crate::env::tests::{TestEnv, kill_tasks, pass_ms, run};
-use crate::env::{Env, Mail, MemoryDisk, Peers};
+use crate::env::{Mail, MemoryDisk, Peers};
 use crate::error::Error;
 use crate::format::kv_wire::KvFields;
 use crate::ids::{CoreId, MemberId};
@@ -49,12 +50,12 @@ pub fn key(shard: u16) -> Bytes {
 pub struct Node {
     pub id: MemberId,
     pub disk: MemoryDisk,
-    pub cores: Vec<Rc<Core<TestEnv>>>,
+    pub cores: Vec<Rc<Core>>,
     link: Rc<Link>,
 }
 
 impl Node {
-    pub fn shard(&self, shard: usize) -> &Shard<TestEnv> {
+    pub fn shard(&self, shard: usize) -> &Shard {
         self.cores[shard].owned().next().unwrap()
     }
 
@@ -128,8 +129,8 @@ fn boot(options: &NodeOptions, disk: MemoryDisk, network: &Network) -> Node {
     });
     let mut cores = Vec::new();
     for image in run(read_node(&disk, options)).unwrap().split(options) {
-        let outside = CoreEnv::<TestEnv> {
-            disk: disk.clone(),
+        let outside = CoreEnv {
+            disk: disk.shared(),
             shared: shared.clone(),
             mail: link.clone(),
             peers: link.clone(),
@@ -141,7 +142,7 @@ fn boot(options: &NodeOptions, disk: MemoryDisk, network: &Network) -> Node {
     for (core, mailbox) in cores.iter().cloned().zip(mailboxes) {
         core.run();
         // As in the server, a core takes all its mail before the tasks that this has spawned run.
-        TestEnv::spawn(mailbox.map(move |it| core.receive(it)).collect());
+        spawn(mailbox.map(move |it| core.receive(it)).collect());
     }
     Node {
         id,

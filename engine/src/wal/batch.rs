@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use super::bypass::End;
 use super::{Done, FailedWrite, FrameHead, FrameLocation, LaneOptions, Lsn, WalError};
-use crate::env::DiskFile;
+use crate::env::{DirectBuf, DiskFile};
 use crate::format::frame::{self, CLOSING, FramePosition, HEAD_BYTES};
 use crate::format::identity::Identity;
 use crate::format::sector::{self, blocks_for};
@@ -17,22 +17,22 @@ use crate::limits::{BLOCK_BYTES, WAL_BUFFER_BYTES, WAL_ROUND_BYTES, WAL_ROUND_WR
 const SEGMENT_MARKS: u64 = 512;
 
 /// A segment whose header is written or queued.
-pub(super) struct Segment<F> {
+pub(super) struct Segment {
     pub(super) number: u64,
     pub(super) first_lsn: u64,
     pub(super) seed: u32,
     pub(super) bytes: u64,
     /// `None` until the file is prepared or, for an earlier era's segment, first read.
-    pub(super) file: Option<F>,
+    pub(super) file: Option<DiskFile>,
     /// Its header is durable.
     pub(super) begun: bool,
 }
 
 /// The frames of one write, which starts at a new block.
-pub(super) struct Chunk<F: DiskFile> {
+pub(super) struct Chunk {
     segment: u64,
     offset: u64,
-    buf: F::Buf,
+    buf: DirectBuf,
     /// What `buf` may grow to.
     capacity: usize,
     /// Data bytes used, excluding sector stamps.
@@ -44,19 +44,23 @@ pub(super) struct Chunk<F: DiskFile> {
     dones: Vec<Done>,
 }
 
-enum Work<F: DiskFile> {
-    Begin(u64, F::Buf),
-    Frames(Chunk<F>),
+enum Work {
+    Begin(u64, DirectBuf),
+    Frames(Chunk),
 }
 
 /// What the writer does next.
-pub(super) enum Round<F: DiskFile> {
+pub(super) enum Round {
     /// Writes a header and makes it durable.
-    Begin { number: u64, file: F, block: F::Buf },
+    Begin {
+        number: u64,
+        file: DiskFile,
+        block: DirectBuf,
+    },
     /// Issues the writes concurrently and makes them durable.
     Frames {
-        file: F,
-        writes: Vec<(u64, F::Buf)>,
+        file: DiskFile,
+        writes: Vec<(u64, DirectBuf)>,
         end: RoundEnd,
     },
     /// The lane has failed, or is stopping and can write nothing more.
@@ -83,16 +87,16 @@ pub(super) enum Passing {
     Awaited,
 }
 
-pub(super) struct State<F: DiskFile> {
+pub(super) struct State {
     pub(super) identity: Identity,
     pub(super) lane: LaneId,
     pub(super) era: u64,
     pub(super) options: LaneOptions,
     /// Oldest first; frames go to the last.
-    pub(super) segments: VecDeque<Segment<F>>,
+    pub(super) segments: VecDeque<Segment>,
     /// Files prepared for the following segment numbers.
-    pub(super) ready: VecDeque<(u64, F)>,
-    queue: VecDeque<Work<F>>,
+    pub(super) ready: VecDeque<(u64, DiskFile)>,
+    queue: VecDeque<Work>,
     /// Where the next write in the last segment starts.
     cursor: u64,
     pub(super) next_lsn: u64,
@@ -126,13 +130,13 @@ pub(super) struct State<F: DiskFile> {
     pub(super) passing: Passing,
 }
 
-impl<F: DiskFile> Chunk<F> {
+impl Chunk {
     fn fits(&self, size: usize) -> bool {
         frame::start(self.used) + size <= sector::data_before(self.capacity)
     }
 }
 
-impl<F: DiskFile> State<F> {
+impl State {
     pub(super) fn new(
         identity: Identity,
         lane: LaneId,
@@ -172,14 +176,14 @@ impl<F: DiskFile> State<F> {
     }
 
     /// Adds a segment from an earlier era. Segments must be added oldest first.
-    pub(super) fn adopt(&mut self, segment: Segment<F>, used: u64) {
+    pub(super) fn adopt(&mut self, segment: Segment, used: u64) {
         self.marks.push_back((segment.first_lsn, self.position));
         self.position += used;
         self.segments.push_back(segment);
     }
 
     /// Starts segment `number` by queueing its header.
-    pub(super) fn begin(&mut self, number: u64, file: Option<F>, buffers: &F) {
+    pub(super) fn begin(&mut self, number: u64, file: Option<DiskFile>) {
         let header = Header {
             identity: self.identity,
             lane: self.lane,
@@ -189,7 +193,7 @@ impl<F: DiskFile> State<F> {
             chain: self.chain,
             bytes: self.options.segment_bytes,
         };
-        let mut block = buffers.alloc(HEADER_BYTES);
+        let mut block = DirectBuf::zeroed(HEADER_BYTES);
         let seed = header.write(block.as_mut());
         self.queue.push_back(Work::Begin(number, block));
         self.segments.push_back(Segment {
@@ -291,19 +295,17 @@ impl<F: DiskFile> State<F> {
     /// Queues a frame. On error, the state is unchanged.
     pub(super) fn append(
         &mut self,
-        buffers: &F,
         head: FrameHead,
         payload: &[&[u8]],
         done: Option<Done>,
     ) -> Result<(Lsn, FrameLocation), WalError> {
         self.has_room(payload.iter().map(|piece| piece.len()).sum())?;
-        self.put(buffers, head, payload, done)
+        self.put(head, payload, done)
     }
 
     /// Queues a frame. The caller has checked that a segment is available.
     fn put(
         &mut self,
-        buffers: &F,
         head: FrameHead,
         payload: &[&[u8]],
         done: Option<Done>,
@@ -311,7 +313,7 @@ impl<F: DiskFile> State<F> {
         assert!(self.passing != Passing::Open, "the end has one owner");
         let len: usize = payload.iter().map(|piece| piece.len()).sum();
         let size = frame::size(len);
-        self.make_room(buffers, size)?;
+        self.make_room(size)?;
         let (Some(Work::Frames(chunk)), Some(segment)) =
             (self.queue.back_mut(), self.segments.back())
         else {
@@ -327,7 +329,7 @@ impl<F: DiskFile> State<F> {
         let at = frame::start(chunk.used);
         let encoded = frame::encode_head(head, link, payload);
         self.chain = frame::crc_of(&encoded);
-        buffers.grow(&mut chunk.buf, blocks_for(at + size));
+        chunk.buf.grow(blocks_for(at + size));
         frame::copy_in(chunk.buf.as_mut(), at, &encoded, payload);
         chunk.used = at + size;
         chunk.last_lsn = lsn;
@@ -392,8 +394,8 @@ impl<F: DiskFile> State<F> {
     }
 
     /// Queues a write that failed in the bypass, ahead of all others.
-    pub(super) fn repeat(&mut self, buffers: &F, write: FailedWrite, done: Done) {
-        let mut buf = buffers.alloc(write.blocks.len());
+    pub(super) fn repeat(&mut self, write: FailedWrite, done: Done) {
+        let mut buf = DirectBuf::zeroed(write.blocks.len());
         buf.as_mut().copy_from_slice(&write.blocks);
         self.queue.push_front(Work::Frames(Chunk {
             segment: write.segment,
@@ -414,7 +416,7 @@ impl<F: DiskFile> State<F> {
 
     /// Ensures that the last queued item is a chunk with space for `size` bytes. The caller has
     /// checked [`State::has_room`].
-    fn make_room(&mut self, buffers: &F, size: usize) -> Result<(), WalError> {
+    fn make_room(&mut self, size: usize) -> Result<(), WalError> {
         if self.fits_chunk(size) {
             return Ok(());
         }
@@ -425,14 +427,14 @@ impl<F: DiskFile> State<F> {
         if self.cursor + need as u64 > last.bytes {
             let number = last.number + 1;
             let file = self.ready.pop_front().map(|(_, file)| file);
-            self.begin(number, file, buffers);
+            self.begin(number, file);
         }
         let left = (self.options.segment_bytes - self.cursor) as usize;
         let bytes = need.max(self.buffer_bytes).min(left);
         self.queue.push_back(Work::Frames(Chunk {
             segment: self.segments.back().map_or(0, |segment| segment.number),
             offset: self.cursor,
-            buf: buffers.with_capacity(bytes),
+            buf: DirectBuf::empty(bytes),
             capacity: bytes,
             used: 0,
             bytes: 0,
@@ -444,14 +446,14 @@ impl<F: DiskFile> State<F> {
     }
 
     /// Takes the next round, or returns `None` if nothing can be written yet.
-    pub(super) fn take(&mut self, buffers: &F) -> Option<Round<F>> {
+    pub(super) fn take(&mut self) -> Option<Round> {
         if self.failed.is_some() {
             return Some(Round::Stop);
         }
         if self.passing != Passing::Closed {
             return None;
         }
-        if self.queue.is_empty() && self.stopping && !self.close(buffers) {
+        if self.queue.is_empty() && self.stopping && !self.close() {
             return Some(Round::Stop);
         }
         let number = match self.queue.front() {
@@ -483,7 +485,7 @@ impl<F: DiskFile> State<F> {
 
     /// Queues the closing frame, which records that all earlier frames are durable, so that their
     /// corruption is not mistaken for a torn write. Returns `false` if unneeded or out of space.
-    fn close(&mut self, buffers: &F) -> bool {
+    fn close(&mut self) -> bool {
         if self.closing || self.marked >= self.durable {
             return false;
         }
@@ -493,10 +495,10 @@ impl<F: DiskFile> State<F> {
             ..FrameHead::default()
         };
         let placed = self.check_segment_space(frame::size(0));
-        placed.is_ok() && self.put(buffers, head, &[], None).is_ok()
+        placed.is_ok() && self.put(head, &[], None).is_ok()
     }
 
-    fn take_frames(&mut self, number: u64, file: F) -> Round<F> {
+    fn take_frames(&mut self, number: u64, file: DiskFile) -> Round {
         let mut end = RoundEnd {
             segment: number,
             last_lsn: 0,
@@ -506,7 +508,7 @@ impl<F: DiskFile> State<F> {
         };
         let mut writes = Vec::new();
         let in_segment =
-            |work: &mut Work<F>| matches!(work, Work::Frames(chunk) if chunk.segment == number);
+            |work: &mut Work| matches!(work, Work::Frames(chunk) if chunk.segment == number);
         while writes.len() < WAL_ROUND_WRITES
             && end.bytes < WAL_ROUND_BYTES as u64
             && let Some(Work::Frames(mut chunk)) = self.queue.pop_front_if(in_segment)
@@ -575,7 +577,7 @@ impl<F: DiskFile> State<F> {
     }
 
     /// Registers the prepared file for segment `number`.
-    pub(super) fn prepared(&mut self, number: u64, file: F) {
+    pub(super) fn prepared(&mut self, number: u64, file: DiskFile) {
         self.starved = false;
         match self.segments.back_mut() {
             Some(last) if last.number == number => last.file = Some(file),

@@ -10,7 +10,7 @@ use super::{
     FrameHead, FrameLocation, LaneOptions, Lsn, Observer, Room, Stage, names, segment_files,
 };
 use crate::env::signal::Signal;
-use crate::env::{Disk, DiskFile};
+use crate::env::{DirectBuf, Disk, DiskFile};
 use crate::format::frame::{self, HEAD_BYTES};
 use crate::format::sector::blocks_for;
 use crate::ids::LaneId;
@@ -18,15 +18,15 @@ use crate::ids::LaneId;
 /// A payload's checksum is computed under the lock of the bypass, so longer ones do not take it.
 const PAYLOAD_BYTES_MAX: usize = 32 << 10;
 
-pub struct BypassWriter<D: Disk> {
-    disk: D,
+pub struct BypassWriter {
+    disk: Disk,
     dir: String,
     lane: LaneId,
     options: LaneOptions,
     room: Arc<Room>,
     /// The segment that this core last tried to open, and its file.
     segment: Cell<Option<u64>>,
-    file: RefCell<Option<D::File>>,
+    file: RefCell<Option<DiskFile>>,
     /// The lane has gone on to this segment.
     wanted: Cell<Option<u64>>,
     is_writing: Cell<bool>,
@@ -44,9 +44,9 @@ pub enum Bypassed {
     Failed(FailedWrite),
 }
 
-impl<D: Disk> BypassWriter<D> {
+impl BypassWriter {
     /// For the lane under `dir` that reports to `room`.
-    pub fn new(disk: D, dir: &str, lane: LaneId, options: LaneOptions, room: Arc<Room>) -> Self {
+    pub fn new(disk: Disk, dir: &str, lane: LaneId, options: LaneOptions, room: Arc<Room>) -> Self {
         Self {
             disk,
             dir: names::lane_dir(dir, lane),
@@ -73,7 +73,7 @@ impl<D: Disk> BypassWriter<D> {
         self: &Rc<Self>,
         head: FrameHead,
         payload: &[u8],
-    ) -> Option<(Lsn, FrameLocation, impl Future<Output = Bypassed> + use<D>)> {
+    ) -> Option<(Lsn, FrameLocation, impl Future<Output = Bypassed> + use<>)> {
         let size = frame::size(payload.len());
         let len = blocks_for(size);
         let (file, at, encoded) = self.room.bypass.begin_write(|end| {
@@ -90,7 +90,7 @@ impl<D: Disk> BypassWriter<D> {
             end.offset += len as u64;
             Some((file, at, encoded))
         })?;
-        let mut buf = file.alloc(len);
+        let mut buf = DirectBuf::zeroed(len);
         frame::copy_in(buf.as_mut(), 0, &encoded, &[payload]);
         frame::finish_write(buf.as_mut(), at.next.lsn - 1, at.next.segment, at.offset);
         let location = FrameLocation {
@@ -107,10 +107,10 @@ impl<D: Disk> BypassWriter<D> {
 
     async fn write(
         self: Rc<Self>,
-        file: D::File,
+        file: DiskFile,
         segment: u64,
         offset: u64,
-        buf: <D::File as DiskFile>::Buf,
+        buf: DirectBuf,
     ) -> Bypassed {
         let observed = |stage| self.observer.get().map(|observer| observer(stage));
         observed(Stage::RoundBegins);
@@ -143,7 +143,7 @@ impl<D: Disk> BypassWriter<D> {
 
     /// Opens the segment that an append has lacked, if any. If that fails, this core does without
     /// the bypass until the next segment.
-    pub fn open_wanted(self: &Rc<Self>) -> Option<impl Future<Output = ()> + use<D>> {
+    pub fn open_wanted(self: &Rc<Self>) -> Option<impl Future<Output = ()> + use<>> {
         let (number, this) = (self.wanted.take()?, self.clone());
         self.segment.set(Some(number));
         self.file.take();

@@ -7,12 +7,11 @@
 //! current checkpoint does not list it.
 
 use super::{Lane, LaneImage, WalError, names};
-use crate::env::Disk;
 use crate::format::manifest::LogEnd;
 use crate::format::segment::HEADER_BYTES;
 use crate::ids::LaneId;
 
-impl<D: Disk> Lane<D> {
+impl Lane {
     /// Where the lane's durable part ends now.
     pub fn end(&self) -> LogEnd {
         let state = self.current();

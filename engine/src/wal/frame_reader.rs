@@ -1,9 +1,6 @@
 //! Reads durable frames back, from any lane and on any core. Neighbours share one read.
 
-use std::rc::Rc;
-
 use bytes::Bytes;
-use futures::future::LocalBoxFuture;
 
 use super::error::{IoContext, corrupt};
 use super::{FrameLocation, WalError, names};
@@ -15,24 +12,26 @@ use crate::limits::WAL_FILL_BYTES;
 type Payloads = Result<Vec<Bytes>, WalError>;
 
 #[derive(Clone)]
-pub struct FrameReader(Rc<dyn Fn(Vec<FrameLocation>) -> LocalBoxFuture<'static, Payloads>>);
+pub struct FrameReader {
+    disk: Disk,
+    dir: &'static str,
+}
 
 impl FrameReader {
     /// For the lanes under `dir`.
-    pub fn new<D: Disk>(disk: D, dir: &'static str) -> Self {
-        Self(Rc::new(move |places| {
-            Box::pin(read(disk.clone(), dir, places))
-        }))
+    pub fn new(disk: Disk, dir: &'static str) -> Self {
+        Self { disk, dir }
     }
 
     /// # Errors
     /// `Corrupt` or `Io`, also if a frame has been released.
     pub async fn read(&self, places: Vec<FrameLocation>) -> Payloads {
-        (self.0)(places).await
+        // Boxed, since most reads of a log never come here.
+        Box::pin(read(&self.disk, self.dir, places)).await
     }
 }
 
-async fn read<D: Disk>(disk: D, dir: &str, places: Vec<FrameLocation>) -> Payloads {
+async fn read(disk: &Disk, dir: &str, places: Vec<FrameLocation>) -> Payloads {
     let mut payloads = Vec::with_capacity(places.len());
     for mut rest in places.chunk_by(|a, b| (a.lane, a.segment) == (b.lane, b.segment)) {
         assert!(
@@ -52,7 +51,7 @@ async fn read<D: Disk>(disk: D, dir: &str, places: Vec<FrameLocation>) -> Payloa
     Ok(payloads)
 }
 
-async fn read_run(file: &impl DiskFile, path: &str, run: &[FrameLocation]) -> Payloads {
+async fn read_run(file: &DiskFile, path: &str, run: &[FrameLocation]) -> Payloads {
     // These offsets leave out the sectors' stamps.
     let start = |it: &FrameLocation| sector::data_before(it.offset as usize) - HEAD_BYTES;
     let len = |it: &FrameLocation| HEAD_BYTES + it.len as usize;

@@ -17,7 +17,7 @@ use super::{
     segment_files,
 };
 use crate::env::signal::Signal;
-use crate::env::{Disk, DiskFile, Env, OpenMode};
+use crate::env::{Disk, OpenMode};
 use crate::ids::LaneId;
 use crate::limits::{BLOCK_BYTES, WAL_FILL_BYTES};
 
@@ -63,21 +63,19 @@ pub enum Stage {
 pub type Observer = Rc<dyn Fn(Stage)>;
 
 /// A lane. Clones share it.
-pub struct Lane<D: Disk>(pub(super) Rc<Inner<D>>);
+pub struct Lane(pub(super) Rc<Inner>);
 
-impl<D: Disk> Clone for Lane<D> {
+impl Clone for Lane {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-pub(super) struct Inner<D: Disk> {
-    pub(super) disk: D,
+pub(super) struct Inner {
+    pub(super) disk: Disk,
     /// The lane's own directory.
     pub(super) dir: String,
-    pub(super) state: RefCell<State<D::File>>,
-    /// A file to allocate buffers from.
-    pub(super) buffers: D::File,
+    pub(super) state: RefCell<State>,
     /// Wakes the writer.
     pub(super) work: Signal,
     /// Wakes the task that prepares, recycles and removes segments.
@@ -96,7 +94,7 @@ pub(super) struct Inner<D: Disk> {
     has_bypass: Cell<bool>,
 }
 
-impl<D: Disk> Lane<D> {
+impl Lane {
     /// Starts a new era of a lane under `dir`, in a new segment. `after` is the tail from
     /// [`super::recover`], or `None` for a new lane. Recovered frames are durable only once this
     /// returns, and must not be served to clients earlier.
@@ -105,7 +103,7 @@ impl<D: Disk> Lane<D> {
     /// `Misuse` for invalid options or era, `Exists` if the lane has segments but `after` is
     /// `None`, `NoSpace`, `Io`.
     pub async fn create(
-        disk: D,
+        disk: Disk,
         dir: String,
         lane: LaneId,
         era: u64,
@@ -145,12 +143,11 @@ impl<D: Disk> Lane<D> {
             return Err(WalError::Misuse("the log has no segment to begin with"));
         };
         state.ready = ready;
-        state.begin(number, Some(file.clone()), &file);
+        state.begin(number, Some(file));
         let lane = Self(Rc::new(Inner {
             disk,
             dir,
             state: RefCell::new(state),
-            buffers: file,
             work: Signal::default(),
             upkeep: Signal::default(),
             progress: Signal::default(),
@@ -181,7 +178,7 @@ impl<D: Disk> Lane<D> {
         self.bypass().close();
         let mut state = self.0.state.borrow_mut();
         let segment = state.segments.back().map(|segment| segment.number);
-        let result = state.append(&self.0.buffers, head, payload, done);
+        let result = state.append(head, payload, done);
         let switched = state.segments.back().map(|segment| segment.number) != segment;
         drop(state);
         match &result {
@@ -386,16 +383,16 @@ impl<D: Disk> Lane<D> {
     }
 
     /// Gives frames priority over the filling of spare segments from now on.
-    pub fn pace_fills<E: Env>(&self) {
-        self.0.timer.set(Some(Timer::of::<E>()));
+    pub fn pace_fills(&self) {
+        self.0.timer.set(Some(Timer::of_executor()));
     }
 
-    pub fn bypass(&self) -> OwnBypass<'_, D> {
+    pub fn bypass(&self) -> OwnBypass<'_> {
         OwnBypass { lane: self }
     }
 
     /// The state, with the frames that have taken the bypass.
-    pub(super) fn current(&self) -> Ref<'_, State<D::File>> {
+    pub(super) fn current(&self) -> Ref<'_, State> {
         self.bypass().follow(false);
         self.0.state.borrow()
     }
@@ -409,11 +406,11 @@ impl<D: Disk> Lane<D> {
 
 /// Syncs a recovered segment and returns it with its used bytes. If the process was killed without
 /// a power failure, the recovered frames may still be only in a volatile cache.
-async fn reopen<D: Disk>(
-    disk: &D,
+async fn reopen(
+    disk: &Disk,
     dir: &str,
     old: &super::TailSegment,
-) -> Result<(Segment<D::File>, u64), WalError> {
+) -> Result<(Segment, u64), WalError> {
     let path = names::segment(dir, old.number);
     let opened = disk.open(&path, OpenMode::WRITE).await;
     let file = opened.io_context("open", &path)?;

@@ -79,8 +79,8 @@ pub struct LaneImage {
 ///
 /// # Errors
 /// Corruption, a foreign identity, an unsupported format or `Io`. Each error names the file.
-pub async fn recover<D: Disk>(
-    disk: &D,
+pub async fn recover(
+    disk: &Disk,
     dir: &str,
     identity: Identity,
 ) -> Result<Vec<LaneImage>, WalError> {
@@ -94,8 +94,8 @@ type Keep<'a> = dyn FnMut(&FrameHead, usize) -> usize + 'a;
 ///
 /// # Errors
 /// The same.
-pub async fn recover_keeping<D: Disk>(
-    disk: &D,
+pub async fn recover_keeping(
+    disk: &Disk,
     dir: &str,
     identity: Identity,
     keep: &mut Keep<'_>,
@@ -111,12 +111,12 @@ pub async fn recover_keeping<D: Disk>(
 ///
 /// # Errors
 /// `Io`.
-pub async fn any_lane<D: Disk>(disk: &D, dir: &str) -> Result<Option<String>, WalError> {
+pub async fn any_lane(disk: &Disk, dir: &str) -> Result<Option<String>, WalError> {
     let lanes = lanes(disk, dir).await?;
     Ok(lanes.first().map(|lane| names::lane_dir(dir, *lane)))
 }
 
-async fn lanes<D: Disk>(disk: &D, dir: &str) -> Result<Vec<LaneId>, WalError> {
+async fn lanes(disk: &Disk, dir: &str) -> Result<Vec<LaneId>, WalError> {
     let names = none_if_missing(disk.list(dir).await).io_context("list", dir)?;
     let names = names.iter().flatten();
     Ok(names.filter_map(|name| names::lane_of(name)).collect())
@@ -132,7 +132,7 @@ pub fn era_after(images: &[LaneImage]) -> u64 {
 ///
 /// # Errors
 /// `Io`.
-pub async fn sync_lane<D: Disk>(disk: &D, dir: &str, lane: LaneId) -> Result<(), WalError> {
+pub async fn sync_lane(disk: &Disk, dir: &str, lane: LaneId) -> Result<(), WalError> {
     let dir = names::lane_dir(dir, lane);
     let names = disk.list(&dir).await.io_context("list", &dir)?;
     for number in names.iter().filter_map(|name| names::segment_of(name)) {
@@ -148,7 +148,7 @@ pub async fn sync_lane<D: Disk>(disk: &D, dir: &str, lane: LaneId) -> Result<(),
 ///
 /// # Errors
 /// `Io`. The remaining segments are still recoverable, and the removal can be retried.
-pub async fn remove_lane<D: Disk>(disk: &D, dir: &str, lane: LaneId) -> Result<(), WalError> {
+pub async fn remove_lane(disk: &Disk, dir: &str, lane: LaneId) -> Result<(), WalError> {
     let dir = names::lane_dir(dir, lane);
     for name in disk.list(&dir).await.io_context("list", &dir)? {
         let path = format!("{dir}/{name}");
@@ -161,15 +161,15 @@ pub async fn remove_lane<D: Disk>(disk: &D, dir: &str, lane: LaneId) -> Result<(
 }
 
 /// A begun segment's file.
-struct Begun<F> {
+struct Begun {
     path: String,
     header: Header,
     seed: u32,
-    file: F,
+    file: DiskFile,
 }
 
-async fn recover_lane<D: Disk>(
-    disk: &D,
+async fn recover_lane(
+    disk: &Disk,
     dir: &str,
     lane: LaneId,
     identity: Identity,
@@ -193,7 +193,7 @@ async fn recover_lane<D: Disk>(
         next_segment: *first,
         segments: Vec::new(),
     };
-    let mut begun: Vec<Begun<D::File>> = Vec::new();
+    let mut begun: Vec<Begun> = Vec::new();
     let mut headless: Option<String> = None;
     for number in numbers {
         let path = names::segment(&dir, number);
@@ -227,13 +227,13 @@ async fn recover_lane<D: Disk>(
 }
 
 /// Opens a segment's file; `None` if it is not begun.
-async fn open<D: Disk>(
-    disk: &D,
+async fn open(
+    disk: &Disk,
     path: String,
     number: u64,
     lane: LaneId,
     identity: Identity,
-) -> Result<Option<Begun<D::File>>, WalError> {
+) -> Result<Option<Begun>, WalError> {
     let opened = disk.open(&path, OpenMode::READ).await;
     let file = opened.io_context("open", &path)?;
     let read = file.read(0, HEADER_BYTES + HEAD_BYTES).await;
@@ -318,8 +318,8 @@ fn check_owner(path: &str, header: &Header, identity: Identity) -> Result<(), Wa
 }
 
 /// Reads one segment's frames. `next` is the header of the segment that follows.
-async fn read_segment<F: DiskFile>(
-    begun: &Begun<F>,
+async fn read_segment(
+    begun: &Begun,
     next: Option<Header>,
     tail: &mut LaneTail,
     frames: &mut Vec<Recovered>,
@@ -423,7 +423,7 @@ fn check_end(
     }
 }
 
-async fn read_part<F: DiskFile>(file: &F, from: u64, end: u64) -> std::io::Result<Bytes> {
+async fn read_part(file: &DiskFile, from: u64, end: u64) -> std::io::Result<Bytes> {
     let part = file
         .read(from, WAL_FILL_BYTES.min((end - from) as usize))
         .await?;

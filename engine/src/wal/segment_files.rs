@@ -20,14 +20,14 @@ pub(super) fn mode(options: LaneOptions) -> OpenMode {
 ///
 /// # Errors
 /// `NoSpace` or `Io`. After lack of space, another call replaces whatever was left behind.
-pub(super) async fn fill<D: Disk>(
-    disk: &D,
+pub(super) async fn fill(
+    disk: &Disk,
     dir: &str,
     number: u64,
     options: LaneOptions,
     left_free: u64,
     pause: impl AsyncFnMut() -> usize,
-) -> Result<D::File, WalError> {
+) -> Result<DiskFile, WalError> {
     let new = names::filling(dir, number);
     none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
     let free = disk.free_bytes(dir).await;
@@ -52,8 +52,8 @@ pub(super) async fn fill<D: Disk>(
         .io_context("open", &path)
 }
 
-async fn write_new<D: Disk>(
-    disk: &D,
+async fn write_new(
+    disk: &Disk,
     path: &str,
     bytes: u64,
     mut pause: impl AsyncFnMut() -> usize,
@@ -63,7 +63,7 @@ async fn write_new<D: Disk>(
     let mut from = 0;
     while from < bytes {
         let to = bytes.min(from + pause().await as u64);
-        let written = env::write_zeros(&file, from, to);
+        let written = env::write_zeros(&*file, from, to);
         written.await.io_context("fill with zeros", path)?;
         from = to;
     }
@@ -75,13 +75,13 @@ async fn write_new<D: Disk>(
 ///
 /// Surplus spares are removed from the highest number down, because recovery treats a gap after the
 /// last begun segment as a lost segment.
-pub(super) async fn take_over<D: Disk>(
-    disk: &D,
+pub(super) async fn take_over(
+    disk: &Disk,
     dir: &str,
     next: u64,
     known: bool,
     options: LaneOptions,
-) -> Result<VecDeque<(u64, D::File)>, WalError> {
+) -> Result<VecDeque<(u64, DiskFile)>, WalError> {
     let mut ready = Vec::new();
     let mut all_whole = true;
     for name in disk.list(dir).await.io_context("list", dir)? {

@@ -9,15 +9,15 @@ use super::lane::pace::Pacer;
 use super::lane::stall::Task;
 use super::segment_files::{fill, mode};
 use super::{Lane, Room, WalError, names};
-use crate::env::{Disk, DiskFile};
+use crate::env::DiskFile;
 
-enum Job<F> {
+enum Job {
     /// Recycle the segment under this number, or remove it if `None`.
-    Retire(Segment<F>, Option<u64>),
+    Retire(Segment, Option<u64>),
     Fill(u64),
 }
 
-impl<F: DiskFile> State<F> {
+impl State {
     /// The second segment's first LSN, if that segment is begun and the oldest is fully released.
     pub(super) fn releasable(&self) -> Option<u64> {
         let next = self.segments.get(1)?;
@@ -26,7 +26,7 @@ impl<F: DiskFile> State<F> {
     }
 
     /// Pops the oldest segment if it is releasable.
-    pub(super) fn take_released(&mut self) -> Option<Segment<F>> {
+    pub(super) fn take_released(&mut self) -> Option<Segment> {
         let first_kept = self.releasable()?;
         while self.marks.get(1).is_some_and(|mark| mark.0 <= first_kept) {
             self.marks.pop_front();
@@ -35,7 +35,7 @@ impl<F: DiskFile> State<F> {
     }
 }
 
-impl<D: Disk> Lane<D> {
+impl Lane {
     /// Maintains the segments until an error occurs, and returns it. Lack of space only starves
     /// the lane.
     pub(super) async fn keep_segments(&self) -> WalError {
@@ -64,7 +64,7 @@ impl<D: Disk> Lane<D> {
         }
     }
 
-    fn next_job(&self) -> Option<Job<D::File>> {
+    fn next_job(&self) -> Option<Job> {
         let mut state = self.0.state.borrow_mut();
         if let Some(old) = state.take_released() {
             state.retiring = true;
@@ -83,7 +83,7 @@ impl<D: Disk> Lane<D> {
         Some(Job::Fill(number))
     }
 
-    async fn retire(&self, old: Segment<D::File>, to: Option<u64>) -> Result<(), WalError> {
+    async fn retire(&self, old: Segment, to: Option<u64>) -> Result<(), WalError> {
         let (disk, dir) = (&self.0.disk, &self.0.dir);
         let from = names::segment(dir, old.number);
         drop(old);
@@ -133,7 +133,7 @@ impl<D: Disk> Lane<D> {
         Ok(())
     }
 
-    fn prepared(&self, number: u64, file: D::File) {
+    fn prepared(&self, number: u64, file: DiskFile) {
         self.0.state.borrow_mut().prepared(number, file);
         self.publish_room();
         self.0.work.notify();

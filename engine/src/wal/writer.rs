@@ -10,13 +10,13 @@ use super::batch::Round;
 use super::error::IoContext;
 use super::lane::stall::Task;
 use super::{Done, Lane, Stage, WalError, names};
-use crate::env::{Disk, DiskFile};
+use crate::env::{DirectBuf, DiskFile};
 
 /// After a larger round the bypass stays closed. The next frames will probably come together too,
 /// and should share a write.
 const QUIET_FRAMES_MAX: u64 = 2;
 
-impl<D: Disk> Lane<D> {
+impl Lane {
     /// Writes appended frames and maintains spare segments until [`Lane::stop`] or the first error.
     /// The lane rejects appends afterwards. Call it once per lane.
     ///
@@ -42,7 +42,7 @@ impl<D: Disk> Lane<D> {
 
     async fn write_rounds(&self) -> Result<(), WalError> {
         loop {
-            let look = || self.0.state.borrow_mut().take(&self.0.buffers);
+            let look = || self.0.state.borrow_mut().take();
             match self.0.work.until(look).await {
                 Round::Stop => return self.0.state.borrow().failed.clone().map_or(Ok(()), Err),
                 round => self.write_round(round).await?,
@@ -52,14 +52,14 @@ impl<D: Disk> Lane<D> {
 
     /// Writes the header that a new lane has queued.
     pub(super) async fn write_queued_header(&self) -> Result<(), WalError> {
-        let round = self.0.state.borrow_mut().take(&self.0.buffers);
+        let round = self.0.state.borrow_mut().take();
         match round {
             Some(round) => self.write_round(round).await,
             None => Ok(()),
         }
     }
 
-    async fn write_round(&self, round: Round<D::File>) -> Result<(), WalError> {
+    async fn write_round(&self, round: Round) -> Result<(), WalError> {
         match round {
             Round::Stop => {}
             Round::Begin {
@@ -106,8 +106,8 @@ impl<D: Disk> Lane<D> {
     async fn write_durably(
         &self,
         number: u64,
-        file: &D::File,
-        mut writes: Vec<(u64, <D::File as DiskFile>::Buf)>,
+        file: &DiskFile,
+        mut writes: Vec<(u64, DirectBuf)>,
     ) -> Result<(), WalError> {
         let attempt = async || self.try_write(number, file, &mut writes).await;
         self.until_space(Task::Writer, attempt).await
@@ -117,8 +117,8 @@ impl<D: Disk> Lane<D> {
     async fn try_write(
         &self,
         number: u64,
-        file: &D::File,
-        writes: &mut Vec<(u64, <D::File as DiskFile>::Buf)>,
+        file: &DiskFile,
+        writes: &mut Vec<(u64, DirectBuf)>,
     ) -> Result<(), WalError> {
         let check = |result: io::Result<()>, act| match result {
             Ok(()) => Ok(()),

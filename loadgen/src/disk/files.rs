@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use runtime::buffer::DirectBuf;
+use engine::env::DirectBuf;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 

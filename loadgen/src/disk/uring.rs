@@ -6,10 +6,10 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::time::Instant;
 
+use engine::env::DirectBuf;
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, FsyncFlags};
 use io_uring::{IoUring, opcode};
-use runtime::buffer::DirectBuf;
 
 use super::files;
 use super::recorder::{Interval, Recorder};

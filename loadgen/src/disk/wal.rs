@@ -107,8 +107,8 @@ async fn measure(core: u16, job: &Job) -> io::Result<Recorder> {
     measured.map_err(of_log)
 }
 
-async fn create(core: u16, job: &Job) -> io::Result<Lane<DirectDisk>> {
-    let disk = DirectDisk::open(&job.root).await?;
+async fn create(core: u16, job: &Job) -> io::Result<Lane> {
+    let disk = DirectDisk::open(&job.root).await?.shared();
     let options = LaneOptions {
         durable_writes: job.case.pattern == Pattern::Wal,
         segment_bytes: job.segment_bytes,
@@ -142,7 +142,7 @@ fn of_log(error: WalError) -> io::Error {
 }
 
 /// Warms the lane up until its spare segment is ready, then runs and measures all clients.
-async fn clients(lane: &Lane<DirectDisk>, job: &Job) -> Result<Recorder, WalError> {
+async fn clients(lane: &Lane, job: &Job) -> Result<Recorder, WalError> {
     // Past the limit, measuring starts without the spare segment.
     let (warm, limit) = (Instant::now(), job.interval.setup * 3);
     while lane.stats().ready == 0 && warm.elapsed() < limit && !job.interval.stop.is_set() {
@@ -172,7 +172,7 @@ async fn clients(lane: &Lane<DirectDisk>, job: &Job) -> Result<Recorder, WalErro
 }
 
 /// Appends one entry and waits until it is durable.
-async fn one(lane: &Lane<DirectDisk>, payload: &[u8]) -> Result<(), WalError> {
+async fn one(lane: &Lane, payload: &[u8]) -> Result<(), WalError> {
     let head = FrameHead {
         group: GroupId(0),
         kind: 1,

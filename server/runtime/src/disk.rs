@@ -19,14 +19,13 @@ use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use engine::env::{Disk, OpenMode, none_if_missing};
+use engine::env::{Disk, DiskBackend, DiskFile, IoFuture, OpenMode, none_if_missing};
 use rustix::fs::{Mode, OFlags};
 
 pub use self::alignment::fit_alignment;
 pub(crate) use self::alignment::use_page_cache;
 use self::descriptor::Descriptor;
-pub use self::file::DirectFile;
-use self::file::OPERATION_BYTES;
+use self::file::{DirectFile, OPERATION_BYTES};
 use super::errno;
 use super::errno::RetryDelay;
 use super::task::run_blocking;
@@ -116,6 +115,11 @@ impl DirectDisk {
     pub fn with_copy_on_write(mut self) -> Self {
         self.copies_on_write = true;
         self
+    }
+
+    /// The handle that the engine takes.
+    pub fn shared(self) -> Disk {
+        Rc::new(self)
     }
 
     /// Resolves a relative path, rejecting any that could escape the root.
@@ -217,19 +221,15 @@ fn named(path: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{path}: {error}{advice}"))
 }
 
-impl Disk for DirectDisk {
-    type File = DirectFile;
-
-    fn with_large_writes(mut self) -> Self {
-        self.background_write_bytes = OPERATION_BYTES;
-        self
+impl DiskBackend for DirectDisk {
+    fn with_large_writes(&self) -> Disk {
+        Rc::new(Self {
+            background_write_bytes: OPERATION_BYTES,
+            ..self.clone()
+        })
     }
 
-    fn open(
-        &self,
-        path: &str,
-        mut mode: OpenMode,
-    ) -> impl Future<Output = io::Result<DirectFile>> + use<> {
+    fn open(&self, path: &str, mut mode: OpenMode) -> IoFuture<DiskFile> {
         let place = self.place(path);
         let path: Rc<str> = path.into();
         let write_bytes = match mode.durable_writes {
@@ -246,16 +246,16 @@ impl Disk for DirectDisk {
             }
             open(place, mode)
         };
-        async move {
+        Box::pin(async move {
             let opened = blocking(path.to_string(), open).await?;
             let fd = Descriptor::new(opened, &path, is_adaptive).await?;
-            Ok(DirectFile::new(fd, path, is_adaptive, write_bytes))
-        }
+            Ok(Rc::new(DirectFile::new(fd, path, is_adaptive, write_bytes)) as DiskFile)
+        })
     }
 
-    fn list(&self, dir: &str) -> impl Future<Output = io::Result<Vec<String>>> + use<> {
+    fn list(&self, dir: &str) -> IoFuture<Vec<String>> {
         let place = self.place(dir);
-        blocking(dir.to_string(), move || {
+        Box::pin(blocking(dir.to_string(), move || {
             let mut names = Vec::new();
             for entry in fs::read_dir(found(&place)?)? {
                 let name = entry?.file_name();
@@ -266,44 +266,46 @@ impl Disk for DirectDisk {
             }
             names.sort_unstable();
             Ok(names)
-        })
+        }))
     }
 
-    fn remove(&self, path: &str) -> impl Future<Output = io::Result<()>> + use<> {
+    fn remove(&self, path: &str) -> IoFuture<()> {
         let place = self.place(path);
-        blocking(path.to_string(), move || free_space::remove(found(&place)?))
+        Box::pin(blocking(path.to_string(), move || {
+            free_space::remove(found(&place)?)
+        }))
     }
 
-    fn rename(&self, from: &str, to: &str) -> impl Future<Output = io::Result<()>> + use<> {
+    fn rename(&self, from: &str, to: &str) -> IoFuture<()> {
         let (old, new) = (self.place(from), self.place(to));
-        blocking(format!("{from} -> {to}"), move || {
+        Box::pin(blocking(format!("{from} -> {to}"), move || {
             fs::rename(found(&old)?, found(&new)?)
-        })
+        }))
     }
 
-    fn make_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + use<> {
+    fn make_dir(&self, dir: &str) -> IoFuture<()> {
         let place = self.place(dir);
         // Owner-only regardless of the umask, as in etcd.
-        blocking(dir.to_string(), move || {
+        Box::pin(blocking(dir.to_string(), move || {
             let mut builder = fs::DirBuilder::new();
             builder.recursive(true).mode(0o700).create(found(&place)?)
-        })
+        }))
     }
 
-    fn sync_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + use<> {
+    fn sync_dir(&self, dir: &str) -> IoFuture<()> {
         let places = self.synced(dir);
-        blocking(dir.to_string(), move || {
+        Box::pin(blocking(dir.to_string(), move || {
             let places = places.as_ref().map_err(errno::final_error)?;
             places.iter().try_for_each(|place| {
                 let synced = fs::File::open(place)?.sync_all();
                 synced.map_err(|e| errno::final_error(&e))
             })
-        })
+        }))
     }
 
-    fn sync_dir_waiting(&self, dir: &str) -> impl Future<Output = io::Result<()>> + use<> {
+    fn sync_dir_waiting(&self, dir: &str) -> IoFuture<()> {
         let (disk, dir) = (self.clone(), dir.to_owned());
-        async move {
+        Box::pin(async move {
             let mut patience = RetryDelay::default();
             loop {
                 // Unlike file data, a directory's changes are not dropped when space is lacking.
@@ -312,24 +314,22 @@ impl Disk for DirectDisk {
                     synced => return synced,
                 }
             }
-        }
+        })
     }
 
-    fn free_bytes(&self, dir: &str) -> impl Future<Output = io::Result<u64>> + use<> {
+    fn free_bytes(&self, dir: &str) -> IoFuture<u64> {
         let root = self.base(dir).to_path_buf();
         let most = self.memory_bytes_max;
-        blocking(dir.to_string(), move || free_space::free_bytes(&root, most))
+        Box::pin(blocking(dir.to_string(), move || {
+            free_space::free_bytes(&root, most)
+        }))
     }
 
-    fn same_filesystem(
-        &self,
-        one: &str,
-        other: &str,
-    ) -> impl Future<Output = io::Result<bool>> + use<> {
+    fn same_filesystem(&self, one: &str, other: &str) -> IoFuture<bool> {
         let [one_root, other_root] = [one, other].map(|dir| self.base(dir).to_path_buf());
-        blocking(format!("{one}, {other}"), move || {
+        Box::pin(blocking(format!("{one}, {other}"), move || {
             Ok(fs::metadata(&one_root)?.dev() == fs::metadata(&other_root)?.dev())
-        })
+        }))
     }
 }
 

@@ -2,13 +2,12 @@
 //! I/O, cross-core mailboxes, sockets and timers. The server and the load generator's WAL benchmark
 //! run on it.
 //!
-//! The engine accesses it through `Env` (clock, tasks, disk, mail), which [`NodeEnv`] implements.
-//! Network code accesses it through [`seam`] (listeners, time, tasks). Tests substitute both, and
-//! the simulator substitutes `Env`. Only node startup uses executors and mailboxes directly.
+//! The engine accesses it through [`engine::env`] (clock, tasks, disk, mail), and network code
+//! through [`seam`] (listeners, time, tasks). Tests and the simulator substitute both. Only node
+//! startup uses executors and mailboxes directly.
 
 pub mod affinity;
 pub mod background;
-pub mod buffer;
 pub mod clock;
 pub mod descriptors;
 pub mod disk;
@@ -30,36 +29,25 @@ mod timer_queue;
 pub mod watchdog;
 
 use std::sync::LazyLock;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use engine::env::Env;
+use engine::env::task::Executor;
 
-/// The engine's production environment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct NodeEnv;
-
-impl Env for NodeEnv {
-    type Disk = disk::DirectDisk;
-
-    fn spawn(task: impl Future<Output = ()> + 'static) {
-        drop(task::spawn(task));
-    }
-
-    fn sleep(duration: Duration) -> impl Future<Output = ()> + 'static {
-        timer::Sleep::new(duration)
-    }
-
-    fn now_ns() -> u64 {
+/// What the engine calls on the threads of this crate's executors.
+static FOR_ENGINE: Executor = Executor {
+    spawn: |task| drop(task::spawn_boxed(task)),
+    sleep: |duration| Box::pin(timer::Sleep::new(duration)),
+    now_ns: || {
         static START: LazyLock<Instant> = LazyLock::new(Instant::now);
         START.elapsed().as_nanos() as u64
-    }
-}
+    },
+};
 
 #[cfg(test)]
 #[test]
 fn executor_passes_openraft_runtime_suite() {
-    engine::env::raft_runtime::check::<NodeEnv>(|future| {
-        let executor = local::Executor::new(Duration::ZERO).expect("an executor");
+    engine::env::raft_runtime::check(|future| {
+        let executor = local::Executor::new(std::time::Duration::ZERO).expect("an executor");
         executor.block_on(future);
     });
 }
@@ -68,8 +56,9 @@ fn executor_passes_openraft_runtime_suite() {
 #[test]
 #[ignore = "tests/run system"]
 fn glommio_passes_openraft_runtime_suite() {
-    engine::env::raft_runtime::check::<NodeEnv>(|future| {
-        let executor = on_glommio::Executor::new(None, Duration::ZERO).expect("an executor");
+    engine::env::raft_runtime::check(|future| {
+        let executor =
+            on_glommio::Executor::new(None, std::time::Duration::ZERO).expect("an executor");
         executor.block_on(future);
     });
 }

@@ -422,6 +422,7 @@ struct Entered;
 
 impl Entered {
     fn new(local: Rc<Local>) -> Self {
+        engine::env::task::bind(&crate::FOR_ENGINE);
         CURRENT.with(|current| {
             let before = current.borrow_mut().replace(local);
             assert!(before.is_none(), "a thread runs one executor at a time");

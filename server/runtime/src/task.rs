@@ -47,8 +47,12 @@ impl<T> std::fmt::Debug for Handle<T> {
 /// Spawns a task on the calling thread's executor. The task is only scheduled, never polled inside
 /// this call, and keeps running if the handle is dropped.
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Handle<T> {
+    spawn_boxed(Box::pin(future))
+}
+
+pub fn spawn_boxed<T: 'static>(future: Pin<Box<dyn Future<Output = T>>>) -> Handle<T> {
     Handle(match local::try_current() {
-        Some(local) => Some(Task::Local(local.spawn(Box::pin(future)))),
+        Some(local) => Some(Task::Local(local.spawn(future))),
         None => on_glommio::current().spawn(future).map(Task::Glommio),
     })
 }

@@ -20,8 +20,6 @@ use engine::ids::CoreId;
 use futures::FutureExt;
 use futures::task::AtomicWaker;
 
-use crate::NodeEnv;
-
 /// Watchdog intervals and thresholds.
 #[derive(Clone, Copy, Debug)]
 pub struct WatchdogConfig {
@@ -133,7 +131,7 @@ impl Pulse {
         let heart = &self.hearts[usize::from(self.core.0)];
         loop {
             heart.beats.fetch_add(1, Ordering::Relaxed);
-            let mut timer = pin!(next_period::<NodeEnv>(self.period, self.core));
+            let mut timer = pin!(next_period(self.period, self.core));
             poll_fn(|cx| {
                 heart.task.register(cx.waker());
                 timer.poll_unpin(cx).map(|_| ())

@@ -4,7 +4,6 @@
 
 use bytes::Bytes;
 use engine::auth::{Change, User};
-use engine::env::Env;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -45,7 +44,7 @@ pub(super) fn is_audited(method: Method) -> bool {
     is_cluster_action || method.service() == "etcdserverpb.Auth" && !only_reads
 }
 
-impl<E: Env> Api<E> {
+impl Api {
     /// Runs `call` and logs its outcome, unless its request is read-only or undecodable.
     pub(super) async fn audited<T>(
         &self,

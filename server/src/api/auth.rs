@@ -7,7 +7,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use engine::auth::{Accounts, Change, Permission, ROOT, User};
-use engine::env::Env;
 use engine::error::{AuthError, Error};
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -44,7 +43,7 @@ impl Appended {
     }
 }
 
-impl<E: Env> Api<E> {
+impl Api {
     /// Empty unless the call came from a member.
     fn appended(&self, body: &Bytes) -> Result<Appended, Status> {
         match self.links {

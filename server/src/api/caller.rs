@@ -4,14 +4,13 @@
 use std::sync::Arc;
 
 use engine::auth::Caller;
-use engine::env::Env;
 use engine::error::{AuthError, Error};
 
 use super::Api;
 use crate::auth::login_number;
 use crate::grpc::{Credentials, Metadata};
 
-impl<E: Env> Api<E> {
+impl Api {
     /// `None` if the call has no credentials.
     pub(super) fn caller(&self, meta: &Metadata) -> Result<Option<Caller>, AuthError> {
         let named = |user: &Arc<str>, revision| Caller {

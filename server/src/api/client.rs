@@ -3,7 +3,6 @@
 //! so a leader change does not disturb a waiting caller.
 
 use bytes::Bytes;
-use engine::env::Env;
 use engine::error::Error;
 use futures::future::LocalBoxFuture;
 use prost::Message;
@@ -18,17 +17,17 @@ const ROOT: &str = "root";
 
 /// Issues requests with one caller's credentials. Can outlive the call.
 #[derive(Clone)]
-pub(super) struct Client<E: Env> {
-    pub api: Api<E>,
+pub(super) struct Client {
+    pub api: Api,
     meta: Metadata,
 }
 
-impl<E: Env> Api<E> {
-    pub(super) fn client(&self, meta: &Metadata) -> Client<E> {
+impl Api {
+    pub(super) fn client(&self, meta: &Metadata) -> Client {
         self.client_of(self.lasting_credentials(meta))
     }
 
-    fn client_of(&self, credentials: Credentials) -> Client<E> {
+    fn client_of(&self, credentials: Credentials) -> Client {
         Client {
             api: self.clone(),
             meta: Metadata::of(credentials),
@@ -42,7 +41,7 @@ pub(super) fn unknown(error: impl Into<Status>) -> Status {
     Status::new(Code::Unknown, error.into().message)
 }
 
-impl<E: Env> Client<E> {
+impl Client {
     /// Returns a client that acts as the node itself, with root permissions.
     pub fn node(&self) -> Self {
         self.api.client_of(Credentials::Certified(ROOT.into()))
@@ -52,7 +51,7 @@ impl<E: Env> Client<E> {
     ///
     /// # Errors
     /// The credentials are no longer valid.
-    pub async fn store(&self) -> Result<Store<E>, Error> {
+    pub async fn store(&self) -> Result<Store, Error> {
         self.api.store(&self.meta).await
     }
 

@@ -4,7 +4,6 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use engine::env::Env;
 use engine::group::types::Members;
 use engine::ids::MemberId;
 use engine::request::ChangeMembers;
@@ -18,7 +17,7 @@ use crate::grpc::{Code, Metadata, Reply, Status};
 /// Maximum total size of a member's peer URLs, which every member holds in memory.
 const PEER_URLS_BYTES_MAX: usize = 64 << 10;
 
-impl<E: Env> Api<E> {
+impl Api {
     pub(super) async fn member_list(
         &self,
         message: Bytes,

@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use engine::env::Env;
 use engine::event::KeyValue;
 use engine::keys::KeyRange;
 use proto::mvccpb;
@@ -16,7 +15,7 @@ use super::waiter::{Goal, Waiter, Won};
 use super::{Api, decode};
 use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status};
 
-impl<E: Env> Api<E> {
+impl Api {
     pub(super) async fn campaign(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::CampaignRequest = decode(message)?;
         let name = request.name.clone();
@@ -138,8 +137,8 @@ fn place(leader: Option<pb::LeaderKey>) -> Result<QueueKey, Status> {
 }
 
 /// Returns the election's leader and a revision at which it led, waiting for one if necessary.
-async fn elected<E: Env>(
-    store: &Store<E>,
+async fn elected(
+    store: &Store,
     owner: u64,
     name: &[u8],
 ) -> Result<(i64, mvccpb::KeyValue), Status> {
@@ -159,8 +158,8 @@ async fn elected<E: Env>(
 }
 
 /// The store's revision and the oldest candidate.
-async fn first<E: Env>(
-    store: &Store<E>,
+async fn first(
+    store: &Store,
     name: &[u8],
     is_confirmed: bool,
 ) -> Result<(i64, Option<mvccpb::KeyValue>), Status> {

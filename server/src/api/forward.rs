@@ -4,7 +4,6 @@
 use std::pin::pin;
 
 use bytes::Bytes;
-use engine::env::Env;
 use engine::env::task::boxed;
 use engine::error::{AuthError, Error};
 use engine::ids::MemberId;
@@ -76,15 +75,15 @@ fn depends_on_store(status: &Status) -> bool {
 }
 
 /// A client's call on its way to the leader.
-struct Forwarded<'a, E: Env> {
-    api: &'a Api<E>,
-    links: &'a Relay<E>,
+struct Forwarded<'a> {
+    api: &'a Api,
+    links: &'a Relay,
     method: Method,
     message: Bytes,
     meta: &'a Metadata,
 }
 
-impl<E: Env> LeaderCall for Forwarded<'_, E> {
+impl LeaderCall for Forwarded<'_> {
     type Reply = (Reply, Option<Position>);
     type Failure = Status;
 
@@ -143,7 +142,7 @@ impl<E: Env> LeaderCall for Forwarded<'_, E> {
     }
 }
 
-impl<E: Env> Api<E> {
+impl Api {
     /// Serves a call on a node that believes it is the leader. A read confirms its own refusals.
     pub(super) async fn answer_leading(
         &self,
@@ -169,7 +168,7 @@ impl<E: Env> Api<E> {
     /// Handles a call on a follower or learner, forwarding it if it needs the leader.
     pub(super) async fn ask_leader(
         &self,
-        links: &Relay<E>,
+        links: &Relay,
         method: Method,
         message: Bytes,
         meta: &Metadata,
@@ -233,7 +232,7 @@ impl<E: Env> Api<E> {
     }
 
     /// Responds on the leader's behalf once this member is told of its removal.
-    async fn remove_itself(&self, call: Forwarded<'_, E>) -> Result<Reply, Status> {
+    async fn remove_itself(&self, call: Forwarded<'_>) -> Result<Reply, Status> {
         let meta = call.meta;
         let (told, answer) = (self.removal.wait(), self.core.leader.run(call));
         if let Either::Right((answer, _)) = select(pin!(told), pin!(answer)).await {

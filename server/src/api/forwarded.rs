@@ -4,8 +4,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use engine::env::Env;
-use engine::env::task::boxed;
+use engine::env::task::{boxed, spawn_boxed};
 use futures::channel::oneshot;
 use futures::future::{Either, select};
 use rustc_hash::FxHashMap;
@@ -25,11 +24,7 @@ use crate::peer::refusal::refuse;
 const PRUNE_AT_MIN: usize = 1024;
 
 /// Serves calls on `core`. The links get it as a function, because the API in turn uses them.
-pub fn server<E: Env>(
-    core: Rc<Core<E>>,
-    request_bytes_max: usize,
-    auth: Arc<Authenticator>,
-) -> CallServer {
+pub fn server(core: Rc<Core>, request_bytes_max: usize, auth: Arc<Authenticator>) -> CallServer {
     Box::new(move |member, outbox| {
         let api = Api::new(core.clone(), request_bytes_max, auth.clone()).on_behalf_of(member);
         let mut calls = Calls {
@@ -47,8 +42,8 @@ pub fn server<E: Env>(
 }
 
 /// The calls of one connection. Dropping this cancels them.
-struct Calls<E: Env> {
-    api: Rc<Api<E>>,
+struct Calls {
+    api: Rc<Api>,
     outbox: Rc<Outbox>,
     running: FxHashMap<u64, oneshot::Sender<()>>,
     /// The finished calls are removed once `running` has this many.
@@ -56,7 +51,7 @@ struct Calls<E: Env> {
     admission: Admission,
 }
 
-impl<E: Env> Calls<E> {
+impl Calls {
     fn reject(&self, token: u64, why: &Status) {
         self.outbox.answer(Kind::Refusal, token, &refuse(why));
     }
@@ -82,7 +77,7 @@ impl<E: Env> Calls<E> {
         let (sender, canceled) = oneshot::channel();
         self.running.insert(token, sender);
         let (api, outbox) = (self.api.clone(), self.outbox.clone());
-        E::spawn(boxed(|| async move {
+        spawn_boxed(boxed(|| async move {
             let _reservation = reservation;
             let (method, meta) = (
                 head.method,

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::env::Env;
+use engine::env::task::sleep;
 use engine::error::Error;
 use engine::node::options::LoadMax;
 use futures::StreamExt;
@@ -79,8 +79,8 @@ impl Requests {
 }
 
 /// Serves a stream. A lease that does not exist gets a TTL of 0.
-pub(super) async fn serve<E: Env>(
-    api: &Api<E>,
+pub(super) async fn serve(
+    api: &Api,
     inbound: Inbound,
     outbound: Outbound,
     meta: &Metadata,
@@ -116,17 +116,13 @@ pub(super) async fn serve<E: Env>(
             }
         }
         if requests.unanswered >= BATCH_RENEWALS_MAX {
-            E::sleep(Duration::ZERO).await;
+            sleep(Duration::ZERO).await;
         }
     }
 }
 
 /// The answers for `ids` in order, up to the first error.
-async fn renew_batch<E: Env>(
-    api: &Api<E>,
-    ids: Vec<i64>,
-    meta: &Metadata,
-) -> Vec<Result<Renewed, Status>> {
+async fn renew_batch(api: &Api, ids: Vec<i64>, meta: &Metadata) -> Vec<Result<Renewed, Status>> {
     // The leader need not encode a call to itself.
     if api.core.context().order.is_open() {
         match renew_here(api, &ids, meta).await {
@@ -138,11 +134,7 @@ async fn renew_batch<E: Env>(
     Box::pin(ask_for_batch(api, ids, meta)).await
 }
 
-async fn ask_for_batch<E: Env>(
-    api: &Api<E>,
-    ids: Vec<i64>,
-    meta: &Metadata,
-) -> Vec<Result<Renewed, Status>> {
+async fn ask_for_batch(api: &Api, ids: Vec<i64>, meta: &Metadata) -> Vec<Result<Renewed, Status>> {
     match ask(api, ids.clone(), meta).await {
         // A leader of peer protocol 6 renews only the last.
         Ok(renewed) if renewed.ttls.len() < ids.len() => {}
@@ -160,7 +152,7 @@ async fn ask_for_batch<E: Env>(
     answers
 }
 
-async fn ask<E: Env>(api: &Api<E>, ids: Vec<i64>, meta: &Metadata) -> Result<Renewed, Status> {
+async fn ask(api: &Api, ids: Vec<i64>, meta: &Metadata) -> Result<Renewed, Status> {
     let request = Renewals { ids };
     let message = request.encode_to_vec().into();
     let reply = api.ask(Method::LeaseKeepAlive, message, meta).await?;
@@ -171,11 +163,7 @@ async fn ask<E: Env>(api: &Api<E>, ids: Vec<i64>, meta: &Metadata) -> Result<Ren
 }
 
 /// Runs a batch on the leader.
-pub(super) async fn renew<E: Env>(
-    api: &Api<E>,
-    message: Bytes,
-    meta: &Metadata,
-) -> Result<Reply, Status> {
+pub(super) async fn renew(api: &Api, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
     let ids = or_zero(decode::<Renewals>(message)?.ids);
     if ids.len() > BATCH_RENEWALS_MAX {
         return Err(Error::RequestTooLarge.into());
@@ -184,8 +172,8 @@ pub(super) async fn renew<E: Env>(
     Ok(Reply::encode(&Renewed { header, ids, ttls }))
 }
 
-async fn renew_here<E: Env>(
-    api: &Api<E>,
+async fn renew_here(
+    api: &Api,
     ids: &[i64],
     meta: &Metadata,
 ) -> Result<(Option<pb::ResponseHeader>, Vec<i64>), Error> {

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use engine::env::Env;
 use engine::error::Error;
 use engine::format::kv_wire::entry_key;
 use engine::keys::KeyRange;
@@ -18,7 +17,7 @@ const ENVELOPE_BYTES: usize = 18;
 
 const FIRST_PART_KEYS: i64 = 10;
 
-impl<E: Env> Api<E> {
+impl Api {
     pub(super) async fn range(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let mut request = {
             let decoded: pb::RangeRequest = decode(message)?;

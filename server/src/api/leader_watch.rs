@@ -7,8 +7,8 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
 
-use engine::env::Env;
 use engine::env::signal::Signal;
+use engine::env::task::sleep;
 use engine::error::Error;
 use futures::future::{Either, select};
 
@@ -36,7 +36,7 @@ impl Need {
         }
     }
 
-    pub(super) fn is_met<E: Env>(self, core: &Core<E>) -> bool {
+    pub(super) fn is_met(self, core: &Core) -> bool {
         match core.context().status.leader() {
             None => false,
             Some(leader) if self == Self::Responses || leader == core.about().member => true,
@@ -72,14 +72,14 @@ impl LeaderWatch {
 
     /// Background task that ends the streams after `ELECTIONS_MAX` election timeouts without what
     /// they `need`.
-    pub(super) async fn watch<E: Env>(self: Rc<Self>, need: Need, core: Rc<Core<E>>) {
+    pub(super) async fn watch(self: Rc<Self>, need: Need, core: Rc<Core>) {
         let context = core.context();
         let changed = &context.leader_changed;
         let patience = ELECTIONS_MAX * Duration::from_millis(context.timing.election_ms);
         loop {
             changed.until(|| (!need.is_met(&core)).then_some(())).await;
             let found = Box::pin(changed.until(|| need.is_met(&core).then_some(())));
-            let late = Box::pin(core.sleep(patience));
+            let late = Box::pin(sleep(patience));
             if let Either::Right(_) = select(found, late).await {
                 self.ends[need as usize].update(|ends| ends + 1);
                 self.ended.notify();

@@ -1,13 +1,12 @@
 //! The Lease service: grants, revocations and queries. Renewals are in `keep_alive`.
 
 use bytes::Bytes;
-use engine::env::Env;
 use proto::etcdserverpb as pb;
 
 use super::{Api, decode};
 use crate::grpc::{Metadata, Reply, Status};
 
-impl<E: Env> Api<E> {
+impl Api {
     pub(super) async fn lease_grant(
         &self,
         message: Bytes,

@@ -1,7 +1,6 @@
 //! Lock: locks run by the server, for clients without a lock library.
 
 use bytes::Bytes;
-use engine::env::Env;
 use proto::v3lockpb as pb;
 
 use super::client::unknown;
@@ -9,7 +8,7 @@ use super::waiter::{Goal, Waiter};
 use super::{Api, decode, queue};
 use crate::grpc::{Metadata, Reply, Status};
 
-impl<E: Env> Api<E> {
+impl Api {
     pub(super) async fn lock(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::LockRequest = decode(message)?;
         self.store(meta).await.map_err(unknown)?;

@@ -5,7 +5,7 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::env::Env;
+use engine::env::task::sleep;
 use engine::error::Error;
 use engine::group::types::Members;
 use engine::ids::MemberId;
@@ -28,7 +28,7 @@ const STALL_BYTES: usize = 1 << 20;
 
 const TRANSFER_TIMED_OUT: &str = "etcdserver: request timed out, leader transfer took too long";
 
-impl<E: Env> Api<E> {
+impl Api {
     /// Works without a leader, because it describes only this node.
     pub(super) async fn status(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let pb::StatusRequest {} = decode(message)?;
@@ -143,7 +143,7 @@ impl<E: Env> Api<E> {
     ) -> Result<(), Status> {
         let pb::SnapshotRequest {} = decode(inbound.only().await?)?;
         self.store(meta).await?.check_admin()?;
-        let mut patience = StallTimeout::new(|| self.core.sleep(STALL));
+        let mut patience = StallTimeout::new(|| sleep(STALL));
         let send = async |blob: Vec<u8>, remaining_bytes: u64| {
             patience.wait(outbound.room(), blob.len()).await?;
             let response = pb::SnapshotResponse {

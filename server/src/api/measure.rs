@@ -2,7 +2,6 @@
 //! (`cost`) suggests one that would have to wait.
 
 use bytes::Bytes;
-use engine::env::Env;
 use engine::request::RangeRequest;
 use engine::request::txn::plan::FlatOp;
 use proto::etcdserverpb::LeaseTimeToLiveRequest;
@@ -12,8 +11,8 @@ use super::{Api, convert, decode, queue};
 use crate::grpc::limits::MEDIUM_BYTES_MAX;
 use crate::grpc::{Metadata, Method, Status};
 
-pub(super) async fn response_bytes<E: Env>(
-    api: &Api<E>,
+pub(super) async fn response_bytes(
+    api: &Api,
     method: Method,
     message: Bytes,
     meta: &Metadata,
@@ -41,11 +40,7 @@ pub(super) async fn response_bytes<E: Env>(
 }
 
 /// The reads that a call may make, in either branch.
-fn reads<E: Env>(
-    api: &Api<E>,
-    method: Method,
-    message: Bytes,
-) -> Result<Vec<RangeRequest>, Status> {
+fn reads(api: &Api, method: Method, message: Bytes) -> Result<Vec<RangeRequest>, Status> {
     let mut reads = Vec::new();
     match method {
         Method::KvRange => reads.push(convert::range(decode(message)?)?),

@@ -1,14 +1,13 @@
 //! The service through which `stoa migrate` feeds and promotes a standby.
 
 use bytes::Bytes;
-use engine::env::Env;
 use engine::request::migration::Piece;
 use proto::stoapb::{StepRequest, StepResponse};
 
 use super::{Api, decode};
 use crate::grpc::{Metadata, Reply, Status};
 
-impl<E: Env> Api<E> {
+impl Api {
     pub(super) async fn migration_step(
         &self,
         message: Bytes,

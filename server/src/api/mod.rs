@@ -35,8 +35,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use engine::env::Env;
-use engine::env::task::boxed;
+use engine::env::task::{boxed, spawn};
 use engine::error::Error;
 use engine::ids::MemberId;
 use engine::node::resources::in_flight::Load;
@@ -54,16 +53,16 @@ use crate::metrics::CoreMetrics;
 use crate::peer::dial::Paths;
 
 #[derive(Clone)]
-pub struct Api<E: Env> {
-    core: Rc<Core<E>>,
+pub struct Api {
+    core: Rc<Core>,
     /// ID of the member that the client is connected to. Goes in every response header.
     member: MemberId,
     header: HeaderBase,
     /// Connections for forwarding calls to the leader. `None` in an `Api` that serves forwarded
     /// calls.
-    links: Option<Rc<relay::Relay<E>>>,
+    links: Option<Rc<relay::Relay>>,
     removal: Arc<removal::Removal>,
-    queues: Rc<queue_watch::QueueWatches<E>>,
+    queues: Rc<queue_watch::QueueWatches>,
     winners: Option<Arc<waiter::RecentWinners>>,
     auth: Arc<Authenticator>,
     /// Streams that end when there is no leader.
@@ -87,8 +86,8 @@ const FORWARDED: RequestLimits = RequestLimits {
     txn_ops: u32::MAX as usize,
 };
 
-impl<E: Env> Api<E> {
-    pub fn new(core: Rc<Core<E>>, request_bytes_max: usize, auth: Arc<Authenticator>) -> Self {
+impl Api {
+    pub fn new(core: Rc<Core>, request_bytes_max: usize, auth: Arc<Authenticator>) -> Self {
         let about = core.about();
         Self {
             queues: queue_watch::QueueWatches::new(core.clone()),
@@ -115,8 +114,7 @@ impl<E: Env> Api<E> {
         self.links = Some(relay::Relay::new(self.core.clone(), links));
         self.removal = removal;
         for need in Need::ALL {
-            self.core
-                .spawn(self.leader_watch.clone().watch(need, self.core.clone()));
+            spawn(self.leader_watch.clone().watch(need, self.core.clone()));
         }
         self
     }
@@ -232,7 +230,7 @@ impl<E: Env> Api<E> {
     }
 }
 
-impl<E: Env> Service for Api<E> {
+impl Service for Api {
     fn relieve_memory(&self) {
         self.core.relieve_memory();
     }
@@ -303,7 +301,7 @@ impl<E: Env> Service for Api<E> {
     }
 }
 
-impl<E: Env> Api<E> {
+impl Api {
     /// [`Api::ask`] with audit logging. Separate so that the future of other calls stays small.
     async fn dispatch_audited(
         &self,
@@ -393,7 +391,7 @@ mod tests {
     /// Every open call holds one.
     #[test]
     fn call_future_is_small() {
-        let bytes = call_bytes::<Api<runtime::NodeEnv>, LocalTime>();
+        let bytes = call_bytes::<Api, LocalTime>();
         assert!(bytes <= 2048, "{bytes}: box what is rare or long");
     }
 }

@@ -5,7 +5,6 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use engine::env::Env;
 use engine::error::{Error, Limit};
 use engine::event::Event;
 use engine::keys::KeyRange;
@@ -32,7 +31,7 @@ pub(super) struct QueueKey {
 }
 
 /// Returns `named`, or grants a new lease if that is 0.
-pub(super) async fn lease<E: Env>(client: &Client<E>, named: i64) -> Result<i64, Status> {
+pub(super) async fn lease(client: &Client, named: i64) -> Result<i64, Status> {
     match named {
         0 => client.grant(LEASE_TTL_S).await,
         named => Ok(named),
@@ -125,11 +124,7 @@ pub(super) fn update(place: &QueueKey, value: Bytes) -> pb::TxnRequest {
 
 /// Waits until `place` is at the front of the queue `name`, by repeatedly waiting for its nearest
 /// predecessor to be deleted. The fallback for queues too long for `queue_watch` to cache.
-pub(super) async fn turn<E: Env>(
-    core: &Rc<Core<E>>,
-    name: &[u8],
-    place: &QueueKey,
-) -> Result<(), Error> {
+pub(super) async fn turn(core: &Rc<Core>, name: &[u8], place: &QueueKey) -> Result<(), Error> {
     loop {
         let before = RangeRequest {
             limit: 1,
@@ -155,12 +150,12 @@ pub(super) async fn turn<E: Env>(
 }
 
 /// An internal watch on a key range.
-pub(super) struct Changes<E: Env>(WatchStream<E>, Vec<WatchResponse>);
+pub(super) struct Changes(WatchStream, Vec<WatchResponse>);
 
-impl<E: Env> Changes<E> {
+impl Changes {
     /// Watches `range` from revision `start`. `owner` is the connection ID, or 0 for none.
     pub(super) async fn open(
-        core: &Rc<Core<E>>,
+        core: &Rc<Core>,
         owner: u64,
         range: KeyRange,
         start: i64,

@@ -8,8 +8,8 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use engine::env::Env;
 use engine::env::signal::Signal;
+use engine::env::task::spawn;
 use engine::error::Error;
 use engine::event::Event;
 use engine::request::RangeRequest;
@@ -53,15 +53,15 @@ impl Drop for Waiting {
     }
 }
 
-pub(super) struct QueueWatches<E: Env> {
-    core: Rc<Core<E>>,
+pub(super) struct QueueWatches {
+    core: Rc<Core>,
     queues: RefCell<HashMap<Bytes, Rc<RefCell<QueueWatch>>>>,
     /// Total number of cached keys.
     keys: Cell<usize>,
 }
 
-impl<E: Env> QueueWatches<E> {
-    pub(super) fn new(core: Rc<Core<E>>) -> Rc<Self> {
+impl QueueWatches {
+    pub(super) fn new(core: Rc<Core>) -> Rc<Self> {
         Rc::new(Self {
             core,
             queues: RefCell::default(),
@@ -82,8 +82,7 @@ impl<E: Env> QueueWatches<E> {
         queue.borrow_mut().join(place.created, tell);
         if known.is_none() {
             self.queues.borrow_mut().insert(name.clone(), queue.clone());
-            self.core
-                .spawn(self.clone().run(name.clone(), queue.clone(), revision));
+            spawn(self.clone().run(name.clone(), queue.clone(), revision));
         }
         let created = place.created;
         let mut waiting = Waiting {

@@ -6,8 +6,7 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use engine::env::Env;
-use engine::env::task::boxed;
+use engine::env::task::{boxed, sleep};
 use engine::error::Error;
 use engine::ids::{CoreId, MemberId};
 use engine::request::call_count::CallCount;
@@ -26,14 +25,14 @@ use crate::rpc::scan;
 /// relayed.
 const RELAYED_BYTES_MAX: usize = 32 << 10;
 
-pub(super) struct Relay<E: Env> {
-    core: Rc<Core<E>>,
+pub(super) struct Relay {
+    core: Rc<Core>,
     links: Rc<dyn Paths>,
     calls: CallCount,
 }
 
-impl<E: Env> Relay<E> {
-    pub fn new(core: Rc<Core<E>>, links: Rc<dyn Paths>) -> Rc<Self> {
+impl Relay {
+    pub fn new(core: Rc<Core>, links: Rc<dyn Paths>) -> Rc<Self> {
         let calls = CallCount::default();
         let relay = Rc::new(Self { core, links, calls });
         relay.core.attach(Rc::downgrade(&relay));
@@ -85,7 +84,7 @@ impl<E: Env> Relay<E> {
                 // The caller waits for this too, and for longer.
                 let context = there.core.context();
                 let settled = pin!(context.settler.wait_settled(scan::revision(reply.start())));
-                select(settled, pin!(E::sleep(context.timing.heartbeat()))).await;
+                select(settled, pin!(sleep(context.timing.heartbeat()))).await;
             }
             drop(counted);
             Ok(answer)

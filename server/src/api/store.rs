@@ -12,7 +12,7 @@ use std::time::Duration;
 use PermissionKind::{Read, Write};
 use bytes::Bytes;
 use engine::auth::{Caller, Change, PermissionKind, Permit};
-use engine::env::Env;
+use engine::env::task::sleep;
 use engine::error::{AuthError, Error};
 use engine::keys::KeyRange;
 use engine::limits::RETRIES_MAX;
@@ -38,17 +38,17 @@ const LEASE_CHECKS_MAX: usize = 128;
 
 /// A view of the store that enforces one caller's permissions.
 #[derive(Clone)]
-pub(super) struct Store<E: Env> {
-    core: Rc<Core<E>>,
+pub(super) struct Store {
+    core: Rc<Core>,
     caller: Option<Caller>,
 }
 
-impl<E: Env> Api<E> {
+impl Api {
     /// Authenticates the caller and returns its view of the store.
     ///
     /// # Errors
     /// The token is invalid.
-    pub(super) async fn store(&self, meta: &Metadata) -> Result<Store<E>, Error> {
+    pub(super) async fn store(&self, meta: &Metadata) -> Result<Store, Error> {
         let caller = match self.core.context().guard.permit_if_auth_disabled() {
             // As in etcd, tokens are ignored while authentication is disabled.
             Some(_) => None,
@@ -62,9 +62,9 @@ impl<E: Env> Api<E> {
     }
 }
 
-impl<E: Env> Store<E> {
+impl Store {
     /// Returns the underlying core, which does no permission checks.
-    pub fn core(&self) -> &Rc<Core<E>> {
+    pub fn core(&self) -> &Rc<Core> {
         &self.core
     }
 
@@ -129,7 +129,7 @@ impl<E: Env> Store<E> {
     pub async fn check_watch(&self, range: &KeyRange) -> Result<(), Error> {
         let context = self.core.context();
         if self.check_watch_locally(range).is_err() && context.status.leader().is_some() {
-            let late = pin!(self.core.sleep(context.timing.election()));
+            let late = pin!(sleep(context.timing.election()));
             select(Box::pin(self.core.leader.catch_up()), late).await;
         }
         self.check_watch_locally(range)
@@ -239,7 +239,7 @@ impl<E: Env> Store<E> {
         }
         for (turn, leases) in leases.chunks(LEASE_CHECKS_MAX).enumerate() {
             if turn > 0 {
-                self.core.sleep(Duration::ZERO).await;
+                sleep(Duration::ZERO).await;
             }
             for key in self.core.leases.keys_of_all(leases).await? {
                 permit.check(kind, &KeyRange::One(key))?;

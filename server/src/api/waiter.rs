@@ -14,8 +14,7 @@ use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::{Acquire, Release};
 
 use bytes::Bytes;
-use engine::env::Env;
-use engine::env::task::boxed;
+use engine::env::task::{boxed, spawn};
 use engine::error::Error;
 use engine::keys::KeyRange;
 use engine::request::RangeRequest;
@@ -68,8 +67,8 @@ pub(super) enum Goal {
     Leadership(Bytes),
 }
 
-pub(super) struct Waiter<E: Env> {
-    pub client: Client<E>,
+pub(super) struct Waiter {
+    pub client: Client,
     pub name: Bytes,
     /// With 0, the waiter gets a new one.
     pub lease: i64,
@@ -89,12 +88,12 @@ struct Joined {
     revision: i64,
 }
 
-impl<E: Env> Waiter<E> {
+impl Waiter {
     /// Waits in a separate task, which outlives a cancelled call to withdraw its key.
     pub async fn win(self) -> Result<Won, Status> {
         let (caller, answer) = oneshot::channel();
         let connection = ConnectionId::current();
-        E::spawn(self.run(connection, caller));
+        spawn(self.run(connection, caller));
         answer.await.unwrap_or_else(|_| Err(Error::Stopped.into()))
     }
 

@@ -8,7 +8,6 @@ use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use engine::env::Env;
 use engine::error::Error;
 use engine::node::frontend::watches::WatchStream;
 use engine::watch::{CreateRequest, Response};
@@ -31,16 +30,16 @@ trait Feed {
 }
 
 /// A hub stream that enforces one caller's permissions.
-struct Permitted<'a, E: Env> {
-    api: &'a Api<E>,
+struct Permitted<'a> {
+    api: &'a Api,
     meta: &'a Metadata,
     outbound: &'a Outbound,
-    stream: WatchStream<E>,
+    stream: WatchStream,
     /// A denial first catches up with the leader, but only once in a burst of requests.
     has_denied: Cell<bool>,
 }
 
-impl<E: Env> Permitted<'_, E> {
+impl Permitted<'_> {
     /// As in etcd, the caller is authenticated and authorized again for each new watcher.
     async fn check(&self, request: &CreateRequest) -> Result<(), Error> {
         let store = self.api.store(self.meta).await?;
@@ -53,7 +52,7 @@ impl<E: Env> Permitted<'_, E> {
     }
 }
 
-impl<E: Env> Feed for Permitted<'_, E> {
+impl Feed for Permitted<'_> {
     async fn create(&self, request: &CreateRequest) -> Result<(), Error> {
         // The error for a negative start revision takes precedence.
         if request.start_revision >= 0
@@ -105,7 +104,7 @@ impl<E: Env> Feed for Permitted<'_, E> {
     }
 }
 
-impl<E: Env> Api<E> {
+impl Api {
     pub(super) async fn watch(
         &self,
         inbound: Inbound,

@@ -45,7 +45,7 @@ pub fn check_store(config: &Config) -> Result<(), Exit> {
     let is_restored_alone = executor.block_on(async {
         let wal = store_dir::wal_mount(config.wal_dir.as_deref());
         let disk = DirectDisk::open_with(&dir, wal).await;
-        let members = UnusedStore::open(disk.ok()?).await.ok()??.members;
+        let members = UnusedStore::open(disk.ok()?.shared()).await.ok()??.members;
         Some(members.peers.len() == 1 && members.version == 0)
     });
     match is_restored_alone {

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::env::task::sleep;
 use engine::error::{Class, Error};
 use engine::ids::CoreId;
 use engine::node::cores::message::{Message, NodeEvent};
@@ -47,11 +48,11 @@ pub(super) async fn stop_when_broken(
     if error.class() == Class::Fatal && error != Error::Removed && !context.is_alone() {
         if is_first {
             core.receive(Message::Node(NodeEvent::Abdicate));
-            core.sleep(ABDICATE_GRACE).await;
+            sleep(ABDICATE_GRACE).await;
         } else {
             // Core 0 ends the process, unless it hangs.
             let _ = failures.0.try_send(error.clone());
-            core.sleep(context.timing.election()).await;
+            sleep(context.timing.election()).await;
         }
     }
     match error {
@@ -62,7 +63,7 @@ pub(super) async fn stop_when_broken(
         }
         Error::Removed => {
             if removal.announce() {
-                core.sleep(REMOVAL_GRACE).await;
+                sleep(REMOVAL_GRACE).await;
             }
             fatal::exit(&Exit::MemberRemoved)
         }

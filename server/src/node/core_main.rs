@@ -6,13 +6,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::env::Disk;
+use engine::env::task::sleep;
 use engine::error::Error;
 use engine::format::fault::Fault;
 use engine::ids::CoreId;
 use engine::node::cores::message::Message;
 use engine::node::startup::{self, BootError, NodeOptions, prepare};
 use futures::future::select;
-use runtime::NodeEnv;
 use runtime::clock::ThreadEntropy;
 use runtime::disk::DirectDisk;
 use runtime::executor::spawn_scheduled;
@@ -117,7 +118,7 @@ async fn give_up_lead(core: &Core) {
         return tracing::warn!(%error, "leadership transfer failed at shutdown");
     }
     // The successor may need this node for the quorum of its first entries.
-    let late = core.sleep(Duration::from_millis(context.timing.election_ms));
+    let late = sleep(Duration::from_millis(context.timing.election_ms));
     select(pin!(core.leader.catch_up()), pin!(late)).await;
 }
 
@@ -128,7 +129,7 @@ async fn drain_clients(drain: &Drain, handle: &CoreHandle) {
     handle.meet(|| StartupMessage::Stop).await;
 }
 
-async fn open_disk(config: &Config, tuning: &Profile) -> Result<DirectDisk, BootError> {
+async fn open_disk(config: &Config, tuning: &Profile) -> Result<Disk, BootError> {
     let dir = store_dir::of(&config.data_dir);
     let disk = DirectDisk::open_with(&dir, store_dir::wal_mount(config.wal_dir.as_deref()))
         .await
@@ -138,8 +139,8 @@ async fn open_disk(config: &Config, tuning: &Profile) -> Result<DirectDisk, Boot
         })?;
     let disk = disk.with_memory_limit(crate::sizing::memory::usable() / MEMORY_PARTS);
     Ok(match tuning.wal.durable_writes {
-        DurableWrites::Auto => disk.with_adaptive_sync(),
-        DurableWrites::Dsync | DurableWrites::WriteSync => disk,
+        DurableWrites::Auto => disk.with_adaptive_sync().shared(),
+        DurableWrites::Dsync | DurableWrites::WriteSync => disk.shared(),
     })
 }
 
@@ -199,7 +200,7 @@ fn connect(
 
 async fn start(
     id: CoreId,
-    disk: DirectDisk,
+    disk: Disk,
     options: &NodeOptions,
     common: &Common,
     outside: Outside,
@@ -220,7 +221,7 @@ async fn start(
         clock: Rc::new(common.clock),
         entropy: Rc::new(ThreadEntropy),
     };
-    let core = prepare::prepare::<NodeEnv>(*share, place, options).await?;
+    let core = prepare::prepare(*share, place, options).await?;
     handle.meet(|| StartupMessage::Run).await;
     let broken = stop_when_broken(
         core.clone(),
@@ -324,7 +325,7 @@ async fn listen_to_members(
                 // Retry instead of exiting, since the node is already serving clients.
                 Err(error) => {
                     tracing::error!(address = %addr, %error, "cannot listen for peers; retrying");
-                    core.sleep(LISTEN_AGAIN).await;
+                    sleep(LISTEN_AGAIN).await;
                 }
             }
         };
@@ -335,7 +336,7 @@ async fn listen_to_members(
 /// Core 0: reads the data directory and gives each core its share.
 async fn distribute_shares(
     coordinator: &Coordinator,
-    disk: &DirectDisk,
+    disk: &Disk,
     options: &NodeOptions,
     founder: Founder,
 ) -> Result<(), BootError> {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use engine::env::task::next_period;
 use engine::ids::CoreId;
 use engine::memory::{Heap, LITTLE_BYTES, Ledger};
-use runtime::NodeEnv;
 
 use crate::config::Config;
 use crate::sizing;
@@ -138,7 +137,7 @@ fn follow_limit(ledger: &Ledger, cache: CacheSize) {
 /// thread allocates. It calls `evict` first.
 pub(super) async fn release_freed(core: CoreId, ledger: Arc<Ledger>, evict: impl Fn()) {
     for poll in 1.. {
-        next_period::<NodeEnv>(POLL_INTERVAL, core).await;
+        next_period(POLL_INTERVAL, core).await;
         evict();
         if ledger.limit() < LITTLE_BYTES || poll % COLLECT_POLLS == 0 {
             collect(false);

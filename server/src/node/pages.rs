@@ -10,7 +10,6 @@ use engine::keys::KeyRange;
 use engine::request::RangeRequest;
 use futures::lock::Mutex;
 use http::{HeaderValue, Method, StatusCode};
-use runtime::NodeEnv;
 use runtime::listen::LocalTime;
 use runtime::seam::Time;
 use runtime::watchdog::StallCounts;
@@ -33,7 +32,7 @@ const PUBLISH_EVERY: Duration = Duration::from_secs(15);
 pub struct Pages {
     core: Rc<Core>,
     metrics: Metrics,
-    node: Rc<Node<Api<NodeEnv>, LocalTime>>,
+    node: Rc<Node<Api, LocalTime>>,
     stalls: StallCounts,
     auth: Arc<Authenticator>,
     /// Entries that this core's shards had applied at the start.
@@ -45,11 +44,7 @@ pub struct Pages {
 }
 
 impl Pages {
-    pub(super) fn new(
-        core: Rc<Core>,
-        node: Rc<Node<Api<NodeEnv>, LocalTime>>,
-        common: &Common,
-    ) -> Self {
+    pub(super) fn new(core: Rc<Core>, node: Rc<Node<Api, LocalTime>>, common: &Common) -> Self {
         let (metrics, config) = (common.metrics.clone(), &common.config);
         if core.context().core.0 == 0 {
             metrics

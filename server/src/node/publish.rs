@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
+use engine::env::task::sleep;
 use engine::error::Error;
 use engine::memory::Purpose;
 use engine::node::cores::context::counts::Sample;
@@ -34,11 +35,7 @@ const READS: [Method; 5] = [
 
 /// Brings all metrics up to date, so that they include everything acknowledged before the call.
 pub async fn collect(core: &Core, metrics: &Metrics) -> Result<(), Error> {
-    select(
-        pin!(metrics.disk().refresh()),
-        pin!(core.sleep(DISK_TIMEOUT)),
-    )
-    .await;
+    select(pin!(metrics.disk().refresh()), pin!(sleep(DISK_TIMEOUT))).await;
     core.report_all().await?;
     publish_node(core, metrics).await;
     Ok(())

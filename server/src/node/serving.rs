@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use engine::env::Clock;
 use engine::ids::CoreId;
-use runtime::NodeEnv;
 use runtime::executor::spawn_scheduled;
 use runtime::listen::{LocalSpawn, LocalTime};
 
@@ -29,7 +28,7 @@ use crate::peer::dial::Links;
 
 pub(super) struct Serving {
     id: CoreId,
-    node: Rc<Node<Api<NodeEnv>, LocalTime>>,
+    node: Rc<Node<Api, LocalTime>>,
     pages: Rc<Pages>,
     drain: Drain,
 }
@@ -128,12 +127,7 @@ impl Serving {
     }
 }
 
-fn listen(
-    id: CoreId,
-    addr: &Endpoint,
-    flag: &'static str,
-    front: Front<Api<NodeEnv>, LocalTime, Pages>,
-) {
+fn listen(id: CoreId, addr: &Endpoint, flag: &'static str, front: Front<Api, LocalTime, Pages>) {
     // These messages match etcd's.
     let serving = match front.tls.is_some() && !front.takes_plain {
         _ if front.traffic == Traffic::Metrics => "serving metrics",

@@ -19,7 +19,6 @@
 //! | 60 | 4 | CRC32C of bytes 0..60 |
 
 use bytes::{Buf, BufMut, Bytes};
-use engine::env::Env;
 use engine::group::types::Members;
 use engine::ids::MemberId;
 
@@ -125,7 +124,7 @@ pub fn too_old(version: u16) -> String {
 const UPDATE: &str = "upgrade the older member";
 
 /// The hello that `core` of process `run` sends to member `to`.
-pub fn to<E: Env>(core: &Core<E>, to: MemberId, run: u64) -> Hello {
+pub fn to(core: &Core, to: MemberId, run: u64) -> Hello {
     let (about, context) = (core.about(), core.context());
     let ms = |ms: u64| u32::try_from(ms).unwrap_or(u32::MAX);
     Hello {

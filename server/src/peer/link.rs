@@ -21,7 +21,6 @@ use engine::ids::MemberId;
 use engine::node::cores::message::{PeerMessage, peer_wire};
 use futures::FutureExt;
 use futures::future::{Either, select};
-use runtime::NodeEnv;
 use runtime::executor::spawn_scheduled;
 use runtime::timer::Sleep;
 
@@ -322,7 +321,7 @@ impl Link {
         self.choose();
         let (mut silent, mut is_logged) = (0, connection.lane != Lane::Bulk);
         while silent < SILENT_PINGS_MAX {
-            next_period::<NodeEnv>(PING_EVERY, self.local.core.context().core).await;
+            next_period(PING_EVERY, self.local.core.context().core).await;
             let is_heard = connection.outbox.is_heard.take();
             silent = if is_heard { 0 } else { silent + 1 };
             self.ping(connection);

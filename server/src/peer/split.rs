@@ -17,6 +17,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use engine::env::task::sleep;
 use engine::error::Error;
 use engine::group::Timing;
 use engine::group::types::Peer;
@@ -77,7 +78,7 @@ pub async fn wait_if_restored(core: &Core, limit: Duration) {
     if !core.cluster.has_never_had_peers() || !core.cluster.is_newly_restored() {
         return;
     }
-    core.sleep(limit).await;
+    sleep(limit).await;
     if core.context().stopped().is_some() {
         pending::<()>().await;
     }

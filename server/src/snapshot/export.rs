@@ -8,7 +8,6 @@
 use std::rc::Rc;
 
 use engine::auth::Accounts;
-use engine::env::Env;
 use engine::error::Error;
 use engine::group::types::Peer;
 use engine::level::LEVEL;
@@ -29,8 +28,8 @@ type Small = (&'static [u8], Vec<(Vec<u8>, Vec<u8>)>);
 
 /// Calls `send` with each blob of the file and the number of bytes remaining, and finally with the
 /// file's SHA-256.
-pub async fn run<E: Env, F: From<Error>>(
-    core: &Rc<Core<E>>,
+pub async fn run<F: From<Error>>(
+    core: &Rc<Core>,
     mut send: impl AsyncFnMut(Vec<u8>, u64) -> Result<(), F>,
 ) -> Result<(), F> {
     let mut dump = Dump::open(core).await?;
@@ -91,7 +90,7 @@ impl Out {
     }
 }
 
-async fn count<E: Env>(dump: &mut Dump<E>) -> Result<u64, Error> {
+async fn count(dump: &mut Dump) -> Result<u64, Error> {
     dump.rewind(false).await?;
     let mut size = TreeSize::new(etcd::REVISION_MAX);
     while let Some((head, _)) = dump.next().await? {

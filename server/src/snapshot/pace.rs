@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use engine::node::startup::BootError;
 use engine::node::startup::restore::{Restore, RestoreRecord};
-use runtime::disk::DirectDisk;
 
 /// A save is due after this much work, or this long.
 const DUE_BYTES: usize = 16 << 20;
@@ -51,7 +50,7 @@ impl SavePace {
     /// Adds `record` to `restore`, after a save if one is due.
     pub async fn push(
         &mut self,
-        restore: &mut Restore<DirectDisk>,
+        restore: &mut Restore,
         record: RestoreRecord,
     ) -> Result<(), BootError> {
         let bytes = record.key.len() + record.put.as_ref().map_or(0, |put| put.value.len());

@@ -7,7 +7,6 @@ use std::{fs, thread};
 
 use bytes::{Buf, Bytes, BytesMut};
 use engine::auth::Accounts;
-use engine::env::Disk;
 use engine::format::kv_wire::KvFields;
 use engine::format::superblock::Superblock;
 use engine::group::types::Members;
@@ -92,7 +91,7 @@ pub fn write(
         flume::bounded(BATCHES_AHEAD.min(memory as usize / AHEAD_PARTS / BATCH_BYTES));
     let open = async {
         let disk = DirectDisk::open_with(dir, store_dir::wal_mount(wal)).await;
-        let disk = disk.map_err(failed)?.with_large_writes();
+        let disk = disk.map_err(failed)?.shared().with_large_writes();
         let restore = Restore::open(disk, superblock).await;
         let restore = restore.map_err(|error| boot_exit(file, &error))?;
         Ok::<_, Exit>(restore.with_members(members).with_memory(memory))
@@ -162,7 +161,7 @@ fn read(file: &SnapshotFile, after: i64, out: &flume::Sender<Option<Batch>>) {
 async fn fill(
     file: &SnapshotFile,
     batches: &flume::Receiver<Option<Batch>>,
-    restore: &mut Restore<DirectDisk>,
+    restore: &mut Restore,
     mut pace: Option<SavePace>,
 ) -> Result<i64, Exit> {
     let mut latest = 0;

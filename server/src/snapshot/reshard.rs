@@ -102,7 +102,7 @@ impl Reshard<'_> {
         whole_file::write(self.dir, PROPOSAL, &shards.to_string())
     }
 
-    async fn build(&self, store: UnusedStore<DirectDisk>, shards: u16) -> Result<(), Exit> {
+    async fn build(&self, store: UnusedStore, shards: u16) -> Result<(), Exit> {
         let failed = |error| self.failed(&error);
         let (dir, wal) = (self.dir.join(BUILDING), self.wal.map(|it| it.join(NEW_WAL)));
         for place in wal.iter().chain([&dir]) {
@@ -139,9 +139,10 @@ impl Reshard<'_> {
         sync(&self.dir.join("member"))
     }
 
-    async fn open(&self, store: &Path, wal: Option<&Path>) -> Result<DirectDisk, Exit> {
+    async fn open(&self, store: &Path, wal: Option<&Path>) -> Result<Disk, Exit> {
         let disk = DirectDisk::open_with(store, store_dir::wal_mount(wal)).await;
-        disk.map_err(|error| self.failed(&error))
+        disk.map(DirectDisk::shared)
+            .map_err(|error| self.failed(&error))
     }
 
     fn failed(&self, error: &io::Error) -> Exit {
@@ -149,11 +150,7 @@ impl Reshard<'_> {
     }
 }
 
-async fn copy(
-    mut store: UnusedStore<DirectDisk>,
-    to: DirectDisk,
-    shards: u16,
-) -> Result<(), BootError> {
+async fn copy(mut store: UnusedStore, to: Disk, shards: u16) -> Result<(), BootError> {
     let (memory, mut pace) = (sizing::memory::usable(), SavePace::start());
     let superblock = Superblock {
         shards,

@@ -27,7 +27,8 @@ pub fn run(dir: &Path, wal: Option<&Path>, own: &Peer) -> Result<(), Exit> {
     executor.block_on(async {
         let disk = DirectDisk::open_with(dir, store_dir::wal_mount(wal))
             .await
-            .map_err(failed)?;
+            .map_err(failed)?
+            .shared();
         let upgraded = async {
             match superblock::load(&disk).await? {
                 Some(superblock) => upgrade(&disk, &superblock, own).await,

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::Read;
 
 use engine::env::memory::MemoryDisk;
-use engine::env::{Disk, DiskFile, OpenMode};
+use engine::env::{DirectBuf, OpenMode};
 use engine::format::superblock;
 use engine::group::types::Peer;
 use engine::limits::BLOCK_BYTES;
@@ -57,7 +57,7 @@ fn disk_with(all: &Files, seed: u64) -> MemoryDisk {
             let parts = bytes.chunks(ZEROS.len()).enumerate();
             let is_last = |at: usize| (at + 1) * ZEROS.len() >= bytes.len();
             for (at, part) in parts.filter(|(at, part)| is_last(*at) || **part != ZEROS) {
-                let mut buf = file.alloc(part.len());
+                let mut buf = DirectBuf::zeroed(part.len());
                 buf.as_mut().copy_from_slice(part);
                 file.write((at * ZEROS.len()) as u64, buf).await.unwrap();
             }

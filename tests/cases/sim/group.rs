@@ -14,7 +14,6 @@ use engine::group::types::{Entry, LogId, Members, Payload, Peer};
 use engine::group::{Group, Owner, ReadQuorum, Start, Timing};
 use engine::ids::{GroupId, MemberId};
 use futures::FutureExt;
-use tests::sim::clock::SimEnv;
 use tests::sim::tasks;
 
 use super::log_store::{new_lane, start};
@@ -59,7 +58,7 @@ async fn open() -> (Group, Rc<Witness>) {
     let (disk, lane) = new_lane().await;
     start(&lane);
     let witness = Rc::new(Witness::default());
-    let group = Group::open::<SimEnv>(Start {
+    let group = Group::open(Start {
         id: GroupId(1),
         member: MemberId(9),
         timing: Timing {
@@ -67,7 +66,7 @@ async fn open() -> (Group, Rc<Witness>) {
             election_ms: 1000,
         },
         lane: Rc::new(Outgoing::new(lane)),
-        reader: engine::wal::FrameReader::new(disk, "wal"),
+        reader: engine::wal::FrameReader::new(disk.shared(), "wal"),
         log: GroupLog::default(),
         covered: None,
         members: None,

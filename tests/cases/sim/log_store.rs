@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use engine::env::{MemoryDisk, raft_runtime};
+use engine::env::MemoryDisk;
 use engine::group::codec;
 use engine::group::log_store::LogStore;
 use engine::group::machine::Machine;
@@ -19,7 +19,6 @@ use futures::poll;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{RaftLogReader, StorageError};
-use tests::sim::clock::SimEnv;
 use tests::sim::tasks::{self, spawn};
 
 const ME: Identity = Identity {
@@ -27,14 +26,13 @@ const ME: Identity = Identity {
     member: MemberId(9),
 };
 
-fn open(disk: &MemoryDisk, lane: &Lane<MemoryDisk>, found: GroupLog) -> LogStore {
-    raft_runtime::bind::<SimEnv>();
+fn open(disk: &MemoryDisk, lane: &Lane, found: GroupLog) -> LogStore {
     let fail = |error| panic!("{error}");
     LogStore::new(
         GroupId(1),
         (
             Rc::new(Outgoing::new(lane.clone())),
-            engine::wal::FrameReader::new(disk.clone(), "wal"),
+            engine::wal::FrameReader::new(disk.shared(), "wal"),
         ),
         found,
         (None, None),
@@ -43,7 +41,7 @@ fn open(disk: &MemoryDisk, lane: &Lane<MemoryDisk>, found: GroupLog) -> LogStore
 }
 
 /// A disk whose operations complete at once, and a new lane on it that does not run yet.
-pub(super) async fn new_lane() -> (MemoryDisk, Lane<MemoryDisk>) {
+pub(super) async fn new_lane() -> (MemoryDisk, Lane) {
     let disk = MemoryDisk::new(1);
     disk.set_immediate(true);
     let (dir, lane) = ("wal".to_owned(), LaneId(0));
@@ -51,11 +49,11 @@ pub(super) async fn new_lane() -> (MemoryDisk, Lane<MemoryDisk>) {
         segment_bytes: 4 << 20,
         ..LaneOptions::default()
     };
-    let lane = Lane::create(disk.clone(), dir, lane, 1, ME, None, options).await;
+    let lane = Lane::create(disk.shared(), dir, lane, 1, ME, None, options).await;
     (disk, lane.unwrap())
 }
 
-pub(super) fn start(lane: &Lane<MemoryDisk>) {
+pub(super) fn start(lane: &Lane) {
     let lane = lane.clone();
     drop(spawn(async move { lane.run().await }));
 }

@@ -1,35 +1,21 @@
-//! The engine's environment in the simulator: virtual time, seeded randomness and the in-memory
-//! disk.
+//! The engine's environment in the simulator: its tasks, virtual time and seeded randomness.
 
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use engine::env::{Clock, Entropy, Env, MemoryDisk};
+use engine::env::task::Executor;
+use engine::env::{Clock, Entropy};
 
 use crate::sim::executor;
 use crate::sim::tasks;
 
-/// The simulated environment.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SimEnv;
-
-impl Env for SimEnv {
-    type Disk = MemoryDisk;
-
-    fn spawn(task: impl Future<Output = ()> + 'static) {
-        executor::current().spawn(task);
-    }
-
-    fn sleep(duration: Duration) -> impl Future<Output = ()> + 'static {
-        // Even the shortest sleep has to let other tasks run.
-        tasks::sleep(duration.max(Duration::from_nanos(1)))
-    }
-
-    fn now_ns() -> u64 {
-        executor::current().now_ns()
-    }
-}
+pub(super) static FOR_ENGINE: Executor = Executor {
+    spawn: |task| executor::current().spawn(task),
+    // Even the shortest sleep has to let other tasks run.
+    sleep: |duration| Box::pin(tasks::sleep(duration.max(Duration::from_nanos(1)))),
+    now_ns: || executor::current().now_ns(),
+};
 
 /// The clock of one host.
 #[derive(Clone, Debug, Default)]

@@ -116,6 +116,7 @@ impl Executor {
             steps: Cell::new(0),
         });
         CURRENT.with(|current| *current.borrow_mut() = Some(inner.clone()));
+        engine::env::task::bind(&super::clock::FOR_ENGINE);
         Self(inner)
     }
 }
@@ -165,14 +166,14 @@ impl Inner {
     }
 
     /// Spawns a task in the current life, on the current core.
-    pub fn spawn(&self, job: impl Future<Output = ()> + 'static) {
+    pub fn spawn(&self, job: engine::env::task::Task) {
         let id = self.tasks.borrow().len() as u64;
         let waker = self.new_waker(id);
         let task = Task {
             life: self.life.get(),
             core: self.core.get(),
             has_waited: false,
-            job: Some(Box::pin(job)),
+            job: Some(job),
             waker: waker.clone(),
         };
         self.tasks.borrow_mut().push(Some(task));
@@ -190,7 +191,7 @@ impl Inner {
     /// As [`Inner::spawn`], in the given life.
     pub fn spawn_in(&self, life: u64, job: impl Future<Output = ()> + 'static) {
         let outer = self.life.replace(life);
-        self.spawn(job);
+        self.spawn(Box::pin(job));
         self.life.set(outer);
     }
 

@@ -21,14 +21,14 @@ use engine::node::startup::prepare::prepare;
 use engine::node::startup::{self, BootError, CoreEnv, NodeOptions};
 use engine::wal::LaneOptions;
 
-use crate::sim::clock::{SimClock, SimEntropy, SimEnv};
+use crate::sim::clock::{SimClock, SimEntropy};
 use crate::sim::executor;
 use crate::sim::tasks::spawn;
 
 /// Disk reserve for tests that do not depend on it; small, so that it is quick to create.
 pub const RESERVE_BYTES: u64 = 64 << 10;
 
-pub type SimCore = Rc<Core<SimEnv>>;
+pub type SimCore = Rc<Core>;
 
 /// The configuration of a simulated node.
 #[derive(Clone, Copy, Debug)]
@@ -201,8 +201,8 @@ pub async fn start(
         .split(&options)
         .into_iter()
         .map(|image| {
-            let place: CoreEnv<SimEnv> = CoreEnv {
-                disk: disk.clone(),
+            let place: CoreEnv = CoreEnv {
+                disk: disk.shared(),
                 shared: shared.clone(),
                 mail: Rc::new(SimMail {
                     from: image.core.0 as usize,
@@ -213,7 +213,7 @@ pub async fn start(
                 entropy: Rc::new(SimEntropy),
             };
             let (options, core) = (options.clone(), usize::from(image.core.0));
-            let prepared = async move { prepare::<SimEnv>(image, place, &options).await };
+            let prepared = async move { prepare(image, place, &options).await };
             executor::current().on_core(core, || spawn(prepared))
         })
         .collect();

@@ -151,7 +151,7 @@ where
     F::Output: 'static,
 {
     let (handle, task) = joined(future);
-    executor::current().spawn(task);
+    executor::current().spawn(Box::pin(task));
     handle
 }
 

@@ -1,4 +1,4 @@
-//! Implements [`Disk`] and [`DiskFile`] for the memory disk, on top of its queue of operations.
+//! Implements the disk's traits for the memory disk, on top of its queue of operations.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -8,8 +8,10 @@ use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 
-use super::super::{Disk, DiskFile, OpenMode};
-use super::{BLOCK_BYTES, FileRef, MemoryDisk, Op, OpKind, Reply, Transfer};
+use super::super::{
+    DirectBuf, Disk, DiskBackend, DiskFile, FileBackend, IoFuture, OpenMode, write_zeros,
+};
+use super::{BLOCK_BYTES, FileRef, Op, OpKind, Reply, Transfer, World};
 
 /// A one-shot channel for an operation's result.
 #[derive(Default)]
@@ -42,7 +44,34 @@ async fn outcome(slot: Rc<Slot>) -> io::Result<Reply> {
     .await
 }
 
-impl MemoryDisk {
+#[derive(Clone)]
+pub(super) struct Backend {
+    pub world: Rc<RefCell<World>>,
+}
+
+impl Backend {
+    fn generation(&self) -> u64 {
+        self.world.borrow().generation
+    }
+
+    async fn submit(&self, generation: u64, path: &str, op: Op) -> Rc<Slot> {
+        let is_sync = matches!(
+            op,
+            Op::Sync(_) | Op::SyncDir | Op::Write { durable: true, .. }
+        );
+        let delay = self.world.borrow().delay.clone();
+        if let Some(delay) = delay.filter(|_| is_sync) {
+            delay().await;
+        }
+        let slow = self.world.borrow().slow_path.clone();
+        if let Some((_, delay)) = slow.filter(|(prefix, _)| path.starts_with(prefix)) {
+            delay().await;
+        }
+        let slot = Rc::new(Slot::default());
+        self.world.borrow_mut().submit(generation, path, op, &slot);
+        slot
+    }
+
     async fn act(self, path: String, op: Op) -> io::Result<Reply> {
         let slot = self.submit(self.generation(), &path, op);
         outcome(slot.await).await
@@ -53,76 +82,72 @@ impl MemoryDisk {
     }
 }
 
-impl Disk for MemoryDisk {
-    type File = MemoryFile;
+impl DiskBackend for Backend {
+    fn with_large_writes(&self) -> Disk {
+        Rc::new(self.clone())
+    }
 
-    fn open(
-        &self,
-        path: &str,
-        mode: OpenMode,
-    ) -> impl Future<Output = io::Result<MemoryFile>> + use<> {
+    fn open(&self, path: &str, mode: OpenMode) -> IoFuture<DiskFile> {
         let (disk, path) = (self.clone(), path.to_owned());
-        async move {
+        Box::pin(async move {
             let reply = disk.clone().act(path.clone(), Op::Open(mode)).await?;
             let content = reply.file.expect("an open file is answered");
             let generation = disk.generation();
-            Ok(MemoryFile(Rc::new(Open {
+            Ok(Rc::new(MemoryFile(Rc::new(Open {
                 disk,
                 path,
                 mode,
                 generation,
                 content,
-            })))
-        }
+            }))) as DiskFile)
+        })
     }
 
-    fn list(&self, dir: &str) -> impl Future<Output = io::Result<Vec<String>>> + use<> {
+    fn list(&self, dir: &str) -> IoFuture<Vec<String>> {
         let reply = self.clone().act(dir.to_owned(), Op::List);
-        async move { Ok(reply.await?.names) }
+        Box::pin(async move { Ok(reply.await?.names) })
     }
 
-    fn remove(&self, path: &str) -> impl Future<Output = io::Result<()>> + use<> {
-        self.clone().done(path.to_owned(), Op::Remove)
+    fn remove(&self, path: &str) -> IoFuture<()> {
+        Box::pin(self.clone().done(path.to_owned(), Op::Remove))
     }
 
-    fn rename(&self, from: &str, to: &str) -> impl Future<Output = io::Result<()>> + use<> {
-        self.clone()
-            .done(from.to_owned(), Op::Rename(to.to_owned()))
+    fn rename(&self, from: &str, to: &str) -> IoFuture<()> {
+        Box::pin(
+            self.clone()
+                .done(from.to_owned(), Op::Rename(to.to_owned())),
+        )
     }
 
-    fn make_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + use<> {
-        self.clone().done(dir.to_owned(), Op::MakeDir)
+    fn make_dir(&self, dir: &str) -> IoFuture<()> {
+        Box::pin(self.clone().done(dir.to_owned(), Op::MakeDir))
     }
 
-    fn sync_dir(&self, dir: &str) -> impl Future<Output = io::Result<()>> + use<> {
-        self.clone().done(dir.to_owned(), Op::SyncDir)
+    fn sync_dir(&self, dir: &str) -> IoFuture<()> {
+        Box::pin(self.clone().done(dir.to_owned(), Op::SyncDir))
     }
 
-    fn same_filesystem(
-        &self,
-        _one: &str,
-        _other: &str,
-    ) -> impl Future<Output = io::Result<bool>> + use<> {
-        std::future::ready(Ok(true))
+    fn same_filesystem(&self, _one: &str, _other: &str) -> IoFuture<bool> {
+        Box::pin(std::future::ready(Ok(true)))
     }
 
-    fn free_bytes(&self, _dir: &str) -> impl Future<Output = io::Result<u64>> + use<> {
+    fn free_bytes(&self, _dir: &str) -> IoFuture<u64> {
         let reply = self.clone().act(String::new(), Op::Free);
-        async move { Ok(reply.await?.size) }
+        Box::pin(async move { Ok(reply.await?.size) })
     }
 }
 
 struct Open {
-    disk: MemoryDisk,
+    disk: Backend,
     path: String,
     mode: OpenMode,
     generation: u64,
     content: FileRef,
 }
 
-/// An open file of a [`MemoryDisk`]. A crash invalidates it.
+/// An open file. A crash invalidates it.
 #[derive(Clone)]
-pub struct MemoryFile(Rc<Open>);
+struct MemoryFile(Rc<Open>);
 
 impl MemoryFile {
     async fn act(self, op: Op) -> io::Result<Reply> {
@@ -143,86 +168,55 @@ impl MemoryFile {
     }
 }
 
-pub struct MemoryBuf(Vec<u8>);
-
-impl AsRef<[u8]> for MemoryBuf {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-impl AsMut<[u8]> for MemoryBuf {
-    fn as_mut(&mut self) -> &mut [u8] {
-        &mut self.0
-    }
-}
-
-impl DiskFile for MemoryFile {
-    type Buf = MemoryBuf;
-
-    fn alloc(&self, len: usize) -> MemoryBuf {
-        MemoryBuf(vec![0; len])
-    }
-
-    fn with_capacity(&self, capacity: usize) -> MemoryBuf {
-        MemoryBuf(Vec::with_capacity(capacity))
-    }
-
-    fn grow(&self, buf: &mut MemoryBuf, len: usize) {
-        assert!(
-            (buf.0.len()..=buf.0.capacity()).contains(&len),
-            "a buffer grows within its capacity"
-        );
-        buf.0.resize(len, 0);
-    }
-
-    fn write(&self, offset: u64, buf: MemoryBuf) -> impl Future<Output = io::Result<()>> + use<> {
+impl FileBackend for MemoryFile {
+    fn write(&self, offset: u64, buf: DirectBuf) -> IoFuture<()> {
         let file = self.clone();
-        async move {
+        Box::pin(async move {
             let open = &file.0;
             if !open.mode.write {
                 let text = format!("{}: opened for reading", open.path);
                 return Err(io::Error::new(ErrorKind::PermissionDenied, text));
             }
             let block = BLOCK_BYTES as u64;
-            if !offset.is_multiple_of(block) || !buf.0.len().is_multiple_of(BLOCK_BYTES) {
-                let text = format!(
-                    "{}: {} bytes at {offset}: unaligned",
-                    open.path,
-                    buf.0.len()
-                );
+            if !offset.is_multiple_of(block) || !buf.len().is_multiple_of(BLOCK_BYTES) {
+                let text = format!("{}: {} bytes at {offset}: unaligned", open.path, buf.len());
                 return Err(io::Error::new(ErrorKind::InvalidInput, text));
             }
             let (content, durable) = (open.content.clone(), open.mode.durable_writes);
             let op = Op::Write {
                 file: content,
                 offset,
-                data: buf.0.into(),
+                data: buf.to_vec().into(),
                 durable,
             };
             file.act(op).await.map(drop)
-        }
+        })
     }
 
-    fn read(&self, offset: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + use<> {
+    fn reserve(&self, from: u64, to: u64) -> IoFuture<()> {
+        let file = self.clone();
+        Box::pin(async move { write_zeros(&file, from, to).await })
+    }
+
+    fn read(&self, offset: u64, len: usize) -> IoFuture<Bytes> {
         let op = Op::Read {
             file: self.0.content.clone(),
             offset,
             len,
         };
         let reply = self.clone().act(op);
-        async move { Ok(reply.await?.data) }
+        Box::pin(async move { Ok(reply.await?.data) })
     }
 
-    fn sync(&self) -> impl Future<Output = io::Result<()>> + use<> {
+    fn sync(&self) -> IoFuture<()> {
         let op = Op::Sync(self.0.content.clone());
         let reply = self.clone().act(op);
-        async move { reply.await.map(drop) }
+        Box::pin(async move { reply.await.map(drop) })
     }
 
-    fn len(&self) -> impl Future<Output = io::Result<u64>> + use<> {
+    fn len(&self) -> IoFuture<u64> {
         let op = Op::Len(self.0.content.clone());
         let reply = self.clone().act(op);
-        async move { Ok(reply.await?.size) }
+        Box::pin(async move { Ok(reply.await?.size) })
     }
 }

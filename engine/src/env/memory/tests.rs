@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::rc::Rc;
 
-use super::super::{Disk, DiskFile, OpenMode, suite};
-use super::{MemoryDisk, MemoryFile, OpKind, SyncKind};
+use super::super::{OpenMode, suite};
+use super::{MemoryDisk, OpKind, SyncKind};
+use crate::env::{DirectBuf, DiskFile};
 use crate::limits::BLOCK_BYTES;
 
 const DURABLE: OpenMode = OpenMode {
@@ -20,14 +21,14 @@ fn run<F: Future>(disk: &MemoryDisk, future: F) -> F::Output {
         .expect("the future waits for something that is not the disk")
 }
 
-async fn fill(file: &MemoryFile, offset: u64, byte: u8) -> std::io::Result<()> {
-    let mut buf = file.alloc(BLOCK_BYTES);
+async fn fill(file: &DiskFile, offset: u64, byte: u8) -> std::io::Result<()> {
+    let mut buf = DirectBuf::zeroed(BLOCK_BYTES);
     buf.as_mut().fill(byte);
     file.write(offset, buf).await
 }
 
 /// Creates the file `f` with one durable block of ones.
-async fn prepare(disk: &MemoryDisk) -> MemoryFile {
+async fn prepare(disk: &MemoryDisk) -> DiskFile {
     let file = disk.open("f", OpenMode::CREATE).await.unwrap();
     fill(&file, 0, 1).await.unwrap();
     file.sync().await.unwrap();
@@ -63,7 +64,7 @@ fn passes_disk_suite_in_both_modes() {
     for immediate in [false, true] {
         let disk = MemoryDisk::new(1);
         disk.set_immediate(immediate);
-        run(&disk, suite::run(disk.clone()));
+        run(&disk, suite::run(disk.shared()));
     }
 }
 

@@ -99,7 +99,7 @@ fn crash_at(seed: u64, at: u64, ignored: Option<usize>) -> Result<bool, String> 
     }
     if found.is_some() {
         for dir in DIRS {
-            let listed = disk.run(crate::env::Disk::list(&disk, dir)).unwrap();
+            let listed = disk.run(disk.list(dir)).unwrap();
             listed.map_err(|_| format!("{dir} is missing under a superblock"))?;
         }
     } else {

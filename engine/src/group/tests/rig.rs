@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::env::tests::{TestEnv, pass_ms, run};
-use crate::env::{Env, MemoryDisk};
+use crate::env::MemoryDisk;
+use crate::env::task::{sleep, spawn};
+use crate::env::tests::{pass_ms, run};
 use crate::error::Error;
 use crate::group::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use crate::group::message::LogMessage;
@@ -33,7 +34,7 @@ pub fn trio() -> [Rc<Member>; 3] {
             member: MemberId(id),
             timing: TIMING,
             lane: member.clone(),
-            reader: FrameReader::new(MemoryDisk::new(1), ""),
+            reader: FrameReader::new(MemoryDisk::new(1).shared(), ""),
             log: Default::default(),
             covered: None,
             members: None,
@@ -50,10 +51,10 @@ pub fn trio() -> [Rc<Member>; 3] {
         member.all.replace(all.to_vec());
         member
             .group
-            .get_or_init(|| run(Group::open::<TestEnv>(start)).unwrap());
-        TestEnv::spawn(async move {
+            .get_or_init(|| run(Group::open(start)).unwrap());
+        spawn(async move {
             loop {
-                TestEnv::sleep(TIMING.heartbeat()).await;
+                sleep(TIMING.heartbeat()).await;
                 member.group().tick(None);
             }
         });
@@ -132,7 +133,7 @@ impl Owner for Member {
         );
         let is_lost = self.loses_entries.get() && matches!(message, LogMessage::Append { .. });
         if !is_lost && !self.is_cut_off.get() && !to.is_cut_off.get() {
-            TestEnv::spawn(async move { to.group().inbound.receive(from, message) });
+            spawn(async move { to.group().inbound.receive(from, message) });
         }
     }
 
@@ -174,7 +175,7 @@ impl LaneAccess for Member {
     fn put(&self, frame: Frame, _: &OnPlaced) -> Result<Option<Place>, WalError> {
         match (frame.done, self.hung.borrow_mut().as_mut()) {
             (Some(done), Some(hung)) => hung.push(done),
-            (Some(done), None) => TestEnv::spawn(async { done(Ok(())) }),
+            (Some(done), None) => spawn(async { done(Ok(())) }),
             (None, _) => {}
         }
         Ok(None)

@@ -15,17 +15,17 @@ use crate::ids::ShardId;
 use crate::mvcc::packed::Packed;
 
 /// The data is not fully validated until [`IndexReader::next`] has returned `None`.
-pub struct IndexReader<D: Disk> {
-    heap: BinaryHeap<Cursor<D>>,
+pub struct IndexReader {
+    heap: BinaryHeap<Cursor>,
     key: Vec<u8>,
     versions: Vec<Packed>,
     /// The generation and the page files of the last section that has been read to its end.
     files: (u64, Vec<FileImage>),
 }
 
-impl<D: Disk> IndexReader<D> {
+impl IndexReader {
     pub async fn open(
-        disk: &D,
+        disk: &Disk,
         identity: Identity,
         shard: ShardId,
         image: &ShardImage,
@@ -87,31 +87,31 @@ impl<D: Disk> IndexReader<D> {
     }
 }
 
-fn keep_last_files<D: Disk>(last: &mut (u64, Vec<FileImage>), ended: SectionReader<D>) {
+fn keep_last_files(last: &mut (u64, Vec<FileImage>), ended: SectionReader) {
     if ended.section.generation >= last.0 {
         *last = (ended.section.generation, ended.footer.files);
     }
 }
 
 /// The greatest has the least key, and is the oldest of those that have it.
-struct Cursor<D: Disk>(Box<SectionReader<D>>);
+struct Cursor(Box<SectionReader>);
 
-impl<D: Disk> Ord for Cursor<D> {
+impl Ord for Cursor {
     fn cmp(&self, other: &Self) -> Ordering {
         (&other.0.key, other.0.section.generation).cmp(&(&self.0.key, self.0.section.generation))
     }
 }
 
-impl<D: Disk> PartialOrd for Cursor<D> {
+impl PartialOrd for Cursor {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<D: Disk> PartialEq for Cursor<D> {
+impl PartialEq for Cursor {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl<D: Disk> Eq for Cursor<D> {}
+impl Eq for Cursor {}

@@ -86,7 +86,7 @@ pub fn suits_delta(image: &ShardImage, versions: u64) -> bool {
 ///
 /// If it fails because the disk is full, the previous checkpoint remains current, and this process
 /// must not reuse the failed `generation`.
-pub async fn commit<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(), CheckpointError> {
+pub async fn commit(disk: &Disk, manifest: &Manifest) -> Result<(), CheckpointError> {
     // The index files' directory entries must be durable before the manifest's.
     disk.sync_dir(DIR)
         .await
@@ -103,8 +103,8 @@ pub async fn commit<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(), Checkp
 ///
 /// The returned manifest is durable even if its writer was killed before syncing the directory, so
 /// the caller may remove files that it does not reference.
-pub async fn load_manifest<D: Disk>(
-    disk: &D,
+pub async fn load_manifest(
+    disk: &Disk,
     identity: Identity,
 ) -> Result<Option<Manifest>, CheckpointError> {
     document::remove_leftover(disk, DIR, TEMP).await?;
@@ -122,8 +122,8 @@ pub async fn load_manifest<D: Disk>(
 }
 
 /// Checks the checksums of a shard's index file. Awaits `pause` with the size of each chunk.
-pub async fn verify<D: Disk>(
-    disk: &D,
+pub async fn verify(
+    disk: &Disk,
     identity: Identity,
     shard: ShardId,
     image: &ShardImage,
@@ -135,7 +135,7 @@ pub async fn verify<D: Disk>(
         .await
         .io_context("open", &path)?;
     for (bytes, section) in image.placed_sections() {
-        let mut reader = reader::SectionReader::<D>::new(file.clone(), &path, bytes, *section);
+        let mut reader = reader::SectionReader::new(file.clone(), &path, bytes, *section);
         reader.check_head(section.head(identity, shard)).await?;
         reader.verify(&pause).await?;
     }
@@ -147,7 +147,7 @@ pub fn manifest_path() -> String {
 }
 
 /// The path of the manifest or, failing that, of any index file.
-pub async fn any_file<D: Disk>(disk: &D) -> Result<Option<String>, Fault> {
+pub async fn any_file(disk: &Disk) -> Result<Option<String>, Fault> {
     let names = none_if_missing(disk.list(DIR).await).io_context("list", DIR)?;
     let names = names.unwrap_or_default();
     let manifest = names.iter().find(|name| *name == NAME);
@@ -170,7 +170,7 @@ fn generation(name: &str) -> Option<u64> {
 ///
 /// # Errors
 /// The disk failed.
-pub async fn remove_others<D: Disk>(disk: &D, kept: &[ShardImage]) -> Result<(), Fault> {
+pub async fn remove_others(disk: &Disk, kept: &[ShardImage]) -> Result<(), Fault> {
     let path =
         |(image, shard): (&ShardImage, _)| index_path(image.file_generation(), ShardId(shard));
     let kept: BTreeSet<_> = kept.iter().zip(0..).map(path).collect();

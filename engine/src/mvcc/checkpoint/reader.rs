@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::CheckpointError;
 use super::entry::{take_entry, take_version};
-use crate::env::{Disk, DiskFile};
+use crate::env::DiskFile;
 use crate::format::checkpoint::{
     CHUNK_HEAD_BYTES, ChunkHead, ChunkKind, Footer, INDEX_HEAD_BYTES, IndexHead,
 };
@@ -17,8 +17,8 @@ use crate::mvcc::packed::Packed;
 /// All sections are open at once, so each reads only about 1/N of itself at a time.
 const READ_PARTS: u64 = 16;
 
-pub(super) struct SectionReader<D: Disk> {
-    file: D::File,
+pub(super) struct SectionReader {
+    file: DiskFile,
     path: String,
     pub section: Section,
     /// The part of the file that has not been read.
@@ -39,8 +39,8 @@ pub(super) struct SectionReader<D: Disk> {
     pub footer: Footer,
 }
 
-impl<D: Disk> SectionReader<D> {
-    pub fn new(file: D::File, path: &str, bytes: Range<u64>, section: Section) -> Self {
+impl SectionReader {
+    pub fn new(file: DiskFile, path: &str, bytes: Range<u64>, section: Section) -> Self {
         Self {
             file,
             path: path.to_owned(),

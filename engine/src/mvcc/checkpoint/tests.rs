@@ -7,7 +7,7 @@ use std::io::ErrorKind;
 
 use super::*;
 use crate::env::memory::{MemoryDisk, OpKind};
-use crate::env::{Disk, OpenMode};
+use crate::env::{DirectBuf, OpenMode};
 use crate::format::checkpoint::{FileImage, IndexHead};
 use crate::format::identity::Identity;
 use crate::format::manifest::{Manifest, Section, ShardImage};
@@ -100,7 +100,7 @@ fn files() -> Vec<FileImage> {
         .collect()
 }
 
-fn begin(disk: &MemoryDisk, head: IndexHead, before: ShardImage) -> IndexWriter<MemoryDisk> {
+fn begin(disk: &MemoryDisk, head: IndexHead, before: ShardImage) -> IndexWriter {
     disk.run(IndexWriter::begin(disk, head, before))
         .unwrap()
         .unwrap()
@@ -108,7 +108,7 @@ fn begin(disk: &MemoryDisk, head: IndexHead, before: ShardImage) -> IndexWriter<
 
 fn write_with(
     disk: &MemoryDisk,
-    mut writer: IndexWriter<MemoryDisk>,
+    mut writer: IndexWriter,
     entries: &[(Key, Vec<Version>)],
 ) -> Result<ShardImage, CheckpointError> {
     for (key, versions) in entries {
@@ -304,9 +304,8 @@ fn rearranged(entries: &Entries, arrange: &dyn Fn(&mut Vec<Vec<u8>>)) -> MemoryD
     out.resize(bytes.len().max(out.len().next_multiple_of(4096)), 0);
     let target = disk();
     let write = async {
-        use crate::env::{DiskFile, OpenMode};
         let file = target.open(PATH, OpenMode::CREATE).await.unwrap();
-        let mut buf = file.alloc(out.len());
+        let mut buf = DirectBuf::zeroed(out.len());
         buf.as_mut().copy_from_slice(&out);
         file.write(0, buf).await.unwrap();
     };

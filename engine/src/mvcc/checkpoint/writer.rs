@@ -14,9 +14,9 @@ use crate::mvcc::version::{Value, Version, shared_len};
 use crate::mvcc::{Index, Saver};
 
 /// Dropping the writer leaves a partial section, which no manifest names.
-pub struct IndexWriter<D: Disk> {
+pub struct IndexWriter {
     /// Buffers finished chunks.
-    file: FileWriter<D>,
+    file: FileWriter,
     /// Payload of the chunk being filled.
     chunk: Vec<u8>,
     entries: u32,
@@ -34,11 +34,11 @@ pub struct IndexWriter<D: Disk> {
     live: BTreeMap<u32, u64>,
 }
 
-impl<D: Disk> IndexWriter<D> {
+impl IndexWriter {
     /// Begins a delta after the sections of `image`. If it has none, creates a file, which must not
     /// exist: generations are never reused.
     pub async fn begin(
-        disk: &D,
+        disk: &Disk,
         head: IndexHead,
         image: ShardImage,
     ) -> Result<Self, CheckpointError> {

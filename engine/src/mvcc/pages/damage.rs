@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use super::Pages;
 use super::error::log_once;
 use super::read::Reader;
-use crate::env::Disk;
 use crate::env::signal::Notify;
 use crate::format::fault::Fault;
 use crate::mvcc::version::PageId;
@@ -43,7 +42,7 @@ impl Damage {
     }
 }
 
-impl<D: Disk> Pages<D> {
+impl Pages {
     pub fn damage(&self) -> &Damage {
         &self.inner.damage
     }

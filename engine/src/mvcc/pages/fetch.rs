@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::read::Reader;
 use super::warm::Warmer;
 use super::{Access, PageError, Pages};
-use crate::env::Disk;
 use crate::format::page::Page;
 use crate::ids::ShardId;
 use crate::mvcc::version::{PageId, PageSlot};
@@ -46,9 +45,9 @@ impl<T> Fetch<T> {
     ///
     /// # Errors
     /// A page is damaged.
-    pub async fn run<D: Disk>(
+    pub async fn run(
         mut self,
-        pages: &Pages<D>,
+        pages: &Pages,
         how: Reading<'_>,
         mut take: impl FnMut(T, &[u8]),
     ) -> Result<Vec<T>, PageError> {

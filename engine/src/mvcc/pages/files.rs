@@ -22,7 +22,7 @@ pub const DIR: &str = "pages";
 
 const SUFFIX: &str = ".pages";
 
-impl<D: Disk> Pages<D> {
+impl Pages {
     /// Opens the pages of a checkpoint, with `files` from its footer and `next_file` from its
     /// manifest. Removes all other page files as leftovers, so the manifest must be durable (see
     /// `checkpoint::load_manifest`).
@@ -30,7 +30,7 @@ impl<D: Disk> Pages<D> {
     /// The directory must exist durably (see `superblock::create`). Fails if a listed file is
     /// missing or shorter than recorded.
     pub async fn open(
-        disk: D,
+        disk: Disk,
         options: PageOptions,
         next_file: u32,
         files: &[FileImage],
@@ -89,7 +89,7 @@ impl<D: Disk> Pages<D> {
     pub async fn remove_retired(&self, durable: u64) -> Result<usize, PageError> {
         let mut removed = 0;
         loop {
-            let due = |f: &&PageFile<_>| f.retired.is_some_and(|begun| begun < durable);
+            let due = |f: &&PageFile| f.retired.is_some_and(|begun| begun < durable);
             let found = self
                 .inner
                 .files
@@ -138,13 +138,13 @@ impl<D: Disk> Pages<D> {
     }
 }
 
-impl<D: Disk> Inner<D> {
+impl Inner {
     /// Caches a read handle, closing the oldest if over the limit. The writer has its own handle.
     pub(super) fn keep_handle(
         &self,
-        files: &mut BTreeMap<u32, PageFile<D::File>>,
+        files: &mut BTreeMap<u32, PageFile>,
         number: u32,
-        handle: D::File,
+        handle: DiskFile,
     ) {
         let Some(file) = files.get_mut(&number) else {
             return;
@@ -194,7 +194,7 @@ pub(super) fn name(number: u32) -> String {
 }
 
 /// A page file of any shard, if there is one.
-pub async fn any_file<D: Disk>(disk: &D) -> Result<Option<String>, Fault> {
+pub async fn any_file(disk: &Disk) -> Result<Option<String>, Fault> {
     let listed = async |dir: &str| {
         let names = none_if_missing(disk.list(dir).await).io_context("list", dir);
         names.map(Option::unwrap_or_default)
@@ -216,7 +216,7 @@ fn number(name: &str) -> Option<u32> {
     name.strip_suffix(SUFFIX)?.parse().ok()
 }
 
-async fn check_file<D: Disk>(disk: &D, dir: &str, image: &FileImage) -> Result<(), Fault> {
+async fn check_file(disk: &Disk, dir: &str, image: &FileImage) -> Result<(), Fault> {
     let path = join(dir, &name(image.number));
     let opened = none_if_missing(disk.open(&path, OpenMode::READ).await);
     let Some(file) = opened.io_context("open", &path)? else {
@@ -231,10 +231,10 @@ async fn check_file<D: Disk>(disk: &D, dir: &str, image: &FileImage) -> Result<(
     Ok(())
 }
 
-async fn remove_unknown<D: Disk, F>(
-    disk: &D,
+async fn remove_unknown(
+    disk: &Disk,
     dir: &str,
-    known: &BTreeMap<u32, PageFile<F>>,
+    known: &BTreeMap<u32, PageFile>,
 ) -> Result<(), Fault> {
     let names = disk.list(dir).await.io_context("list", dir)?;
     for name in names {
@@ -246,7 +246,7 @@ async fn remove_unknown<D: Disk, F>(
 }
 
 /// Removes a file if it exists.
-async fn remove<D: Disk>(disk: &D, path: &str) -> Result<(), Fault> {
+async fn remove(disk: &Disk, path: &str) -> Result<(), Fault> {
     none_if_missing(disk.remove(path).await)
         .io_context("remove", path)
         .map(drop)

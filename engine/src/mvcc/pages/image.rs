@@ -6,12 +6,11 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::Pages;
-use crate::env::Disk;
 use crate::limits::BLOCK_BYTES;
 use crate::mvcc::version::PageId;
 
 /// The sealed part of `range` in `file`, in pieces. Empty unless all of it is cached.
-pub fn cached_image<D: Disk>(pages: &Pages<D>, file: u32, range: Range<u64>) -> Vec<Bytes> {
+pub fn cached_image(pages: &Pages, file: u32, range: Range<u64>) -> Vec<Bytes> {
     let (files, cache) = (pages.inner.files.borrow(), pages.inner.cache.borrow());
     let gather = || {
         let (known, mut at, mut pieces) = (files.get(&file)?, range.start, Vec::new());

@@ -9,7 +9,7 @@ use futures::future::{FutureExt, LocalBoxFuture, Shared, WeakShared};
 use super::error::{PageError, unreadable};
 use super::read::Reader;
 use super::{Inner, Pages};
-use crate::env::{Disk, OpenMode};
+use crate::env::{DiskFile, OpenMode};
 use crate::format::page::Page;
 use crate::limits::PAGE_READS_MAX;
 use crate::mvcc::page_cache::PageCache;
@@ -22,9 +22,9 @@ type Read = Shared<LocalBoxFuture<'static, Result<Page, PageError>>>;
 pub(super) type Loading = WeakShared<LocalBoxFuture<'static, Result<Page, PageError>>>;
 
 /// Takes a read off the list of those in progress when it ends or is cancelled.
-struct Listed<D: Disk>(Rc<Inner<D>>, PageId);
+struct Listed(Rc<Inner>, PageId);
 
-impl<D: Disk> Drop for Listed<D> {
+impl Drop for Listed {
     fn drop(&mut self) {
         self.0.loading.borrow_mut().remove(&self.1);
     }
@@ -45,7 +45,7 @@ impl Drop for Pinned {
     }
 }
 
-impl<D: Disk> Pages<D> {
+impl Pages {
     /// Loads and pins a page.
     #[cfg(test)]
     pub async fn load(&self, page: PageId) -> Result<Pinned, PageError> {
@@ -121,9 +121,9 @@ impl<D: Disk> Pages<D> {
     }
 }
 
-impl<D: Disk> Inner<D> {
+impl Inner {
     /// An open handle for reading the file of `page`.
-    pub(super) async fn handle(&self, page: PageId) -> Result<D::File, PageError> {
+    pub(super) async fn handle(&self, page: PageId) -> Result<DiskFile, PageError> {
         let file = page.file;
         {
             let files = self.files.borrow();

@@ -36,7 +36,7 @@ use self::load::Loading;
 use self::seal::Writer;
 use super::page_cache::PageCache;
 use super::version::{Key, PageId, PageSlot};
-use crate::env::Disk;
+use crate::env::{Disk, DiskFile};
 use crate::format::checkpoint::FileImage;
 use crate::format::fault::join;
 use crate::format::identity::Identity;
@@ -126,11 +126,11 @@ pub struct PageStats {
 }
 
 /// The pages of one shard. Clones share them.
-pub struct Pages<D: Disk> {
-    inner: Rc<Inner<D>>,
+pub struct Pages {
+    inner: Rc<Inner>,
 }
 
-impl<D: Disk> Clone for Pages<D> {
+impl Clone for Pages {
     fn clone(&self) -> Self {
         Self {
             inner: Rc::clone(&self.inner),
@@ -138,19 +138,19 @@ impl<D: Disk> Clone for Pages<D> {
     }
 }
 
-pub(super) struct PageFile<F> {
+pub(super) struct PageFile {
     /// Its sealed blocks, all durable, and the weight of the records in them.
     pub(super) image: FileImage,
     starts: referenced::Starts,
     /// Opened at first use.
-    pub(super) handle: Option<F>,
+    pub(super) handle: Option<DiskFile>,
     /// If retired, the generation of the newest checkpoint that had been started at the time.
     pub(super) retired: Option<u64>,
     /// Some records that are still referenced cannot be read.
     pub(super) damaged: bool,
 }
 
-impl<F> PageFile<F> {
+impl PageFile {
     pub(super) fn new(image: FileImage) -> Self {
         Self {
             image,
@@ -162,10 +162,10 @@ impl<F> PageFile<F> {
     }
 }
 
-struct Inner<D: Disk> {
-    disk: D,
+struct Inner {
+    disk: Disk,
     options: PageOptions,
-    files: RefCell<BTreeMap<u32, PageFile<D::File>>>,
+    files: RefCell<BTreeMap<u32, PageFile>>,
     /// Files with a cached handle, oldest first.
     handles: RefCell<VecDeque<u32>>,
     cache: Rc<RefCell<PageCache>>,
@@ -179,7 +179,7 @@ struct Inner<D: Disk> {
     totals: Cell<Option<PageStats>>,
     /// The file that the next seal appends to.
     open_file: Cell<Option<u32>>,
-    writer: Mutex<Writer<D::File>>,
+    writer: Mutex<Writer>,
     /// Held while an extent is loaded.
     warming: Mutex<()>,
     /// Held by a read for which memory is scarce.
@@ -191,7 +191,7 @@ pub fn weight(value_len: u32) -> u64 {
     RECORD_BYTES as u64 + u64::from(value_len)
 }
 
-impl<D: Disk> Pages<D> {
+impl Pages {
     /// The value at `slot`, which keeps its page's buffer alive.
     ///
     /// Returns `None` if the page is not cached: load it and retry.
@@ -203,7 +203,7 @@ impl<D: Disk> Pages<D> {
 
     /// Borrows the cache, to read many values without reference counting each. Pages cannot be
     /// loaded or evicted meanwhile, so do not hold the view across an await.
-    pub fn view(&self, access: Access) -> PagesView<'_, D> {
+    pub fn view(&self, access: Access) -> PagesView<'_> {
         PagesView {
             cache: self.inner.cache.borrow(),
             pages: self,
@@ -252,8 +252,8 @@ impl<D: Disk> Pages<D> {
 
     fn add_up_files(&self) -> PageStats {
         let files = self.inner.files.borrow();
-        let bytes = |file: &PageFile<D::File>| u64::from(file.image.blocks) * BLOCK_BYTES as u64;
-        let garbage = |file: &PageFile<D::File>| {
+        let bytes = |file: &PageFile| u64::from(file.image.blocks) * BLOCK_BYTES as u64;
+        let garbage = |file: &PageFile| {
             let FileImage { live, total, .. } = file.image;
             bytes(file) * total.saturating_sub(live) / total.max(1)
         };
@@ -294,13 +294,13 @@ impl<D: Disk> Pages<D> {
 }
 
 /// A borrowed view of the page cache.
-pub struct PagesView<'a, D: Disk> {
+pub struct PagesView<'a> {
     cache: Ref<'a, PageCache>,
-    pages: &'a Pages<D>,
+    pages: &'a Pages,
     access: Access,
 }
 
-impl<D: Disk> PagesView<'_, D> {
+impl PagesView<'_> {
     /// Like [`Pages::peek`], but borrows the value.
     pub fn peek(&self, slot: &PageSlot) -> Option<&[u8]> {
         self.find(slot).map(|(_, value)| value)
@@ -318,7 +318,7 @@ impl<D: Disk> PagesView<'_, D> {
     }
 }
 
-impl<D: Disk> Inner<D> {
+impl Inner {
     fn path(&self, file: u32) -> String {
         join(&self.options.dir, &files::name(file))
     }

@@ -7,7 +7,7 @@ use futures::{StreamExt, stream};
 
 use super::error::unreadable;
 use super::{Inner, PageError};
-use crate::env::{Disk, DiskFile};
+use crate::env::DiskFile;
 use crate::format::fault::Fault;
 use crate::format::page::{Page, PageHead};
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_RUN_BYTES};
@@ -19,23 +19,23 @@ const RUN_BLOCKS: u32 = (PAGE_RUN_BYTES / BLOCK_BYTES) as u32;
 const GAP_BLOCKS: u32 = 8;
 
 /// Consecutive blocks of a file, as they were read. There are none if that failed.
-struct Blocks<F> {
-    file: F,
+struct Blocks {
+    file: DiskFile,
     path: String,
     first: u32,
     bytes: Bytes,
 }
 
-impl<F> Blocks<F> {
+impl Blocks {
     fn from(&self, page: PageId) -> Bytes {
         let at = (page.block - self.first) as usize * BLOCK_BYTES;
         self.bytes.slice(at.min(self.bytes.len())..)
     }
 }
 
-pub(super) struct Reader<'a, D: Disk>(pub &'a Inner<D>);
+pub(super) struct Reader<'a>(pub &'a Inner);
 
-impl<D: Disk> Reader<'_, D> {
+impl Reader<'_> {
     /// Reads one page into a buffer of its own, and records it as damaged if that fails.
     pub(super) async fn read(&self, id: PageId) -> Result<Page, PageError> {
         let blocks = self.read_blocks(id, self.end_of(id)).await?;
@@ -118,7 +118,7 @@ impl<D: Disk> Reader<'_, D> {
     }
 
     /// Reads take turns once their buffers matter.
-    async fn read_at(&self, file: &D::File, first: PageId, len: usize) -> io::Result<Bytes> {
+    async fn read_at(&self, file: &DiskFile, first: PageId, len: usize) -> io::Result<Bytes> {
         let _turn = match self.0.options.memory.ledger.fits(16 * len as u64) {
             true => None,
             false => Some(self.0.scarce_read.lock().await),
@@ -126,7 +126,7 @@ impl<D: Disk> Reader<'_, D> {
         file.read(self.0.place(first).offset(), len).await
     }
 
-    async fn read_blocks(&self, first: PageId, end: u32) -> Result<Blocks<D::File>, PageError> {
+    async fn read_blocks(&self, first: PageId, end: u32) -> Result<Blocks, PageError> {
         let file = self.0.handle(first).await?;
         let len = (end - first.block) as usize * BLOCK_BYTES;
         let read = self.read_at(&file, first, len).await;
@@ -139,7 +139,7 @@ impl<D: Disk> Reader<'_, D> {
     }
 
     /// If `blocks` lack the page, reads just its own, so that a bad sector fails no neighbour.
-    async fn page_in(&self, blocks: &Blocks<D::File>, id: PageId) -> Result<Page, PageError> {
+    async fn page_in(&self, blocks: &Blocks, id: PageId) -> Result<Page, PageError> {
         let (path, place, mut image) = (&blocks.path, self.0.place(id), blocks.from(id));
         let read = async |len| {
             let read = self.read_at(&blocks.file, id, len).await;

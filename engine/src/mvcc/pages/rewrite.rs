@@ -4,7 +4,6 @@
 use super::error::PageError;
 use super::read::Reader;
 use super::{PageFile, Pages, SealRecord};
-use crate::env::{Disk, DiskFile};
 use crate::format::page::{Page, PageHead};
 use crate::ids::Revision;
 use crate::limits::BLOCK_BYTES;
@@ -32,7 +31,7 @@ pub struct RecordChunk {
     pub next: Option<u32>,
 }
 
-impl<D: Disk> Pages<D> {
+impl Pages {
     /// Selects the next file to rewrite. Prefers the one with the lowest live fraction, if that is
     /// below one half (with `force`, if it has any garbage). Otherwise picks the smallest small
     /// file to merge into the open file, if there are many (with `force`, if there is any). Never
@@ -48,7 +47,7 @@ impl<D: Disk> Pages<D> {
                 Some(**number) != open && file.retired.is_none() && readable
             })
         };
-        let work = |(&number, file): (&u32, &PageFile<D::File>)| FileWork {
+        let work = |(&number, file): (&u32, &PageFile)| FileWork {
             file: number,
             live: file.image.live,
             total: file.image.total,

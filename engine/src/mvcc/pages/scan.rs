@@ -7,7 +7,6 @@ use bytes::Bytes;
 use super::read::Reader;
 use super::warm::Warmer;
 use super::{PageError, Pages};
-use crate::env::Disk;
 use crate::format::page::Page;
 use crate::limits::PAGE_READS_MAX;
 use crate::mvcc::version::{PageId, PageSlot};
@@ -25,11 +24,7 @@ impl Scan {
     ///
     /// # Errors
     /// One is damaged. The others are there all the same, unless their file has been rewritten.
-    pub async fn load<D: Disk>(
-        &mut self,
-        pages: &Pages<D>,
-        slots: &[PageSlot],
-    ) -> Result<(), PageError> {
+    pub async fn load(&mut self, pages: &Pages, slots: &[PageSlot]) -> Result<(), PageError> {
         let (mut before, inner) = (std::mem::take(&mut self.window), &pages.inner);
         let mut ids = Vec::from_iter(slots.iter().map(|slot| slot.page));
         ids.sort_unstable();
@@ -62,9 +57,9 @@ impl Scan {
     ///
     /// # Errors
     /// As [`Scan::load`].
-    pub async fn load_around<D: Disk>(
+    pub async fn load_around(
         &mut self,
-        pages: &Pages<D>,
+        pages: &Pages,
         slots: &[PageSlot],
     ) -> Result<(), PageError> {
         let ids = Vec::from_iter(slots.iter().map(|slot| slot.page));
@@ -85,11 +80,7 @@ impl Scan {
 
     /// # Errors
     /// As [`Pages::load_all`].
-    pub async fn value<D: Disk>(
-        &mut self,
-        pages: &Pages<D>,
-        slot: &PageSlot,
-    ) -> Result<Bytes, PageError> {
+    pub async fn value(&mut self, pages: &Pages, slot: &PageSlot) -> Result<Bytes, PageError> {
         if !self.window.contains_key(&slot.page) {
             self.load(pages, &[*slot]).await?;
         }

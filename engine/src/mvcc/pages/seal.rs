@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 
 use super::error::PageError;
 use super::{Access, Inner, PageFile, Pages, SealRecord, weight};
-use crate::env::{Disk, DiskFile, OpenMode};
+use crate::env::{DirectBuf, DiskFile, OpenMode};
 use crate::error::Class;
 use crate::format::checkpoint::FileImage;
 use crate::format::fault::{Fault, IoContext};
@@ -18,21 +18,21 @@ use crate::mvcc::version::{PageId, PageSlot};
 const _: () = assert!(PAGE_FILE_BYTES / BLOCK_BYTES as u64 <= u32::MAX as u64 / 2);
 
 /// A shard's single page writer. Its lock is held for a whole seal.
-pub(super) struct Writer<F> {
-    open: Option<OpenFile<F>>,
+pub(super) struct Writer {
+    open: Option<OpenFile>,
     /// The fatal error of an earlier seal. All later seals return it.
     poison: Option<PageError>,
     /// Set during a seal. If it is still set when the next one starts, the previous seal was
     /// cancelled and one of its writes may still reach the disk.
     in_doubt: bool,
     /// Files created by the current seal. They are unreferenced until it completes.
-    begun: Vec<(u32, F)>,
+    begun: Vec<(u32, DiskFile)>,
 }
 
 /// The file that pages are appended to.
-struct OpenFile<F> {
+struct OpenFile {
     number: u32,
-    handle: F,
+    handle: DiskFile,
     written: u32,
     /// Page bytes waiting to be written, starting at block `written`.
     pending: VecDeque<Bytes>,
@@ -88,9 +88,9 @@ struct Sealed {
     pages: Vec<(PageId, Page, u64)>,
 }
 
-impl<F> Writer<F> {
+impl Writer {
     /// `open` is the file to append to, if any, as (number, handle, sealed blocks).
-    pub(super) fn new(open: Option<(u32, F, u32)>) -> Self {
+    pub(super) fn new(open: Option<(u32, DiskFile, u32)>) -> Self {
         Self {
             open: open.map(|(number, handle, blocks)| OpenFile::new(number, handle, blocks)),
             poison: None,
@@ -100,8 +100,8 @@ impl<F> Writer<F> {
     }
 }
 
-impl<F> OpenFile<F> {
-    fn new(number: u32, handle: F, written: u32) -> Self {
+impl OpenFile {
+    fn new(number: u32, handle: DiskFile, written: u32) -> Self {
         Self {
             number,
             handle,
@@ -127,7 +127,7 @@ impl<F> OpenFile<F> {
     }
 }
 
-impl<D: Disk> Pages<D> {
+impl Pages {
     /// Like [`Pages::seal_from`], but takes a list of records and does not pause between pages.
     ///
     /// # Errors
@@ -180,10 +180,10 @@ impl<D: Disk> Pages<D> {
     }
 }
 
-impl<D: Disk> Inner<D> {
+impl Inner {
     async fn seal(
         &self,
-        writer: &mut Writer<D::File>,
+        writer: &mut Writer,
         source: &mut impl Source,
         pause: &impl AsyncFn(),
     ) -> Result<Sealed, PageError> {
@@ -213,7 +213,7 @@ impl<D: Disk> Inner<D> {
     /// Appends a page to the open file, starting a new file if it would not fit.
     async fn add_page(
         &self,
-        writer: &mut Writer<D::File>,
+        writer: &mut Writer,
         Drafted { draft, lens }: Drafted,
         sealed: &mut Sealed,
     ) -> Result<(), PageError> {
@@ -247,7 +247,7 @@ impl<D: Disk> Inner<D> {
         Ok(())
     }
 
-    async fn begin_file(&self, writer: &mut Writer<D::File>) -> Result<(), PageError> {
+    async fn begin_file(&self, writer: &mut Writer) -> Result<(), PageError> {
         let number = self.next_file.get();
         self.next_file.set(number + 1);
         let path = self.path(number);
@@ -259,7 +259,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Writes all that is pending and makes the file durable.
-    async fn flush(&self, open: &mut OpenFile<D::File>) -> Result<(), PageError> {
+    async fn flush(&self, open: &mut OpenFile) -> Result<(), PageError> {
         while !open.pending.is_empty() {
             self.write(open).await?;
         }
@@ -272,9 +272,9 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Issues one write of up to [`WRITE_BYTES`] of pending data.
-    async fn write(&self, open: &mut OpenFile<D::File>) -> Result<(), PageError> {
+    async fn write(&self, open: &mut OpenFile) -> Result<(), PageError> {
         let len = open.pending_bytes.min(WRITE_BYTES);
-        let mut buf = open.handle.alloc(len);
+        let mut buf = DirectBuf::zeroed(len);
         let mut room = &mut buf.as_mut()[..len];
         while !room.is_empty() {
             let image = open.pending.front_mut().expect("as many bytes are pending");
@@ -297,7 +297,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Adds the pages of a durable seal to the file table and the cache.
-    fn publish(&self, writer: &mut Writer<D::File>, sealed: Sealed) -> Vec<PageSlot> {
+    fn publish(&self, writer: &mut Writer, sealed: Sealed) -> Vec<PageSlot> {
         writer.in_doubt = false;
         let mut files = self.files.borrow_mut();
         for (number, handle) in writer.begun.drain(..) {
@@ -328,7 +328,7 @@ impl<D: Disk> Inner<D> {
 
     /// Cleans up after a failed or cancelled seal, whose blocks must not be written again. Closes
     /// the open file at its last sealed block and removes the files that the seal created.
-    async fn abandon(&self, writer: &mut Writer<D::File>) {
+    async fn abandon(&self, writer: &mut Writer) {
         writer.open = None;
         self.open_file.set(None);
         while let Some((number, _)) = writer.begun.pop() {

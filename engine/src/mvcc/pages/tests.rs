@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
-use crate::env::DiskFile;
 use crate::env::memory::MemoryDisk;
 use crate::limits::PAGE_BYTES;
 
@@ -26,23 +25,20 @@ fn options() -> PageOptions {
     PageOptions::new(ShardId(0), Identity::new(0xc1, 0xe2))
 }
 
-fn open(disk: &MemoryDisk) -> Pages<MemoryDisk> {
-    disk.run(Pages::open(disk.clone(), options(), 0, &[]))
+fn open(disk: &MemoryDisk) -> Pages {
+    disk.run(Pages::open(disk.shared(), options(), 0, &[]))
         .unwrap()
         .unwrap()
 }
 
 /// Simulates a restart from a checkpoint of the current state of `pages`.
-fn reopen(disk: &MemoryDisk, pages: &Pages<MemoryDisk>) -> Pages<MemoryDisk> {
+fn reopen(disk: &MemoryDisk, pages: &Pages) -> Pages {
     try_reopen(disk, pages).unwrap()
 }
 
-fn try_reopen(
-    disk: &MemoryDisk,
-    pages: &Pages<MemoryDisk>,
-) -> Result<Pages<MemoryDisk>, PageError> {
+fn try_reopen(disk: &MemoryDisk, pages: &Pages) -> Result<Pages, PageError> {
     disk.run(Pages::open(
-        disk.clone(),
+        disk.shared(),
         options(),
         pages.next_file(),
         &pages.files(),
@@ -65,17 +61,12 @@ fn record(main: i64, len: usize) -> SealRecord {
     }
 }
 
-fn seal(disk: &MemoryDisk, pages: &Pages<MemoryDisk>, records: &[SealRecord]) -> Vec<PageSlot> {
+fn seal(disk: &MemoryDisk, pages: &Pages, records: &[SealRecord]) -> Vec<PageSlot> {
     disk.run(pages.seal(records.to_vec())).unwrap().unwrap()
 }
 
 /// Loads each slot and compares it with its record.
-fn expect(
-    disk: &MemoryDisk,
-    pages: &Pages<MemoryDisk>,
-    records: &[SealRecord],
-    slots: &[PageSlot],
-) {
+fn expect(disk: &MemoryDisk, pages: &Pages, records: &[SealRecord], slots: &[PageSlot]) {
     assert_eq!(records.len(), slots.len());
     for (record, slot) in records.iter().zip(slots) {
         let pinned = disk.run(pages.load(slot.page)).unwrap().unwrap();
@@ -114,7 +105,7 @@ fn value_outlives_page_eviction() {
         ..options()
     };
     let pages = disk
-        .run(Pages::open(disk.clone(), small, 0, &[]))
+        .run(Pages::open(disk.shared(), small, 0, &[]))
         .unwrap()
         .unwrap();
     let records: Vec<_> = (2..200).map(|main| record(main, 3000)).collect();
@@ -137,7 +128,7 @@ fn load_all_pins_pages_until_dropped() {
         ..options()
     };
     let pages = disk
-        .run(Pages::open(disk.clone(), none, 0, &[]))
+        .run(Pages::open(disk.shared(), none, 0, &[]))
         .unwrap()
         .unwrap();
     let records: Vec<_> = (2..200).map(|main| record(main, 3000)).collect();

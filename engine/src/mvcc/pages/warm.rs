@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use super::read::Reader;
 use super::{Access, Inner, Pages};
-use crate::env::Disk;
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES};
 use crate::mvcc::version::PageId;
 
@@ -16,7 +15,7 @@ const EXTENT_BLOCKS: u32 = (EXTENT_BYTES / BLOCK_BYTES) as u32;
 type Extent = (u32, u32);
 
 /// Loads the newest files while they fit. Calls `pause` after each read.
-pub async fn warm<D: Disk>(pages: &Pages<D>, mut pause: impl AsyncFnMut()) {
+pub async fn warm(pages: &Pages, mut pause: impl AsyncFnMut()) {
     for file in pages.files().iter().rev().filter(|file| file.live > 0) {
         for number in 0..file.blocks.div_ceil(EXTENT_BLOCKS) {
             if !Warmer(&pages.inner).load((file.number, number)).await {
@@ -27,9 +26,9 @@ pub async fn warm<D: Disk>(pages: &Pages<D>, mut pause: impl AsyncFnMut()) {
     }
 }
 
-pub(super) struct Warmer<'a, D: Disk>(pub &'a Inner<D>);
+pub(super) struct Warmer<'a>(pub &'a Inner);
 
-impl<D: Disk> Warmer<'_, D> {
+impl Warmer<'_> {
     /// Loads the extents of those `pages` that are not cached, while they fit.
     pub async fn load_around(&self, pages: &[PageId]) {
         let lacking = pages.iter().filter(|id| self.lacks(**id));

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::env::Env;
+use crate::env::task::sleep;
 use crate::error::Error;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cluster::reign::Reign;
@@ -105,26 +105,26 @@ impl Compactor {
 }
 
 /// Task that runs auto-compaction. Returns immediately if it is off.
-pub(crate) async fn run<E: Env>(local: Rc<LocalMember<E>>) {
+pub(crate) async fn run(local: Rc<LocalMember>) {
     let (context, mode) = (&local.context, local.limits.auto_compaction);
     let (order, now) = (&context.order, || context.clock.now_ns());
     while mode != AutoCompaction::Off && !context.status.is_ready() {
         if context.stopped().is_some() {
             return;
         }
-        E::sleep(READY_EVERY).await;
+        sleep(READY_EVERY).await;
     }
     let compact = async |revision| {
         context.alarms.check_writable()?;
         let physical = false;
-        Reign::<E>::remote(context)
+        Reign::remote(context)
             .limited(0)
             .call(async move |reign| reign.compact(revision, physical).await)
             .await
     };
     let mut compactor = Compactor::new(mode, order.settled(), now());
     while let Some(interval) = compactor.interval() {
-        E::sleep(interval).await;
+        sleep(interval).await;
         if context.stopped().is_some() {
             return;
         }

@@ -4,16 +4,16 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use crate::env::Env;
 use crate::env::signal::Signal;
+use crate::env::task::spawn;
 use crate::error::Error;
 use crate::limits::KEPT_HASHES_MAX;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::execution::hashes;
 use crate::request::HashKv;
 
-pub(crate) struct Compactions<E: Env> {
-    local: Rc<LocalMember<E>>,
+pub(crate) struct Compactions {
+    local: Rc<LocalMember>,
     /// The first is in progress. They run in order because each hash depends on the result of the
     /// previous ones.
     queue: RefCell<VecDeque<i64>>,
@@ -22,8 +22,8 @@ pub(crate) struct Compactions<E: Env> {
     hashes: RefCell<BTreeMap<i64, HashKv>>,
 }
 
-impl<E: Env> Compactions<E> {
-    pub fn new(local: &Rc<LocalMember<E>>) -> Self {
+impl Compactions {
+    pub fn new(local: &Rc<LocalMember>) -> Self {
         Self {
             local: local.clone(),
             queue: RefCell::default(),
@@ -39,7 +39,7 @@ impl<E: Env> Compactions<E> {
     pub fn on_commit(self: &Rc<Self>, revision: i64) {
         self.queue.borrow_mut().push_back(revision);
         if self.queue.borrow().len() == 1 {
-            E::spawn(self.clone().run_queue());
+            spawn(self.clone().run_queue());
         }
     }
 

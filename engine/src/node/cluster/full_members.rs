@@ -6,7 +6,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use crate::env::Env;
 use crate::ids::MemberId;
 use crate::level;
 use crate::node::cluster::leadership::Leadership;
@@ -31,9 +30,9 @@ enum Fill {
     Full,
 }
 
-pub(crate) struct FullMembers<E: Env> {
-    local: Rc<LocalMember<E>>,
-    leadership: Rc<Leadership<E>>,
+pub(crate) struct FullMembers {
+    local: Rc<LocalMember>,
+    leadership: Rc<Leadership>,
     /// The polls for which each report still holds.
     peers: RefCell<BTreeMap<MemberId, u8>>,
     logged: Cell<Fill>,
@@ -41,8 +40,8 @@ pub(crate) struct FullMembers<E: Env> {
     overfull_polls: Cell<u32>,
 }
 
-impl<E: Env> FullMembers<E> {
-    pub fn new(local: &Rc<LocalMember<E>>, leadership: &Rc<Leadership<E>>) -> Self {
+impl FullMembers {
+    pub fn new(local: &Rc<LocalMember>, leadership: &Rc<Leadership>) -> Self {
         Self {
             local: local.clone(),
             leadership: leadership.clone(),

@@ -11,8 +11,7 @@ use futures::StreamExt;
 use futures::lock::Mutex;
 use futures::stream::FuturesUnordered;
 
-use crate::env::Env;
-use crate::env::raft_runtime::within;
+use crate::env::task::{sleep, spawn, within};
 use crate::error::Error;
 use crate::group::types::Members;
 use crate::ids::MemberId;
@@ -49,8 +48,8 @@ const UNKNOWN_MEMBER: MemberId = MemberId(0);
 
 type Digests = BTreeMap<MemberId, Digest>;
 
-pub(crate) struct HashChecks<E: Env> {
-    local: Rc<LocalMember<E>>,
+pub(crate) struct HashChecks {
+    local: Rc<LocalMember>,
     requests: Rc<PeerRequests>,
     /// Held while this member compares.
     running: Mutex<()>,
@@ -58,8 +57,8 @@ pub(crate) struct HashChecks<E: Env> {
     served: RefCell<BTreeMap<(MemberId, bool), (u64, DigestMessage)>>,
 }
 
-impl<E: Env> HashChecks<E> {
-    pub fn new(local: &Rc<LocalMember<E>>, requests: &Rc<PeerRequests>) -> Self {
+impl HashChecks {
+    pub fn new(local: &Rc<LocalMember>, requests: &Rc<PeerRequests>) -> Self {
         Self {
             local: local.clone(),
             requests: requests.clone(),
@@ -69,28 +68,28 @@ impl<E: Env> HashChecks<E> {
     }
 
     /// Spawns the tasks of the checks that are enabled.
-    pub fn run(self: &Rc<Self>, checkpoints: &Rc<Checkpoints<E>>) {
+    pub fn run(self: &Rc<Self>, checkpoints: &Rc<Checkpoints>) {
         let checks = self.local.limits.checks;
         if let Some(rate) = checks.scrub_rate {
-            E::spawn(
+            spawn(
                 self.clone()
                     .scrub_every(checkpoints.clone(), checks.scrub_interval, rate),
             );
         }
         for (interval, needs_compaction) in [(checks.periodic, false), (checks.compaction, true)] {
             if let Some(interval) = interval {
-                E::spawn(self.clone().compare_every(interval, needs_compaction));
+                spawn(self.clone().compare_every(interval, needs_compaction));
             }
         }
     }
 
     async fn scrub_every(
         self: Rc<Self>,
-        checkpoints: Rc<Checkpoints<E>>,
+        checkpoints: Rc<Checkpoints>,
         interval: Duration,
         rate: NonZeroU64,
     ) {
-        E::sleep(interval.min(FIRST_SCRUB)).await;
+        sleep(interval.min(FIRST_SCRUB)).await;
         loop {
             // One after the other, since the rate is the node's.
             for shard in self.local.shards.ids() {
@@ -102,14 +101,14 @@ impl<E: Env> HashChecks<E> {
                 }
             }
             counts::add(&self.local.context.counts.checks.scrubs, 1);
-            E::sleep(interval.max(INTERVAL_MIN)).await;
+            sleep(interval.max(INTERVAL_MIN)).await;
         }
     }
 
     async fn compare_every(self: Rc<Self>, interval: Duration, needs_compaction: bool) {
         let (context, mut checked) = (&self.local.context, 0);
         while context.stopped().is_none() {
-            E::sleep(interval.max(INTERVAL_MIN)).await;
+            sleep(interval.max(INTERVAL_MIN)).await;
             let _only = self.running.lock().await;
             let compacted = context.order.oldest_readable();
             let is_due = !needs_compaction || compacted > checked;
@@ -123,7 +122,7 @@ impl<E: Env> HashChecks<E> {
                 checked = compacted;
             }
             for member in differing {
-                let reign = Reign::<E>::remote(context);
+                let reign = Reign::remote(context);
                 let raised =
                     reign.call(async move |it| it.alarms.raise(member.0, ALARM_CORRUPT).await);
                 if let Err(error) = raised.await {
@@ -209,7 +208,7 @@ impl<E: Env> HashChecks<E> {
             if let PeerMessage::Digest(_, DigestMessage::Done(digest)) = reply {
                 return digest;
             }
-            E::sleep(delay).await;
+            sleep(delay).await;
             delay = POLL.1.min(2 * delay);
         }
     }
@@ -219,7 +218,7 @@ impl<E: Env> HashChecks<E> {
         // Until it is ready, a member may not know of a compaction that its checkpoint reflects.
         let caught_up = async {
             while !context.status.is_ready() || context.order.settled() < ask.revision {
-                E::sleep(context.timing.heartbeat()).await;
+                sleep(context.timing.heartbeat()).await;
             }
         };
         within(PATIENCE * context.timing.election(), caught_up).await?;
@@ -243,7 +242,7 @@ impl<E: Env> HashChecks<E> {
             _ => {
                 served.insert(place, (check, DigestMessage::Pending));
                 let this = self.clone();
-                E::spawn(async move {
+                spawn(async move {
                     let done = (check, DigestMessage::Done(this.own_digest(ask).await));
                     this.served.borrow_mut().insert(place, done);
                 });

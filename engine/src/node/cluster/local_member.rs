@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::auth::Accounts;
-use crate::env::Env;
+use crate::env::Disk;
 use crate::env::raft_runtime::Instant;
 use crate::group::Group;
 use crate::group::types::{Members, Membership, Peer};
@@ -49,15 +49,15 @@ pub struct NodeSnapshot {
     pub member: Peer,
 }
 
-pub(crate) struct LocalMember<E: Env> {
+pub(crate) struct LocalMember {
     pub context: Rc<CoreContext>,
-    pub shards: Rc<Shards<E>>,
-    pub participant: Rc<Participant<E>>,
+    pub shards: Rc<Shards>,
+    pub participant: Rc<Participant>,
     pub about: About,
-    pub disk: E::Disk,
+    pub disk: Disk,
     pub limits: Limits,
     /// Shard 0 and its group, which elects the node's leader and logs the membership.
-    pub shard: Rc<Shard<E>>,
+    pub shard: Rc<Shard>,
     pub group: Group,
     /// Shared with the context, which applies shard 0's committed changes to it.
     pub state: Rc<RefCell<NodeState>>,
@@ -65,9 +65,9 @@ pub(crate) struct LocalMember<E: Env> {
     pub run: u64,
 }
 
-impl<E: Env> LocalMember<E> {
+impl LocalMember {
     /// Returns `None` on a core other than 0.
-    pub fn new(participant: Rc<Participant<E>>, about: About, limits: Limits) -> Option<Self> {
+    pub fn new(participant: Rc<Participant>, about: About, limits: Limits) -> Option<Self> {
         let shards = participant.shards.clone();
         let shard = shards.get(shards.ids().next()?)?.clone();
         let context = shard.context.clone();

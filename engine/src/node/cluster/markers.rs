@@ -47,7 +47,7 @@ pub const RESTORING: &str = "RESTORING";
 ///
 /// # Errors
 /// The disk is full or failed.
-pub(crate) async fn mark<D: Disk>(disk: &D, name: &str) -> Result<(), Fault> {
+pub(crate) async fn mark(disk: &Disk, name: &str) -> Result<(), Fault> {
     match disk.open(name, OpenMode::CREATE).await {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => {
             return Err(Fault::io(name, "create", &error));
@@ -63,7 +63,7 @@ pub(crate) async fn mark<D: Disk>(disk: &D, name: &str) -> Result<(), Fault> {
 ///
 /// # Errors
 /// The disk is full or failed.
-pub(crate) async fn mark_joining<D: Disk>(disk: &D, members: &Members) -> Result<(), Fault> {
+pub(crate) async fn mark_joining(disk: &Disk, members: &Members) -> Result<(), Fault> {
     let image = JOINED.encode(&codec::put_members(members));
     document::write_new(disk, JOINING, &image).await?;
     sync_root(disk).await
@@ -73,7 +73,7 @@ pub(crate) async fn mark_joining<D: Disk>(disk: &D, members: &Members) -> Result
 ///
 /// # Errors
 /// The marker is damaged, or the disk failed.
-pub(crate) async fn joined<D: Disk>(disk: &D) -> Result<Option<Members>, Fault> {
+pub(crate) async fn joined(disk: &Disk) -> Result<Option<Members>, Fault> {
     let image = document::read(disk, JOINING).await?;
     let Some(image) = image.filter(|image| !image.is_empty()) else {
         return Ok(None);
@@ -88,7 +88,7 @@ pub(crate) async fn joined<D: Disk>(disk: &D) -> Result<Option<Members>, Fault> 
 ///
 /// # Errors
 /// The disk failed.
-pub(crate) async fn unmark<D: Disk>(disk: &D, name: &str) -> Result<(), Fault> {
+pub(crate) async fn unmark(disk: &Disk, name: &str) -> Result<(), Fault> {
     match disk.remove(name).await {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         removed => removed.map_err(|e| Fault::io(name, "remove", &e))?,
@@ -101,17 +101,17 @@ pub(crate) async fn unmark<D: Disk>(disk: &D, name: &str) -> Result<(), Fault> {
 ///
 /// # Errors
 /// The disk failed.
-pub(crate) async fn unmark_forced<D: Disk>(disk: &D) -> Result<(), Fault> {
+pub(crate) async fn unmark_forced(disk: &Disk) -> Result<(), Fault> {
     unmark(disk, JOINING).await?;
     unmark(disk, SPLIT).await
 }
 
-async fn sync_root<D: Disk>(disk: &D) -> Result<(), Fault> {
+async fn sync_root(disk: &Disk) -> Result<(), Fault> {
     let synced = disk.sync_dir("").await;
     synced.map_err(|e| Fault::io("", "sync the directory", &e))
 }
 
-pub(crate) async fn is_marked<D: Disk>(disk: &D, name: &str) -> Result<bool, Fault> {
+pub(crate) async fn is_marked(disk: &Disk, name: &str) -> Result<bool, Fault> {
     match disk.open(name, OpenMode::READ).await {
         Ok(_) => Ok(true),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),

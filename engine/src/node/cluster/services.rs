@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use futures::future::{select, try_join_all};
 
-use crate::env::Env;
+use crate::env::task::spawn;
 use crate::error::Error;
 use crate::group::types::Peer;
 use crate::ids::{CoreId, MemberId};
@@ -32,26 +32,26 @@ use crate::node::cores::message::{NodeEvent, PeerMessage, Target};
 use crate::node::resources::heavy_permits::Permits;
 use crate::request::Alarms;
 
-pub(crate) struct Services<E: Env> {
-    pub local: Rc<LocalMember<E>>,
-    pub roster: Rc<Roster<E>>,
+pub(crate) struct Services {
+    pub local: Rc<LocalMember>,
+    pub roster: Rc<Roster>,
     pub permits: Permits,
-    pub sender: Rc<Sender<E>>,
+    pub sender: Rc<Sender>,
     requests: Rc<PeerRequests>,
-    joining: Rc<Joining<E>>,
-    pub leadership: Rc<Leadership<E>>,
-    epochs: Rc<Epochs<E>>,
-    pub compactions: Rc<Compactions<E>>,
-    pub checkpoints: Rc<Checkpoints<E>>,
-    fetcher: Rc<Fetcher<E>>,
-    hash_checks: Rc<HashChecks<E>>,
-    full_members: FullMembers<E>,
+    joining: Rc<Joining>,
+    pub leadership: Rc<Leadership>,
+    epochs: Rc<Epochs>,
+    pub compactions: Rc<Compactions>,
+    pub checkpoints: Rc<Checkpoints>,
+    fetcher: Rc<Fetcher>,
+    hash_checks: Rc<HashChecks>,
+    full_members: FullMembers,
 }
 
-impl<E: Env> Services<E> {
+impl Services {
     /// `contacts` are the members at the time this one joined, if it has not caught up since.
     pub fn new(
-        local: LocalMember<E>,
+        local: LocalMember,
         checkpoints: CheckpointState,
         contacts: BTreeMap<MemberId, Peer>,
         fetched: Option<Fetched>,
@@ -86,8 +86,8 @@ impl<E: Env> Services<E> {
 
     /// Spawns the node-wide tasks, which run until the node stops.
     pub fn run(&self) {
-        E::spawn(self.leadership.clone().run());
-        E::spawn(self.joining.clone().run());
+        spawn(self.leadership.clone().run());
+        spawn(self.joining.clone().run());
         let leadership = self.leadership.clone();
         self.roster.run(async move |change| {
             leadership
@@ -96,8 +96,8 @@ impl<E: Env> Services<E> {
                 .change(change)
                 .await
         });
-        E::spawn(auto_compaction::run(self.local.clone()));
-        E::spawn(self.checkpoints.clone().run());
+        spawn(auto_compaction::run(self.local.clone()));
+        spawn(self.checkpoints.clone().run());
         self.hash_checks.run(&self.checkpoints);
     }
 
@@ -212,7 +212,7 @@ impl<E: Env> Services<E> {
             NodeEvent::Compacted(revision) => self.compactions.on_commit(revision),
             NodeEvent::NoSpace => {
                 if let Ok(reign) = self.leadership.serving_reign() {
-                    E::spawn(async move { drop(reign.alarms.raise_own_no_space().await) });
+                    spawn(async move { drop(reign.alarms.raise_own_no_space().await) });
                 }
             }
             NodeEvent::MemoryFull => self.full_members.report(),

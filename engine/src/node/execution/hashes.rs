@@ -1,7 +1,6 @@
 //! HashKV across all shards. Like etcd, the node caches the hashes of its latest compactions and
 //! serves them until the process exits.
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::limits::HASHED_COMPACTION_BYTES_MAX;
 use crate::mvcc::hash::{HashFold, HashParams, keeps_any};
@@ -17,7 +16,7 @@ const HASH_FOLD: usize = 4096;
 const ATTEMPTS_MAX: usize = 8;
 
 /// Computes a client's hash at `revision`, or for 0 at the settled one.
-pub(crate) async fn for_client<E: Env>(shards: &Shards<E>, revision: i64) -> Result<HashKv, Error> {
+pub(crate) async fn for_client(shards: &Shards, revision: i64) -> Result<HashKv, Error> {
     for _ in 0..ATTEMPTS_MAX {
         let current = shards.context.order.settled();
         let wanted = if revision == 0 { current } else { revision };
@@ -37,7 +36,7 @@ pub(crate) async fn for_client<E: Env>(shards: &Shards<E>, revision: i64) -> Res
 /// Computes the hash that etcd takes while compacting at `revision`. Must run before the sweep.
 /// Returns `None` for large stores, where a full scan for this rarely requested hash would slow
 /// other requests.
-pub(crate) async fn before_compaction<E: Env>(shards: &Shards<E>, revision: i64) -> Option<HashKv> {
+pub(crate) async fn before_compaction(shards: &Shards, revision: i64) -> Option<HashKv> {
     let in_use = shards.context.space.live_bytes();
     // A compaction that frees scarce memory must not wait for any.
     let is_short = !shards.context.memory.fits(2 * in_use);
@@ -50,7 +49,7 @@ pub(crate) async fn before_compaction<E: Env>(shards: &Shards<E>, revision: i64)
 
 /// Leaves the result's `revision` at 0. `compacting` selects the hash taken during a compaction
 /// at `at`. Fails with `Compacted` if any compaction gets in its way.
-async fn at<E: Env>(shards: &Shards<E>, at: i64, compacting: bool) -> Result<HashKv, Error> {
+async fn at(shards: &Shards, at: i64, compacting: bool) -> Result<HashKv, Error> {
     let (counts, clock) = (&shards.context.counts, &*shards.context.clock);
     let began_ns = clock.now_ns();
     let hash_revision = at;
@@ -77,7 +76,7 @@ async fn at<E: Env>(shards: &Shards<E>, at: i64, compacting: bool) -> Result<Has
     let hash = loop {
         match fold.step(HASH_FOLD) {
             Some(hash) => break hash,
-            None => shards.context.steps.next::<E>().await,
+            None => shards.context.steps.next().await,
         }
     };
     counts.time(Sample::Hash, clock, began_ns);

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::ids::{CoreId, LeaseId, MemberId, ShardId, ShardMask};
 use crate::keys::KeyRange;
@@ -27,15 +26,15 @@ use crate::request::txn::plan::TxnPlan;
 pub(crate) type ByCore = SmallVec<[(CoreId, ShardList); 4]>;
 
 /// The node's shards as one core reaches them: its own directly, the others by mail.
-pub struct Shards<E: Env> {
+pub struct Shards {
     pub(crate) context: Rc<CoreContext>,
-    pub(crate) confirmation: Rc<Confirmation<E>>,
+    pub(crate) confirmation: Rc<Confirmation>,
     /// By shard; `None` for those of other cores.
-    own: Vec<Option<Rc<Shard<E>>>>,
+    own: Vec<Option<Rc<Shard>>>,
 }
 
-impl<E: Env> Shards<E> {
-    pub(crate) fn new(context: Rc<CoreContext>, own: Vec<Option<Rc<Shard<E>>>>) -> Self {
+impl Shards {
+    pub(crate) fn new(context: Rc<CoreContext>, own: Vec<Option<Rc<Shard>>>) -> Self {
         assert_eq!(
             own.len(),
             usize::from(context.shards),
@@ -51,12 +50,12 @@ impl<E: Env> Shards<E> {
     }
 
     /// The shards this core owns.
-    pub fn owned(&self) -> impl Iterator<Item = &Rc<Shard<E>>> {
+    pub fn owned(&self) -> impl Iterator<Item = &Rc<Shard>> {
         self.own.iter().flatten()
     }
 
     /// All shards of the cluster.
-    pub fn ids(&self) -> impl Iterator<Item = ShardId> + use<E> {
+    pub fn ids(&self) -> impl Iterator<Item = ShardId> + use<> {
         (0..self.context.shards).map(ShardId)
     }
 
@@ -65,12 +64,12 @@ impl<E: Env> Shards<E> {
     }
 
     /// The shard, if this core owns it.
-    pub(crate) fn get(&self, shard: ShardId) -> Option<&Rc<Shard<E>>> {
+    pub(crate) fn get(&self, shard: ShardId) -> Option<&Rc<Shard>> {
         self.own.get(usize::from(shard.0))?.as_ref()
     }
 
     /// A shard that this core is known to own.
-    pub(crate) fn own(&self, shard: ShardId) -> &Rc<Shard<E>> {
+    pub(crate) fn own(&self, shard: ShardId) -> &Rc<Shard> {
         self.get(shard).expect("requests go to the shard's owner")
     }
 
@@ -150,16 +149,16 @@ impl<E: Env> Shards<E> {
     }
 
     /// A shard on any core, to call it with a closure.
-    pub(crate) fn at(&self, shard: ShardId) -> Remote<'_, Shard<E>> {
+    pub(crate) fn at(&self, shard: ShardId) -> Remote<'_, Shard> {
         let (mailbox, own) = (&self.context.mailbox, self.get(shard).map(Rc::as_ref));
         Remote::new(mailbox, self.owner(shard), Target::Shard(shard)).or_own(own)
     }
 
-    pub(crate) fn each(&self, shards: impl IntoIterator<Item = ShardId>) -> Remotes<'_, Shard<E>> {
+    pub(crate) fn each(&self, shards: impl IntoIterator<Item = ShardId>) -> Remotes<'_, Shard> {
         Remotes(shards.into_iter().map(|shard| self.at(shard)).collect())
     }
 
-    pub(crate) fn every(&self) -> Remotes<'_, Shard<E>> {
+    pub(crate) fn every(&self) -> Remotes<'_, Shard> {
         self.each(self.ids())
     }
 
@@ -220,7 +219,7 @@ impl<E: Env> Shards<E> {
     }
 
     /// The shards that may have keys of these leases. Only a leader can rule any out.
-    fn lease_holders(&self, ids: &[i64]) -> Remotes<'_, Shard<E>> {
+    fn lease_holders(&self, ids: &[i64]) -> Remotes<'_, Shard> {
         let of = |id: &i64| self.context.writes.leases.shards(LeaseId(*id));
         let holders = match self.context.order.is_open() {
             true => ShardMask(ids.iter().fold(0, |all, id| all | of(id).0)),

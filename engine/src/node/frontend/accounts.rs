@@ -6,14 +6,14 @@ use std::sync::Arc;
 use crate::auth::Change;
 use crate::node::cluster::reign::Reign;
 use crate::node::execution::shards::Shards;
-use crate::node::frontend::{Env, Error};
+use crate::node::frontend::Error;
 
-pub struct AccountRequests<E: Env> {
-    shards: Rc<Shards<E>>,
+pub struct AccountRequests {
+    shards: Rc<Shards>,
 }
 
-impl<E: Env> AccountRequests<E> {
-    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
+impl AccountRequests {
+    pub(super) fn new(shards: &Rc<Shards>) -> Self {
         let shards = shards.clone();
         Self { shards }
     }
@@ -23,7 +23,7 @@ impl<E: Env> AccountRequests<E> {
     /// # Errors
     /// This node is not the leader, the caller lacks the root role, or the change is invalid.
     pub async fn change(&self, change: Change, user: Option<Arc<str>>) -> Result<(), Error> {
-        Reign::<E>::remote(&self.shards.context)
+        Reign::remote(&self.shards.context)
             .limited(0)
             .call(async move |reign| reign.accounts.change(change, user).await)
             .await
@@ -34,7 +34,7 @@ impl<E: Env> AccountRequests<E> {
     /// # Errors
     /// This node is not the leader, or the password has changed meanwhile.
     pub async fn log_in(&self, user: String, hash: Vec<u8>) -> Result<String, Error> {
-        Reign::<E>::remote(&self.shards.context)
+        Reign::remote(&self.shards.context)
             .limited(0)
             .call(async move |reign| reign.accounts.log_in(user, hash).await)
             .await

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::env::Env;
+use crate::env::Disk;
 use crate::error::Error;
 use crate::group::types::{Members, Membership};
 use crate::ids::{CoreId, MemberId};
@@ -15,18 +15,18 @@ use crate::node::cores::transfers::Transfers;
 use crate::request::ChangeMembers;
 
 /// Runs the membership requests of a core's clients and peers.
-pub struct Cluster<E: Env> {
+pub struct Cluster {
     context: Rc<CoreContext>,
-    disk: E::Disk,
+    disk: Disk,
     /// On core 0 only.
-    services: Option<Rc<Services<E>>>,
+    services: Option<Rc<Services>>,
 }
 
-impl<E: Env> Cluster<E> {
+impl Cluster {
     pub(super) fn new(
         context: Rc<CoreContext>,
-        disk: E::Disk,
-        services: Option<Rc<Services<E>>>,
+        disk: Disk,
+        services: Option<Rc<Services>>,
     ) -> Self {
         Self {
             context,
@@ -40,7 +40,7 @@ impl<E: Env> Cluster<E> {
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
     pub async fn members(&self) -> Result<Members, Error> {
-        Services::<E>::remote(&self.context)
+        Services::remote(&self.context)
             .limited(0)
             .with(|it| it.local.known_members())
             .await
@@ -63,7 +63,7 @@ impl<E: Env> Cluster<E> {
     /// This node is not the leader, the change is invalid, or it would leave the cluster without a
     /// healthy quorum.
     pub async fn change_members(&self, change: ChangeMembers) -> Result<Members, Error> {
-        Reign::<E>::remote(&self.context)
+        Reign::remote(&self.context)
             .limited(0)
             .call(async move |reign| reign.reconfiguration.change(change).await)
             .await
@@ -77,7 +77,7 @@ impl<E: Env> Cluster<E> {
     /// # Errors
     /// This node is not the leader, or it still is when the time is up.
     pub async fn hand_over(&self, to: Option<MemberId>) -> Result<(), Error> {
-        let mut services = Services::<E>::remote(&self.context);
+        let mut services = Services::remote(&self.context);
         // A member that stops hands over however many requests it has.
         if to.is_some() {
             services = services.limited(0);
@@ -115,8 +115,8 @@ impl<E: Env> Cluster<E> {
     /// Whether this member is about to begin an empty cluster with others. False except on core 0.
     pub fn is_founding(&self) -> bool {
         let is_empty =
-            |it: &Services<E>| !it.local.group.has_had_leader() && !it.local.group.is_restored();
-        let founds = |it: &Services<E>| !it.local.about.joins_existing && is_empty(it);
+            |it: &Services| !it.local.group.has_had_leader() && !it.local.group.is_restored();
+        let founds = |it: &Services| !it.local.about.joins_existing && is_empty(it);
         !self.context.status.is_recovered() && self.services.as_deref().is_some_and(founds)
     }
 

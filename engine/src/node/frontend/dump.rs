@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::rc::Rc;
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::ids::{Revision, ShardId};
 use crate::limits::UNKNOWN_LEASE_TTL_S;
@@ -17,8 +16,8 @@ use crate::node::frontend::Core;
 use crate::request::connection::ConnectionId;
 
 /// An open dump, closed on drop.
-pub struct Dump<E: Env> {
-    shards: Rc<Shards<E>>,
+pub struct Dump {
+    shards: Rc<Shards>,
     id: u64,
     kept: NodeSnapshot,
     compacted: i64,
@@ -38,12 +37,12 @@ struct Feed {
     offset: usize,
 }
 
-impl<E: Env> Dump<E> {
+impl Dump {
     /// Opens a dump at the current settled revision.
     ///
     /// # Errors
     /// Too many dumps or requests are in progress, or the node is stopping.
-    pub async fn open(core: &Core<E>) -> Result<Self, Error> {
+    pub async fn open(core: &Core) -> Result<Self, Error> {
         let mut dump = Self {
             shards: core.shards.clone(),
             id: core.context.entropy.next_u64(),
@@ -63,7 +62,7 @@ impl<E: Env> Dump<E> {
         let is_follower = !core.context.order.is_open();
         // Read the revision and leases atomically on core 0, after sweeping is suspended. They are
         // consistent because a lease is removed only after the deletion of its keys has settled.
-        let services = Services::<E>::remote(&core.context).limited(0);
+        let services = Services::remote(&core.context).limited(0);
         dump.kept = services.with(|it| it.local.snapshot()).await?;
         let (at, compacted) = (dump.kept.revision, dump.compacted);
         let attached = every()
@@ -150,7 +149,7 @@ impl<E: Env> Dump<E> {
             // No compaction frees anything while the dump is open.
             let context = &self.shards.context;
             pacer
-                .rest::<E>(context.space.is_near_quota() || context.index_memory.is_full())
+                .rest(context.space.is_near_quota() || context.index_memory.is_full())
                 .await;
             self.feeds[place] = Feed {
                 batch,
@@ -165,7 +164,7 @@ impl<E: Env> Dump<E> {
     }
 }
 
-impl<E: Env> Drop for Dump<E> {
+impl Drop for Dump {
     fn drop(&mut self) {
         let (shards, id) = (self.shards.every(), self.id);
         shards.notify(move |shard| shard.dumps.close(id));

@@ -6,12 +6,11 @@
 //! The work runs in its own task that holds the permit, so canceled callers cannot leave work
 //! running outside the budget.
 
-use std::marker::PhantomData;
 use std::rc::Rc;
 
 use futures::channel::oneshot;
 
-use crate::env::Env;
+use crate::env::task::spawn;
 use crate::error::Error;
 use crate::node::cluster::services::Services;
 use crate::node::cores::context::CoreContext;
@@ -22,16 +21,15 @@ use crate::request::cost::ReadCost;
 use crate::request::wait::Wait;
 
 /// A permit for heavy work, or the place in the queue for one. Released on drop.
-struct Permit<E: Env> {
+struct Permit {
     context: Rc<CoreContext>,
     id: u64,
-    env: PhantomData<E>,
 }
 
-impl<E: Env> Drop for Permit<E> {
+impl Drop for Permit {
     fn drop(&mut self) {
         let id = self.id;
-        Services::<E>::remote(&self.context).notify(move |it| it.permits.end(id));
+        Services::remote(&self.context).notify(move |it| it.permits.end(id));
     }
 }
 
@@ -40,16 +38,15 @@ impl<E: Env> Drop for Permit<E> {
 ///
 /// # Errors
 /// `work` failed, too many requests are waiting, or the node is stopping.
-pub(super) async fn with_permit<E: Env, T: 'static>(
+pub(super) async fn with_permit<T: 'static>(
     context: &Rc<CoreContext>,
     cost: ReadCost,
     request_bytes: usize,
     work: impl AsyncFnOnce() -> Result<T, Error> + 'static,
 ) -> Result<T, Error> {
-    let permit = Permit::<E> {
+    let permit = Permit {
         context: context.clone(),
         id: context.entropy.next_u64(),
-        env: PhantomData,
     };
     let begin = PermitRequest {
         id: permit.id,
@@ -58,13 +55,13 @@ pub(super) async fn with_permit<E: Env, T: 'static>(
     };
     let waiting = Wait::Permit.begin();
     // No async closure: the request must be queued before the permit's end can arrive.
-    Services::<E>::remote(context)
+    Services::remote(context)
         .limited(size::waiting(request_bytes))
         .call(|it| it.permits.begin(begin))
         .await?;
     drop(waiting);
     let (sender, receiver) = oneshot::channel();
-    E::spawn(async move {
+    spawn(async move {
         let _ = sender.send(work().await);
         drop(permit);
     });

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::{Either, select, try_join};
 
-use crate::env::Env;
+use crate::env::task::sleep;
 use crate::error::Error;
 use crate::ids::{Epoch, MemberId};
 use crate::node::cluster::reign::Reign;
@@ -54,13 +54,13 @@ pub trait LeaderCall {
 }
 
 /// The cluster's leader as a core sees it. That may be this node.
-pub struct Leader<E: Env> {
+pub struct Leader {
     context: Rc<CoreContext>,
-    confirmation: Rc<Confirmation<E>>,
+    confirmation: Rc<Confirmation>,
 }
 
-impl<E: Env> Leader<E> {
-    pub(super) fn new(shards: &Shards<E>) -> Self {
+impl Leader {
+    pub(super) fn new(shards: &Shards) -> Self {
         Self {
             context: shards.context.clone(),
             confirmation: shards.confirmation.clone(),
@@ -101,7 +101,7 @@ impl<E: Env> Leader<E> {
 
     async fn confirm_refusal(&self, epoch: Epoch) -> Result<(), Error> {
         // Core 0 names the revision. It ends a lease for puts just before its revoke takes one.
-        let proposed = Reign::<E>::remote(&self.context)
+        let proposed = Reign::remote(&self.context)
             .limited(0)
             .call(async |reign| reign.term.wait_for_proposals().await);
         let (last, _) = try_join(proposed, self.confirmation.revision()).await?;
@@ -132,7 +132,7 @@ impl<E: Env> Leader<E> {
     /// The call failed, no leader took it in time, or its leader was lost.
     pub async fn run<C: LeaderCall>(&self, call: C) -> Result<C::Reply, C::Failure> {
         let order = &self.context.order;
-        let mut late = pin!(E::sleep(self.context.timing.request()));
+        let mut late = pin!(sleep(self.context.timing.request()));
         let mut interval = LOOK_AGAIN_MIN;
         let is_unled = |failure: &C::Failure| *failure == Error::NoLeader.into();
         loop {
@@ -165,7 +165,7 @@ impl<E: Env> Leader<E> {
                 }
             }
             let _waiting = Wait::Election.begin();
-            let again = pin!(E::sleep(interval));
+            let again = pin!(sleep(interval));
             interval = LOOK_AGAIN_MAX.min(2 * interval);
             if let Either::Right(_) = select(again, late.as_mut()).await {
                 return Err(call.timed_out());
@@ -184,10 +184,10 @@ impl<E: Env> Leader<E> {
             let is_another = || (status.leader() != Some(leader)).then_some(());
             changed.until(is_another).await;
             let found = pin!(changed.until(|| status.leader()));
-            match select(found, pin!(E::sleep(LEADER_MAX))).await {
+            match select(found, pin!(sleep(LEADER_MAX))).await {
                 Either::Left((now, _)) if now == leader => {}
                 Either::Left(_) => {
-                    E::sleep(self.context.timing.election()).await;
+                    sleep(self.context.timing.election()).await;
                     return Error::LeaderChanged;
                 }
                 Either::Right(_) => return Error::Timeout,

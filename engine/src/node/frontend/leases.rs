@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::ids::LeaseId;
 use crate::node::cluster::reign::Reign;
@@ -17,13 +16,13 @@ use crate::node::frontend::quota;
 use crate::request::{Lease, RevokeLease, check};
 
 /// Runs the lease requests of a core's clients.
-pub struct Leases<E: Env> {
+pub struct Leases {
     context: Rc<CoreContext>,
-    shards: Rc<Shards<E>>,
+    shards: Rc<Shards>,
 }
 
-impl<E: Env> Leases<E> {
-    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
+impl Leases {
+    pub(super) fn new(shards: &Rc<Shards>) -> Self {
         Self {
             context: shards.context.clone(),
             shards: shards.clone(),
@@ -37,7 +36,7 @@ impl<E: Env> Leases<E> {
     pub async fn grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
         quota::check(&self.shards, check::LEASE_COST_BYTES).await?;
         self.context.alarms.check_writable()?;
-        Reign::<E>::remote(&self.context)
+        Reign::remote(&self.context)
             .limited(0)
             .call(async move |reign| reign.leases.grant(id, ttl_s).await)
             .await
@@ -49,7 +48,7 @@ impl<E: Env> Leases<E> {
     /// The lease does not exist, or the request's authorization is stale.
     pub async fn revoke(&self, revoke: RevokeLease) -> Result<i64, Error> {
         self.context.alarms.check_writable()?;
-        Reign::<E>::remote(&self.context)
+        Reign::remote(&self.context)
             .limited(0)
             .call(async move |reign| reign.revokes.revoke(revoke).await)
             .await
@@ -76,7 +75,7 @@ impl<E: Env> Leases<E> {
         );
         if !rest.is_empty() {
             // Not limited: other clients' load must not cost anybody a lease.
-            let decided = Reign::<E>::remote(context)
+            let decided = Reign::remote(context)
                 .call(async move |reign| reign.term.during(reign.leases.renew(&rest)).await?)
                 .await?;
             (open.into_iter().zip(decided)).for_each(|(ttl_s, decided)| *ttl_s = decided);
@@ -108,7 +107,7 @@ impl<E: Env> Leases<E> {
             true => self.keys(id).await?,
             false => Vec::new(),
         };
-        let mut lease = Reign::<E>::remote(&self.context)
+        let mut lease = Reign::remote(&self.context)
             .limited(0)
             .call(async move |reign| reign.term.during(reign.leases.time_left(id)).await?)
             .await?;
@@ -152,7 +151,7 @@ impl<E: Env> Leases<E> {
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
     pub async fn list(&self) -> Result<(i64, Vec<i64>), Error> {
-        let ids = Services::<E>::remote(&self.context)
+        let ids = Services::remote(&self.context)
             .limited(0)
             .with(|it| it.local.lease_ids())
             .await?;

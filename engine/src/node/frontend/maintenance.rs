@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::ids::MemberId;
 use crate::node::cluster::reign::Reign;
@@ -52,13 +51,13 @@ impl Status {
 }
 
 /// Runs the maintenance requests of a core's clients.
-pub struct Maintenance<E: Env> {
+pub struct Maintenance {
     context: Rc<CoreContext>,
-    shards: Rc<Shards<E>>,
+    shards: Rc<Shards>,
 }
 
-impl<E: Env> Maintenance<E> {
-    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
+impl Maintenance {
+    pub(super) fn new(shards: &Rc<Shards>) -> Self {
         Self {
             context: shards.context.clone(),
             shards: shards.clone(),
@@ -131,7 +130,7 @@ impl<E: Env> Maintenance<E> {
     /// `revision` is already compacted or in the future.
     pub async fn compact(&self, revision: i64, physical: bool) -> Result<i64, Error> {
         self.context.alarms.check_writable()?;
-        Reign::<E>::remote(&self.context)
+        Reign::remote(&self.context)
             .limited(0)
             .call(async move |reign| reign.compact(revision, physical).await)
             .await
@@ -147,7 +146,7 @@ impl<E: Env> Maintenance<E> {
         member: u64,
         on: bool,
     ) -> Result<Vec<(u64, u8)>, Error> {
-        Reign::<E>::remote(&self.context)
+        Reign::remote(&self.context)
             .limited(0)
             .call(async move |reign| match on {
                 true => reign.alarms.raise(member, kind).await,
@@ -209,7 +208,7 @@ impl<E: Env> Maintenance<E> {
         let cost = ReadCost::of_hash(self.context.space.live_bytes());
         let shards = self.shards.clone();
         let work = async move || hashes::for_client(&shards, revision).await;
-        with_permit::<E, _>(&self.context, cost, 0, work).await
+        with_permit(&self.context, cost, 0, work).await
     }
 
     /// Takes a piece of a step of `stoa migrate`, and runs the step once it is whole.
@@ -217,14 +216,14 @@ impl<E: Env> Maintenance<E> {
     /// # Errors
     /// This node is not the leader, or the step is malformed or fails.
     pub async fn migrate(&self, piece: Piece) -> Result<StandbyState, Error> {
-        Reign::<E>::remote(&self.context)
+        Reign::remote(&self.context)
             .limited(piece.bytes.len())
             .call(async move |reign| reign.term.during(reign.standby.take(piece)).await?)
             .await
     }
 
     /// Core 0's services, for a call that counts as a request in flight.
-    fn services(&self) -> Remote<'_, Services<E>> {
+    fn services(&self) -> Remote<'_, Services> {
         Services::remote(&self.context).limited(0)
     }
 }

@@ -20,7 +20,6 @@ use std::any::Any;
 use std::cell::{OnceCell, RefCell};
 use std::pin::pin;
 use std::rc::{Rc, Weak};
-use std::time::Duration;
 
 use futures::future::{Either, select};
 
@@ -32,9 +31,8 @@ use self::maintenance::Maintenance;
 use self::reads::Reads;
 use self::watches::Watches;
 use self::writes::Writes;
-use crate::env::Env;
-use crate::env::raft_runtime::within;
-use crate::env::task::next_period;
+use crate::env::Disk;
+use crate::env::task::{next_period, sleep, spawn, within};
 use crate::error::Error;
 use crate::group::DeliveryWatch;
 use crate::ids::{CoreId, MemberId, ShardId};
@@ -56,42 +54,42 @@ use crate::node::shard::lane::writer::{CLOSE_MAX, LaneWriter};
 use crate::wal::{BypassWriter, Lane, Observer};
 use crate::watch::Hub;
 
-pub(crate) struct CoreParts<E: Env> {
+pub(crate) struct CoreParts {
     pub limits: Limits,
     pub about: About,
-    pub shards: Rc<Shards<E>>,
-    pub participant: Rc<Participant<E>>,
-    pub lane: CoreLane<E::Disk>,
-    pub disk: E::Disk,
-    pub services: Option<Services<E>>,
+    pub shards: Rc<Shards>,
+    pub participant: Rc<Participant>,
+    pub lane: CoreLane,
+    pub disk: Disk,
+    pub services: Option<Services>,
 }
 
 /// Handle to one core, and the entry point for its clients' requests.
-pub struct Core<E: Env> {
-    pub reads: Rc<Reads<E>>,
-    pub writes: Writes<E>,
-    pub leases: Leases<E>,
-    pub watches: Rc<Watches<E>>,
-    pub maintenance: Maintenance<E>,
-    pub accounts: AccountRequests<E>,
-    pub cluster: Cluster<E>,
-    pub leader: Leader<E>,
+pub struct Core {
+    pub reads: Rc<Reads>,
+    pub writes: Writes,
+    pub leases: Leases,
+    pub watches: Rc<Watches>,
+    pub maintenance: Maintenance,
+    pub accounts: AccountRequests,
+    pub cluster: Cluster,
+    pub leader: Leader,
     context: Rc<CoreContext>,
     about: About,
-    shards: Rc<Shards<E>>,
+    shards: Rc<Shards>,
     /// `None` if the core writes no lane.
-    log: Option<Rc<LaneWriter<E>>>,
+    log: Option<Rc<LaneWriter>>,
     /// `None` if it does.
-    bypass: Option<Rc<BypassWriter<E::Disk>>>,
+    bypass: Option<Rc<BypassWriter>>,
     /// On core 0 only.
-    services: Option<Rc<Services<E>>>,
-    participant: Rc<Participant<E>>,
+    services: Option<Rc<Services>>,
+    participant: Rc<Participant>,
     report: RefCell<Option<Rc<dyn Fn()>>>,
     attached: OnceCell<Weak<dyn Any>>,
 }
 
-impl<E: Env> Core<E> {
-    pub(crate) fn new(parts: CoreParts<E>) -> Self {
+impl Core {
+    pub(crate) fn new(parts: CoreParts) -> Self {
         let (shards, limits, disk) = (parts.shards, parts.limits, parts.disk);
         let (context, services) = (shards.context.clone(), parts.services.map(Rc::new));
         let reads = Rc::new(Reads::new(&shards));
@@ -126,10 +124,10 @@ impl<E: Env> Core<E> {
     pub fn run(self: &Rc<Self>) {
         self.log.iter().for_each(|log| log.run());
         self.owned().for_each(Shard::spawn_tasks);
-        E::spawn(self.watches.clone().catch_up());
-        E::spawn(self.watches.clone().notify_progress());
-        E::spawn(self.clone().poll());
-        E::spawn(self.clone().run_ticks());
+        spawn(self.watches.clone().catch_up());
+        spawn(self.watches.clone().notify_progress());
+        spawn(self.clone().poll());
+        spawn(self.clone().run_ticks());
         self.services.iter().for_each(|it| it.run());
     }
 
@@ -166,24 +164,13 @@ impl<E: Env> Core<E> {
         held
     }
 
-    /// Resolves after `duration`.
-    pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + use<E> {
-        E::sleep(duration)
-    }
-
-    /// Spawns a task on this core that outlives a canceled caller. Use it for work that needs
-    /// cleanup on cancellation.
-    pub fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        E::spawn(task);
-    }
-
     /// The shards this core owns.
-    pub fn owned(&self) -> impl Iterator<Item = &Rc<Shard<E>>> {
+    pub fn owned(&self) -> impl Iterator<Item = &Rc<Shard>> {
         self.shards.owned()
     }
 
     /// The lane that this core writes, if any. For metrics.
-    pub fn lane(&self) -> Option<&Lane<E::Disk>> {
+    pub fn lane(&self) -> Option<&Lane> {
         self.log.as_ref().map(|log| &log.lane)
     }
 
@@ -267,7 +254,7 @@ impl<E: Env> Core<E> {
         let mut was_left_behind = false;
         loop {
             (context.vitals).report(context.core, is_log_waiting, context.clock.now_ns());
-            next_period::<E>(REPORT_INTERVAL, context.core).await;
+            next_period(REPORT_INTERVAL, context.core).await;
             if context.stopped().is_some() {
                 return;
             }
@@ -310,14 +297,14 @@ impl<E: Env> Core<E> {
         while context.stopped().is_none() {
             context.member_view.wait_for_others().await;
             let is_busy = !self.owned().all(|shard| shard.is_at_rest()) || {
-                let later = pin!(next_period::<E>(REPORT_INTERVAL, context.core));
+                let later = pin!(next_period(REPORT_INTERVAL, context.core));
                 matches!(
                     select(pin!(context.group_traffic.notified()), later).await,
                     Either::Left(_)
                 )
             };
             if is_busy {
-                E::sleep(context.timing.heartbeat()).await;
+                sleep(context.timing.heartbeat()).await;
             }
             let groups = self.owned().map(|shard| &shard.group);
             let stall = deliveries.tick(
@@ -361,7 +348,7 @@ impl<E: Env> Core<E> {
             Ask::Core(request) => self.serve(request, responder),
             Ask::Call(target, call) => match (self.find(target), call) {
                 (Ok(it), Call::AtOnce(run)) => mailbox.respond(responder, Ok(run(it).erase())),
-                (Ok(it), Call::InTask(run)) => mailbox.respond_later::<E, _>(responder, run(it)),
+                (Ok(it), Call::InTask(run)) => mailbox.respond_later(responder, run(it)),
                 (Err(error), _) => mailbox.respond(responder, Err(error)),
             },
         }
@@ -386,7 +373,7 @@ impl<E: Env> Core<E> {
     }
 
     /// The services, for a request that came to core 0.
-    fn services(&self) -> &Rc<Services<E>> {
+    fn services(&self) -> &Rc<Services> {
         // The caller may have seen a revision that another core has only just settled.
         self.context.settler.take_metas();
         self.services.as_ref().expect("this is core 0")
@@ -398,23 +385,23 @@ impl<E: Env> Core<E> {
             CoreRequest::Pick(ask) => {
                 let it = self.shards.clone();
                 let work = async move { own::pick(&it, &ask).await };
-                mailbox.respond_soon::<E, _>(responder, work);
+                mailbox.respond_soon(responder, work);
             }
             CoreRequest::Encode(ask) => {
                 let it = self.shards.clone();
                 let work = async move { own::encode(&it, &ask).await };
-                mailbox.respond_soon::<E, _>(responder, work);
+                mailbox.respond_soon(responder, work);
             }
             CoreRequest::Batch(ask) => {
                 let it = self.shards.clone();
                 let work = async move { shares::read(&it, &ask).await };
-                mailbox.respond_soon::<E, _>(responder, work);
+                mailbox.respond_soon(responder, work);
             }
             CoreRequest::Txn(txn) => here::serve(self.shards.clone(), txn, responder),
             CoreRequest::Step(ask) => {
                 let it = self.participant.clone();
                 let work = async move { Ok(it.evaluate(&ask).await) };
-                mailbox.respond_soon::<E, _>(responder, work);
+                mailbox.respond_soon(responder, work);
             }
             CoreRequest::Release(ReleaseClaim(write)) => {
                 self.participant.release(write);
@@ -423,21 +410,21 @@ impl<E: Env> Core<E> {
             CoreRequest::ConfirmLeader(ask) => {
                 let it = self.shards.confirmation.clone();
                 let work = async move { it.confirm_relayed(ask.0).await };
-                mailbox.respond_soon::<E, _>(responder, work);
+                mailbox.respond_soon(responder, work);
             }
             CoreRequest::VouchFor(ask) => {
                 let it = self.shards.confirmation.clone();
                 let work = async move { Ok(it.vouch(ask.0).await) };
-                mailbox.respond_soon::<E, _>(responder, work);
+                mailbox.respond_soon(responder, work);
             }
             CoreRequest::ReachPosition(ask) => {
                 let it = self.shards.confirmation.clone();
                 let work = async move { it.in_time(it.reach(ask.0)).await };
-                mailbox.respond_soon::<E, _>(responder, work);
+                mailbox.respond_soon(responder, work);
             }
             CoreRequest::Checkpoint(_) => {
                 let it = self.services().checkpoints.clone();
-                mailbox.respond_later::<E, _>(responder, async move { it.make().await });
+                mailbox.respond_later(responder, async move { it.make().await });
             }
         }
     }

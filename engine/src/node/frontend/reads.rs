@@ -5,7 +5,6 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::env::Env;
 use crate::env::task::boxed;
 use crate::error::Error;
 use crate::ids::{ShardId, ShardMask};
@@ -29,15 +28,15 @@ use crate::request::wait::Wait;
 use crate::request::{RangeReply, RangeRequest, ReadStrategy, TxnReply, check};
 
 /// Runs the ranges and read-only transactions of a core's clients.
-pub struct Reads<E: Env> {
+pub struct Reads {
     context: Rc<CoreContext>,
-    shards: Rc<Shards<E>>,
+    shards: Rc<Shards>,
     /// Only on a core without shards.
     gets: Option<CallCount>,
 }
 
-impl<E: Env> Reads<E> {
-    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
+impl Reads {
+    pub(super) fn new(shards: &Rc<Shards>) -> Self {
         Self {
             context: shards.context.clone(),
             shards: shards.clone(),
@@ -206,7 +205,7 @@ impl<E: Env> Reads<E> {
                         let current = this.context.order.settled();
                         Ok((current, read(&this, current, permit).await))
                     };
-                    with_permit::<E, _>(&self.context, cost, bytes, work).await?
+                    with_permit(&self.context, cost, bytes, work).await?
                 }
             };
             match found {

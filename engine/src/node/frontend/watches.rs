@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::future::join_all;
 
-use crate::env::Env;
 use crate::env::task::{next_period, yield_now};
 use crate::error::Error;
 use crate::event::Event;
@@ -29,13 +28,13 @@ const PROGRESS_EVERY_MIN: Duration = Duration::from_millis(50);
 const WATCH_DRAIN_MAX: usize = 128;
 
 /// Serves the watches of a core's clients.
-pub struct Watches<E: Env> {
+pub struct Watches {
     context: Rc<CoreContext>,
-    shards: Rc<Shards<E>>,
+    shards: Rc<Shards>,
 }
 
-impl<E: Env> Watches<E> {
-    pub(super) fn new(shards: &Rc<Shards<E>>) -> Self {
+impl Watches {
+    pub(super) fn new(shards: &Rc<Shards>) -> Self {
         Self {
             context: shards.context.clone(),
             shards: shards.clone(),
@@ -44,7 +43,7 @@ impl<E: Env> Watches<E> {
 
     /// Opens a watch stream for connection `owner`. A connection's watchers share one limit. The
     /// server's internal watchers use owner 0.
-    pub fn open(self: &Rc<Self>, owner: u64) -> WatchStream<E> {
+    pub fn open(self: &Rc<Self>, owner: u64) -> WatchStream {
         let random = self.context.entropy.next_u64();
         WatchStream {
             watches: self.clone(),
@@ -83,7 +82,7 @@ impl<E: Env> Watches<E> {
                 CatchUp::Again | CatchUp::Idle => {}
             }
             self.context.pressure.relieve();
-            yield_now::<E>().await;
+            yield_now().await;
         }
     }
 
@@ -160,7 +159,7 @@ impl<E: Env> Watches<E> {
         let grain = self.context.watching.with(|hub| hub.progress_grain_ns());
         let every = Duration::from_nanos(grain).clamp(PROGRESS_EVERY_MIN, PROGRESS_EVERY);
         loop {
-            next_period::<E>(every, self.context.core).await;
+            next_period(every, self.context.core).await;
             if self.context.stopped().is_some() {
                 return;
             }
@@ -172,12 +171,12 @@ impl<E: Env> Watches<E> {
 }
 
 /// One client's watches. The stream closes on drop.
-pub struct WatchStream<E: Env> {
-    watches: Rc<Watches<E>>,
+pub struct WatchStream {
+    watches: Rc<Watches>,
     id: StreamId,
 }
 
-impl<E: Env> WatchStream<E> {
+impl WatchStream {
     /// Adds a watcher. Its responses arrive through [`WatchStream::next`].
     ///
     /// # Errors
@@ -240,7 +239,7 @@ impl<E: Env> WatchStream<E> {
     }
 }
 
-impl<E: Env> Drop for WatchStream<E> {
+impl Drop for WatchStream {
     fn drop(&mut self) {
         self.watches.context.watching.close_stream(self.id);
         self.note_held();

@@ -5,7 +5,6 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::WRITE_ATTEMPTS_MAX;
@@ -29,20 +28,16 @@ use crate::request::{
 };
 
 /// Runs the puts, deletes and transactions of a core's clients.
-pub struct Writes<E: Env> {
+pub struct Writes {
     context: Rc<CoreContext>,
-    shards: Rc<Shards<E>>,
-    participant: Rc<Participant<E>>,
-    reads: Rc<Reads<E>>,
+    shards: Rc<Shards>,
+    participant: Rc<Participant>,
+    reads: Rc<Reads>,
     txn_ops_max: usize,
 }
 
-impl<E: Env> Writes<E> {
-    pub(super) fn new(
-        participant: &Rc<Participant<E>>,
-        reads: Rc<Reads<E>>,
-        txn_ops_max: usize,
-    ) -> Self {
+impl Writes {
+    pub(super) fn new(participant: &Rc<Participant>, reads: Rc<Reads>, txn_ops_max: usize) -> Self {
         let shards = &participant.shards;
         Self {
             participant: participant.clone(),
@@ -186,7 +181,7 @@ impl<E: Env> Writes<E> {
             let written = if cost.needs_permit() {
                 let own = self.participant.clone();
                 let work = async move || attempt_large(&own, txn, estimate).await;
-                Box::pin(with_permit::<E, _>(&self.context, cost, bytes, work)).await?
+                Box::pin(with_permit(&self.context, cost, bytes, work)).await?
             } else {
                 let _waiting = Wait::Commit.begin();
                 attempt(&self.participant, txn).await?
@@ -210,7 +205,7 @@ impl<E: Env> Writes<E> {
                 }
                 Err(Halt::Failed(refusal @ Error::NoMemoryToDelete { bytes })) => {
                     reserved.take();
-                    let room = self.context.pressure.reserve::<E>(bytes, refusal);
+                    let room = self.context.pressure.reserve(bytes, refusal);
                     reserved = Some(Box::pin(room).await?);
                 }
                 Err(Halt::Failed(error)) => return Err(error),
@@ -226,20 +221,20 @@ fn large_reads(plan: &TxnPlan) -> impl Iterator<Item = RangeRequest> {
     reads.filter(may_be_large)
 }
 
-async fn attempt_large<E: Env>(
-    own: &Participant<E>,
+async fn attempt_large(
+    own: &Participant,
     txn: RunTxn,
     estimate: ReadCost,
 ) -> Result<Written, Error> {
     let context = &own.shards.context;
     context
         .pressure
-        .wait_for_room::<E>(estimate.bytes(), Error::NoMemoryForValues)
+        .wait_for_room(estimate.bytes(), Error::NoMemoryForValues)
         .await?;
     attempt(own, txn).await
 }
 
-async fn attempt<E: Env>(own: &Participant<E>, txn: RunTxn) -> Result<Written, Error> {
+async fn attempt(own: &Participant, txn: RunTxn) -> Result<Written, Error> {
     let (shards, context) = (&own.shards, &own.shards.context);
     let core = txn
         .shards

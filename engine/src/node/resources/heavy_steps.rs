@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-use crate::env::Env;
 use crate::env::task::yield_now;
 
 /// FIFO scheduler for heavy work on one core. Runs one step per executor turn.
@@ -18,7 +17,7 @@ pub struct Steps {
 
 impl Steps {
     /// Waits until all earlier steps and all other ready tasks have run.
-    pub(crate) async fn next<E: Env>(&self) {
+    pub(crate) async fn next(&self) {
         let number = self.last.get() + 1;
         self.last.set(number);
         self.waiting.borrow_mut().insert(number, None);
@@ -35,7 +34,7 @@ impl Steps {
             Poll::Pending
         })
         .await;
-        yield_now::<E>().await;
+        yield_now().await;
         drop(place);
     }
 }

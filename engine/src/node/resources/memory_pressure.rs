@@ -6,7 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::env::{Clock, Env};
+use crate::env::Clock;
+use crate::env::task::sleep;
 use crate::error::Error;
 use crate::memory::{Charge, Ledger, Purpose};
 use crate::node::resources::index_memory::IndexMemory;
@@ -72,7 +73,7 @@ impl Pressure {
     ///
     /// # Errors
     /// `refusal`, or the node is stopping.
-    pub async fn reserve<E: Env>(&self, bytes: u64, refusal: Error) -> Result<Charge, Error> {
+    pub async fn reserve(&self, bytes: u64, refusal: Error) -> Result<Charge, Error> {
         let (memory, mut wanted) = (&self.memory, None);
         for _ in 0..INTERVALS_MAX {
             memory.measure_if_stale(|| self.clock.now_ns());
@@ -84,7 +85,7 @@ impl Pressure {
             }
             wanted.get_or_insert_with(|| memory.charge(Purpose::Wanted, bytes));
             self.relieve();
-            E::sleep(INTERVAL).await;
+            sleep(INTERVAL).await;
             self.cores.check_running()?;
         }
         Err(memory.refuse(refusal))
@@ -92,10 +93,10 @@ impl Pressure {
 
     /// Waits, without reserving them, for bytes that the caller allocates at once, or under a
     /// permit.
-    pub async fn wait_for_room<E: Env>(&self, bytes: u64, refusal: Error) -> Result<(), Error> {
+    pub async fn wait_for_room(&self, bytes: u64, refusal: Error) -> Result<(), Error> {
         match self.memory.fits(bytes) {
             true => Ok(()),
-            false => Box::pin(self.reserve::<E>(bytes, refusal)).await.map(drop),
+            false => Box::pin(self.reserve(bytes, refusal)).await.map(drop),
         }
     }
 }

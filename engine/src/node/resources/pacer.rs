@@ -3,7 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::env::{Clock, Env};
+use crate::env::Clock;
+use crate::env::task::sleep;
 use crate::node::resources::background_budget::Budget;
 use crate::node::resources::heavy_steps::Steps;
 use crate::node::resources::memory_pressure::Pressure;
@@ -36,18 +37,18 @@ pub(crate) struct Pacer<'a> {
 
 impl Pacer<'_> {
     /// Ends a step, and waits until the next may begin.
-    pub async fn rest<E: Env>(&mut self, is_urgent: bool) {
+    pub async fn rest(&mut self, is_urgent: bool) {
         let wait = if is_urgent {
             Duration::ZERO
         } else {
             self.book()
         };
-        self.wait::<E>(wait).await;
+        self.wait(wait).await;
     }
 
     /// Ends a step and waits at least `time`, for work that has a rate of its own.
-    pub async fn rest_at_least<E: Env>(&mut self, time: Duration) {
-        self.wait::<E>(self.book().max(time)).await;
+    pub async fn rest_at_least(&mut self, time: Duration) {
+        self.wait(self.book().max(time)).await;
     }
 
     fn book(&self) -> Duration {
@@ -55,11 +56,11 @@ impl Pacer<'_> {
         Duration::from_nanos(self.core.budget.book(self.began_ns, reads, writes))
     }
 
-    async fn wait<E: Env>(&mut self, time: Duration) {
+    async fn wait(&mut self, time: Duration) {
         self.core.pressure.relieve();
         match time.is_zero() {
-            true => self.core.steps.next::<E>().await,
-            false => E::sleep(time).await,
+            true => self.core.steps.next().await,
+            false => sleep(time).await,
         }
         self.began_ns = self.core.clock.now_ns();
     }

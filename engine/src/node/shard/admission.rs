@@ -1,7 +1,6 @@
 //! Admission checks for single-shard and multi-shard writes. They run before a revision is taken,
 //! because a write must not fail after that.
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::{Change, DELETE_BYTES, change_bytes};
 use crate::node::cores::context::CoreContext;
@@ -83,7 +82,7 @@ fn no_room(context: &CoreContext) -> Error {
 
 /// Runs all admission checks for a write that adds `bytes` of keys and values. Deletes pass 0
 /// and are exempt from the quota and backpressure checks.
-pub(crate) fn admit<E: Env>(shard: &ShardData<E>, bytes: usize) -> Result<(), Error> {
+pub(crate) fn admit(shard: &ShardData, bytes: usize) -> Result<(), Error> {
     admit_log(shard)?;
     if bytes > 0 && shard.has_backpressure() {
         return Err(Error::TooManyRequests);
@@ -93,7 +92,7 @@ pub(crate) fn admit<E: Env>(shard: &ShardData<E>, bytes: usize) -> Result<(), Er
 
 /// Admission checks for any log entry, and the only ones for metas, which need only log space.
 /// If the log cannot grow, its tail is reserved for already admitted writes.
-pub(crate) fn admit_log<E: Env>(shard: &ShardData<E>) -> Result<(), Error> {
+pub(crate) fn admit_log(shard: &ShardData) -> Result<(), Error> {
     if !shard.context.order.is_open() {
         return Err(Error::NoLeader);
     }
@@ -105,8 +104,8 @@ pub(crate) fn admit_log<E: Env>(shard: &ShardData<E>) -> Result<(), Error> {
 
 /// Admits this shard's share of a planned write. Errors use operation index `usize::MAX`,
 /// so that all others take precedence.
-pub(crate) fn admit_plan<E: Env>(
-    shard: &ShardData<E>,
+pub(crate) fn admit_plan(
+    shard: &ShardData,
     plan: ShardPlan,
     yields: bool,
 ) -> Result<ShardPlan, Stop> {
@@ -125,7 +124,7 @@ pub(crate) fn admit_plan<E: Env>(
 }
 
 /// Rejects a plan that is too large for a log that cannot grow, where it would wait forever.
-fn admit_length<E: Env>(shard: &ShardData<E>, plan: &ShardPlan) -> Result<(), Error> {
+fn admit_length(shard: &ShardData, plan: &ShardPlan) -> Result<(), Error> {
     let logged = |planned: &Planned| change_bytes(&planned.change) as u64;
     let is_short = |left| {
         let each = DELETE_BYTES as u64 + shard.store.borrow().index.mean_key_bytes();

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::env::Env;
+use crate::env::task::spawn;
 use crate::error::Error;
 use crate::format::effects::{BatchReader, Broken, Meta, Record};
 use crate::group::types::LogId;
@@ -20,8 +20,8 @@ use crate::node::shard::writer::add_to_store;
 use crate::node::shard::{Group, LargePut, Lead};
 use crate::watch::Part;
 
-pub(crate) struct Applier<E: Env> {
-    data: Rc<ShardData<E>>,
+pub(crate) struct Applier {
+    data: Rc<ShardData>,
     head: Rc<RefCell<Head>>,
     lead: Rc<Lead>,
     coverage: Rc<Coverage>,
@@ -40,10 +40,10 @@ pub(crate) struct Applier<E: Env> {
     takes_one: Cell<bool>,
 }
 
-impl<E: Env> Applier<E> {
+impl Applier {
     /// Begins after a checkpoint at the revision `settled`.
     pub(super) fn new(
-        data: &Rc<ShardData<E>>,
+        data: &Rc<ShardData>,
         head: &Rc<RefCell<Head>>,
         lead: &Rc<Lead>,
         coverage: &Rc<Coverage>,
@@ -253,7 +253,7 @@ impl<E: Env> Applier<E> {
         let epoch = self.lead.epoch();
         if self.report_wait(ShardWait::Revision { epoch, revision }) {
             let this = self.clone();
-            E::spawn(async move {
+            spawn(async move {
                 this.data.context.settler.wait_settled(revision).await;
                 this.apply();
             });

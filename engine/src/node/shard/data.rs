@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use futures::lock::Mutex;
 
-use crate::env::Env;
+use crate::env::Disk;
 use crate::env::signal::Notify;
 use crate::error::{Class, Error};
 use crate::mvcc::pages::{PageError, Pages};
@@ -24,11 +24,11 @@ const SEALED_SOON_BYTES: u64 = 64 << 20;
 /// Disk usage of an empty node: superblock, manifest and index files.
 const EMPTY_BYTES: u64 = 16 << 10;
 
-pub struct ShardData<E: Env> {
+pub struct ShardData {
     pub id: ShardId,
     pub(crate) context: Rc<CoreContext>,
-    pub store: RefCell<Store<E::Disk>>,
-    pub(crate) disk: E::Disk,
+    pub store: RefCell<Store>,
+    pub(crate) disk: Disk,
     pub(crate) lane: ShardLane,
     pub(crate) memory: ShardShare,
     pub(super) staging: StagingLimits,
@@ -47,12 +47,12 @@ pub struct ShardData<E: Env> {
     failed: RefCell<Option<Error>>,
 }
 
-impl<E: Env> ShardData<E> {
+impl ShardData {
     pub(crate) fn new(
         id: ShardId,
         context: &Rc<CoreContext>,
-        store: Store<E::Disk>,
-        disk: E::Disk,
+        store: Store,
+        disk: Disk,
         lane: ShardLane,
         limits: &Limits,
     ) -> Self {
@@ -77,7 +77,7 @@ impl<E: Env> ShardData<E> {
     }
 
     /// A handle to the pages that may be held across a wait.
-    pub fn pages(&self) -> Pages<E::Disk> {
+    pub fn pages(&self) -> Pages {
         self.store.borrow().pages.clone()
     }
 

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::env::Disk;
 use crate::error::{Error, check_response_size};
 use crate::ids::Revision;
 use crate::limits::{
@@ -71,16 +70,11 @@ impl Effort {
 
     /// Returns a version's value. If its page is not in memory, records it as missing and returns
     /// empty bytes.
-    pub fn value<D: Disk>(&mut self, store: &Store<D>, version: &Version) -> Bytes {
+    pub fn value(&mut self, store: &Store, version: &Version) -> Bytes {
         self.value_for(Access::List, store, version)
     }
 
-    pub fn value_for<D: Disk>(
-        &mut self,
-        access: Access,
-        store: &Store<D>,
-        version: &Version,
-    ) -> Bytes {
+    pub fn value_for(&mut self, access: Access, store: &Store, version: &Version) -> Bytes {
         store.value(version, access).unwrap_or_else(|page| {
             self.note(page, version);
             Bytes::new()

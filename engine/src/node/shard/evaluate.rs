@@ -10,7 +10,6 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::env::Disk;
 use crate::error::Error;
 use crate::event::KeyValue;
 use crate::format::effects::{Change, Put};
@@ -74,8 +73,8 @@ fn satisfies(compare: &Compare, kv: &KvFields<'_>) -> bool {
 }
 
 /// One evaluation attempt on one shard.
-pub struct Evaluation<'a, D: Disk> {
-    store: &'a Store<D>,
+pub struct Evaluation<'a> {
+    store: &'a Store,
     shard: ShardId,
     effort: Effort,
     /// The transaction's own writes so far. `None` is a delete.
@@ -86,11 +85,11 @@ pub struct Evaluation<'a, D: Disk> {
     defers_values: bool,
 }
 
-impl<'a, D: Disk> Evaluation<'a, D> {
+impl<'a> Evaluation<'a> {
     /// Starts an evaluation with a budget of `budget` bytes. With `previous`, it also requires the
     /// pages of previous values.
     pub fn new(
-        store: &'a Store<D>,
+        store: &'a Store,
         shard: ShardId,
         previous: Option<usize>,
         budget: ReadCost,

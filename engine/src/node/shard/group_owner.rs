@@ -10,15 +10,15 @@ use crate::group::types::LogId;
 use crate::ids::MemberId;
 use crate::node::cores::message::PeerMessage;
 use crate::node::shard::data::ShardData;
-use crate::node::shard::{Applier, Env, Error};
+use crate::node::shard::{Applier, Error};
 
-pub(super) struct GroupOwner<E: Env> {
-    pub data: Rc<ShardData<E>>,
+pub(super) struct GroupOwner {
+    pub data: Rc<ShardData>,
     /// Weak, because the applier holds the group.
-    pub applier: Weak<Applier<E>>,
+    pub applier: Weak<Applier>,
 }
 
-impl<E: Env> Owner for GroupOwner<E> {
+impl Owner for GroupOwner {
     fn apply(&self, at: LogId, batch: Bytes) -> Result<bool, Error> {
         let applier = self.applier.upgrade().ok_or(Error::Stopped)?;
         applier.committed(at, batch)

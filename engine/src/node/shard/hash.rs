@@ -1,6 +1,5 @@
 //! A shard's part of HashKV.
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::limits::STEP_KEYS;
 use crate::mvcc::hash::{HashParams, HashRecord, HashWalk};
@@ -12,13 +11,10 @@ use crate::node::shard::data::ShardData;
 const HASH_VERSION_BYTES: u64 = 64;
 
 /// Collects this shard's records for a hash.
-pub(crate) async fn records<E: Env>(
-    shard: &ShardData<E>,
-    ask: HashParams,
-) -> Result<Vec<HashRecord>, Error> {
+pub(crate) async fn records(shard: &ShardData, ask: HashParams) -> Result<Vec<HashRecord>, Error> {
     let bytes = HASH_VERSION_BYTES * shard.store.borrow().index.stats().versions;
     let refusal = Error::NoMemoryFor("a hash");
-    let reserved = shard.context.pressure.reserve::<E>(bytes, refusal).await?;
+    let reserved = shard.context.pressure.reserve(bytes, refusal).await?;
     let mut walk = HashWalk::new(ask);
     let (pages, mut scan) = (shard.pages(), Scan::default());
     loop {
@@ -34,7 +30,7 @@ pub(crate) async fn records<E: Env>(
             Step::More => {
                 // One step gathers these keys, and another digests them.
                 reserved.spend(HASH_VERSION_BYTES * STEP_KEYS as u64 / 2);
-                shard.context.steps.next::<E>().await;
+                shard.context.steps.next().await;
             }
             Step::Missing => scan.load_around(&pages, &missing).await?,
         }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::env::{Disk, Env};
 use crate::error::Error;
 use crate::event::{Event, KeyValue, Previous};
 use crate::ids::Revision;
@@ -46,10 +45,7 @@ pub struct PastEvents {
 }
 
 /// Reads events in whole revisions, stopping after the revision that reaches a limit in `wanted`.
-pub(crate) async fn read<E: Env>(
-    shard: &ShardData<E>,
-    wanted: &History,
-) -> Result<PastEvents, Error> {
+pub(crate) async fn read(shard: &ShardData, wanted: &History) -> Result<PastEvents, Error> {
     let pages = shard.pages();
     let how = Reading {
         access: Access::Once,
@@ -77,7 +73,7 @@ pub(crate) async fn read<E: Env>(
     }
 }
 
-async fn find<E: Env>(shard: &ShardData<E>, wanted: &History) -> Result<Past, Error> {
+async fn find(shard: &ShardData, wanted: &History) -> Result<Past, Error> {
     let search_from = |from, limit| ChangeSearch::new(&wanted.range, from, wanted.through, limit);
     // One more shows where the last revision ends.
     let limit = wanted.revisions_max.min(READ_TURN_KEYS) + 1;
@@ -106,16 +102,12 @@ async fn find<E: Env>(shard: &ShardData<E>, wanted: &History) -> Result<Past, Er
         if is_done {
             return Ok(past);
         }
-        shard.context.steps.next::<E>().await;
+        shard.context.steps.next().await;
     }
 }
 
 /// A revision comes whole, so it can be far larger than what is wanted.
-async fn wait_for_room<E: Env>(
-    shard: &ShardData<E>,
-    wanted: &History,
-    past: &Past,
-) -> Result<(), Error> {
+async fn wait_for_room(shard: &ShardData, wanted: &History, past: &Past) -> Result<(), Error> {
     let bytes = past.bytes + past.events.len() * size_of::<Event>();
     // If they are many, the other shards have about as much. All of it is copied twice.
     let shards = match past.events.len() {
@@ -128,11 +120,7 @@ async fn wait_for_room<E: Env>(
         // The watcher tries again, with a smaller step.
         false => Error::Timeout,
     };
-    shard
-        .context
-        .pressure
-        .wait_for_room::<E>(all, refusal)
-        .await
+    shard.context.pressure.wait_for_room(all, refusal).await
 }
 
 /// The number of an event, and whether its previous value is meant.
@@ -153,13 +141,7 @@ struct Past {
 
 impl Past {
     /// Adds an event. Returns false if a limit has been reached and it would start a new revision.
-    fn add<D: Disk>(
-        &mut self,
-        store: &Store<D>,
-        wanted: &History,
-        key: &[u8],
-        version: &Version,
-    ) -> bool {
+    fn add(&mut self, store: &Store, wanted: &History, key: &[u8], version: &Version) -> bool {
         let (revision, delete) = (version.revision, version.is_delete());
         let last = self.events.last().map(|last| last.revision.main);
         if last != Some(revision.main) {
@@ -203,7 +185,7 @@ impl Past {
         true
     }
 
-    fn value<D: Disk>(&mut self, store: &Store<D>, version: &Version, is_previous: bool) -> Bytes {
+    fn value(&mut self, store: &Store, version: &Version, is_previous: bool) -> Bytes {
         self.bytes += version.value_len();
         let value = store.value(version, Access::Once);
         if let (Err(_), Value::Sealed(slot)) = (&value, &version.value) {

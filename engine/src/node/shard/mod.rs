@@ -34,7 +34,7 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::env::Env;
+use crate::env::task::{sleep, spawn};
 use crate::error::Error;
 use crate::format::identity::Identity;
 use crate::group::{Group, GroupError, Owner, Stall, Start};
@@ -74,41 +74,41 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(2);
 const ROUND_PARTS: u64 = 8;
 
 /// One shard of this core. Dereferences to its data, as in `shard.store`.
-pub struct Shard<E: Env> {
-    data: Rc<ShardData<E>>,
+pub struct Shard {
+    data: Rc<ShardData>,
     pub group: Group,
     pub(crate) lead: Rc<Lead>,
-    pub(crate) writer: Writer<E>,
-    pub(crate) proposer: Rc<Proposer<E>>,
-    pub(crate) applier: Rc<Applier<E>>,
-    pub(crate) checkpointer: Checkpointer<E>,
-    pub(crate) reclaimer: Rc<Reclaimer<E>>,
-    pub(crate) repairer: Rc<Repairer<E>>,
-    pub(crate) dumps: Dumps<E>,
+    pub(crate) writer: Writer,
+    pub(crate) proposer: Rc<Proposer>,
+    pub(crate) applier: Rc<Applier>,
+    pub(crate) checkpointer: Checkpointer,
+    pub(crate) reclaimer: Rc<Reclaimer>,
+    pub(crate) repairer: Rc<Repairer>,
+    pub(crate) dumps: Dumps,
     parked: Parked,
     /// Another round of `admit_parked` is scheduled.
     admits_soon: Cell<bool>,
 }
 
-impl<E: Env> Deref for Shard<E> {
-    type Target = ShardData<E>;
+impl Deref for Shard {
+    type Target = ShardData;
 
-    fn deref(&self) -> &ShardData<E> {
+    fn deref(&self) -> &ShardData {
         &self.data
     }
 }
 
-impl<E: Env> Shard<E> {
+impl Shard {
     /// Opens the shard's group as a follower.
     ///
     /// # Errors
     /// The log contradicts itself or the checkpoint.
     pub(crate) async fn open(
-        data: ShardData<E>,
+        data: ShardData,
         base: &Base,
         identity: Identity,
         limits: &Limits,
-        start: impl FnOnce(&ShardData<E>, Rc<dyn Owner>) -> Start,
+        start: impl FnOnce(&ShardData, Rc<dyn Owner>) -> Start,
     ) -> Result<Self, GroupError> {
         let (data, lead) = (Rc::new(data), Rc::new(Lead::new(base.epoch)));
         data.begun.set(base.generation);
@@ -119,7 +119,7 @@ impl<E: Env> Shard<E> {
             data: data.clone(),
             applier: Rc::downgrade(&applier),
         };
-        let group = Group::open::<E>(start(&data, Rc::new(owner))).await?;
+        let group = Group::open(start(&data, Rc::new(owner))).await?;
         applier.set_group(group.clone());
         let reclaimer = Rc::new(Reclaimer::new(&data));
         Ok(Self {
@@ -145,11 +145,11 @@ impl<E: Env> Shard<E> {
 
     /// Spawns the shard's tasks, which run until the node stops.
     pub(crate) fn spawn_tasks(self: &Rc<Self>) {
-        E::spawn(self.proposer.clone().run());
-        E::spawn(self.clone().maintain());
-        E::spawn(self.reclaimer.clone().run());
-        E::spawn(self.repairer.clone().run());
-        E::spawn(warm::run::<E>(self.context.clone(), self.pages()));
+        spawn(self.proposer.clone().run());
+        spawn(self.clone().maintain());
+        spawn(self.reclaimer.clone().run());
+        spawn(self.repairer.clone().run());
+        spawn(warm::run(self.context.clone(), self.pages()));
     }
 
     /// Drops the parked writes, once the node has stopped.
@@ -207,7 +207,7 @@ impl<E: Env> Shard<E> {
                 .respond(responder, Err(Error::NoLeader));
         }
         let shard = self.clone();
-        E::spawn(async move {
+        spawn(async move {
             match claim.granted().await {
                 Ok(()) => shard.run(request, responder),
                 Err(error) => shard.context.mailbox.respond(responder, Err(error)),
@@ -245,7 +245,7 @@ impl<E: Env> Shard<E> {
         responder: Responder,
     ) {
         let shard = self.clone();
-        E::spawn(async move {
+        spawn(async move {
             match read::load(shard.pages(), &pages).await {
                 Ok(page) => shard.submit_with(page, request, responder),
                 Err(error) => {
@@ -287,8 +287,8 @@ impl<E: Env> Shard<E> {
         let submit = |request, responder| self.submit(request, responder);
         if self.parked.admit_round(bytes, has_room, submit) && !self.admits_soon.replace(true) {
             let shard = self.clone();
-            E::spawn(async move {
-                E::sleep(ROUND_INTERVAL).await;
+            spawn(async move {
+                sleep(ROUND_INTERVAL).await;
                 shard.admits_soon.set(false);
                 shard.admit_parked();
             });

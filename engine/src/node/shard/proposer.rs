@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::env::raft_runtime::within;
+use crate::env::task::{sleep, within};
 use crate::format::effects::BatchWriter;
 use crate::group::GroupError;
 use crate::group::types::{LogId, Members, Payload};
@@ -15,7 +15,7 @@ use crate::ids::{Epoch, MemberId};
 use crate::node::cores::context::counts;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::head::{Batch, Head};
-use crate::node::shard::{Env, Error, Group, Lead, ShardId};
+use crate::node::shard::{Error, Group, Lead, ShardId};
 
 /// After a batch of at least this many operations, the next waits `batch_delay` for more.
 const GROUP_COMMIT_MIN_OPS: usize = 4;
@@ -31,14 +31,14 @@ pub struct TakeLead {
     pub patience: Duration,
 }
 
-pub(crate) struct Proposer<E: Env> {
-    pub(super) data: Rc<ShardData<E>>,
+pub(crate) struct Proposer {
+    pub(super) data: Rc<ShardData>,
     pub(super) head: Rc<RefCell<Head>>,
     pub(super) lead: Rc<Lead>,
     pub(super) group: Group,
 }
 
-impl<E: Env> Proposer<E> {
+impl Proposer {
     /// Proposes batches one at a time. Writes that arrive meanwhile accumulate in the next.
     pub async fn run(self: Rc<Self>) {
         let mut was_large = false;
@@ -49,7 +49,7 @@ impl<E: Env> Proposer<E> {
                 && !self.data.context.batch_delay.is_zero()
                 && poll_fn(|cx| self.head.borrow_mut().poll_begun(cx)).await
             {
-                E::sleep(self.data.context.batch_delay).await;
+                sleep(self.data.context.batch_delay).await;
             }
             self.wait_for_round().await;
             let mut batch = match poll_fn(|cx| self.head.borrow_mut().poll_batch(cx)).await {
@@ -94,7 +94,7 @@ impl<E: Env> Proposer<E> {
                         return;
                     }
                 }
-                None => E::sleep(hold.time).await,
+                None => sleep(hold.time).await,
             }
         }
     }

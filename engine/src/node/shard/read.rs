@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::env::{Disk, Env};
 use crate::error::{Class, Error};
 use crate::ids::ShardMask;
 use crate::limits::READ_TURN_KEYS;
@@ -21,11 +20,7 @@ use crate::request::cost::ReadCost;
 ///
 /// # Errors
 /// The revision is compacted, the value's page has to be loaded, or its copy has to wait.
-pub(crate) fn get<E: Env>(
-    shard: &ShardData<E>,
-    request: &RangeRequest,
-    at: i64,
-) -> Result<ShardRun, Stop> {
+pub(crate) fn get(shard: &ShardData, request: &RangeRequest, at: i64) -> Result<ShardRun, Stop> {
     let (store, key) = (shard.store.borrow(), request.range.start());
     if store.index.compacted() > at {
         return Err(Stop::Refused(0, Error::Compacted));
@@ -56,7 +51,7 @@ pub(crate) fn get<E: Env>(
 }
 
 /// The keys of `leases`, or else the memory that they and their response lack.
-pub(crate) fn lease_keys<E: Env>(shard: &ShardData<E>, leases: &[i64]) -> Result<Vec<Bytes>, u64> {
+pub(crate) fn lease_keys(shard: &ShardData, leases: &[i64]) -> Result<Vec<Bytes>, u64> {
     let (context, index) = (&shard.context, &shard.store.borrow().index);
     let lengths = leases.iter().flat_map(|id| index.attached_key_lengths(*id));
     let own: ReadCost = lengths.map(|len| ReadCost::of_pair(len as u64, 0)).sum();
@@ -71,8 +66,8 @@ pub(crate) fn lease_keys<E: Env>(shard: &ShardData<E>, leases: &[i64]) -> Result
 }
 
 /// The keys of `leases`, once there is memory for them.
-pub(crate) async fn wait_for_lease_keys<E: Env>(
-    shard: &ShardData<E>,
+pub(crate) async fn wait_for_lease_keys(
+    shard: &ShardData,
     leases: &[i64],
 ) -> Result<Vec<Bytes>, Error> {
     let refusal = Error::NoMemoryFor("the keys of this lease");
@@ -82,7 +77,7 @@ pub(crate) async fn wait_for_lease_keys<E: Env>(
             shard
                 .context
                 .pressure
-                .wait_for_room::<E>(bytes, refusal.clone())
+                .wait_for_room(bytes, refusal.clone())
                 .await?
         }
     }
@@ -100,7 +95,7 @@ pub struct MeasureReads {
 }
 
 /// Estimates what each read returns, all within one turn's budget.
-pub(crate) fn measure<E: Env>(shard: &ShardData<E>, wanted: &MeasureReads) -> Vec<Extent> {
+pub(crate) fn measure(shard: &ShardData, wanted: &MeasureReads) -> Vec<Extent> {
     let index = &shard.store.borrow().index;
     let keys_max = READ_TURN_KEYS.div_ceil(wanted.reads.len().max(1));
     let extent = |(read, holders): &(RangeRequest, ShardMask)| {
@@ -116,11 +111,7 @@ pub(crate) fn measure<E: Env>(shard: &ShardData<E>, wanted: &MeasureReads) -> Ve
 }
 
 /// Estimates the cost of this shard's part of `reads`, whose keys lie on so many `shards`.
-pub(crate) fn weigh<E: Env>(
-    shard: &ShardData<E>,
-    reads: &[RangeRequest],
-    shards: usize,
-) -> ReadCost {
+pub(crate) fn weigh(shard: &ShardData, reads: &[RangeRequest], shards: usize) -> ReadCost {
     let store = shard.store.borrow();
     let cost = |read| ReadCost::of_range(&store.index, store.mean_value_bytes(), read, shards);
     reads.iter().map(cost).sum()
@@ -128,10 +119,7 @@ pub(crate) fn weigh<E: Env>(
 
 /// Loads and pins pages. Returns `None` if one was rewritten meanwhile and the caller must consult
 /// the index again.
-pub(crate) async fn load<D: Disk>(
-    pages: Pages<D>,
-    missing: &[PageId],
-) -> Result<Option<Pinned>, Error> {
+pub(crate) async fn load(pages: Pages, missing: &[PageId]) -> Result<Option<Pinned>, Error> {
     match pages.load_all(missing).await {
         Ok(pinned) => Ok(Some(pinned)),
         Err(error) if error.class() == Class::Retry => Ok(None),

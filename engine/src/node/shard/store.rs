@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::env::Disk;
 use crate::event::{Event, KeyValue, Previous};
 use crate::format::effects::Change;
 use crate::ids::{LeaseId, Revision, ShardId};
@@ -21,17 +20,17 @@ const COPY_BYTES: usize = 1024;
 const STEP_BYTES: usize = 256 << 10;
 
 /// One shard's data.
-pub struct Store<D: Disk> {
+pub struct Store {
     /// Keys and versions.
     pub index: Index,
     /// Values that were sealed.
-    pub pages: Pages<D>,
+    pub pages: Pages,
     writes: Arc<SharedWrites>,
 }
 
-impl<D: Disk> Store<D> {
+impl Store {
     /// A store over an index that recovery loaded.
-    pub fn new(index: Index, pages: Pages<D>, writes: Arc<SharedWrites>) -> Self {
+    pub fn new(index: Index, pages: Pages, writes: Arc<SharedWrites>) -> Self {
         Self {
             index,
             pages,

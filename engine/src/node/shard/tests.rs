@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::proposer::TakeLead;
-use crate::env::raft_runtime::sleep;
+use crate::env::task::sleep;
 use crate::env::tests::{pass_ms, run, waits_ms};
 use crate::error::Error;
 use crate::node::tests::{cluster, key};

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures::channel::oneshot;
 
-use crate::env::Env;
 use crate::error::{Error, Limit};
 use crate::event::KeyValue;
 use crate::format::effects::{Change, Meta, Put};
@@ -29,13 +28,13 @@ use crate::request::txn::range_reply::PENDING;
 use crate::request::{Compare, PutReply, PutRequest};
 use crate::watch::{EventBatch, Part};
 
-pub(crate) struct Writer<E: Env> {
-    data: Rc<ShardData<E>>,
+pub(crate) struct Writer {
+    data: Rc<ShardData>,
     head: Rc<RefCell<Head>>,
 }
 
-impl<E: Env> Writer<E> {
-    pub(super) fn new(data: &Rc<ShardData<E>>, head: &Rc<RefCell<Head>>) -> Self {
+impl Writer {
+    pub(super) fn new(data: &Rc<ShardData>, head: &Rc<RefCell<Head>>) -> Self {
         Self {
             data: data.clone(),
             head: head.clone(),
@@ -194,8 +193,8 @@ impl<E: Env> Writer<E> {
 }
 
 /// Stages the changes of one part, and returns their events if anybody watches.
-pub(super) fn add_to_store<E: Env>(
-    shard: &ShardData<E>,
+pub(super) fn add_to_store(
+    shard: &ShardData,
     revision: i64,
     parts: u32,
     changes: &[Change],
@@ -215,7 +214,7 @@ pub(super) fn add_to_store<E: Env>(
 }
 
 /// The level of event detail that watchers on any core need.
-fn wanted_events<E: Env>(shard: &ShardData<E>) -> Option<Wanted> {
+fn wanted_events(shard: &ShardData) -> Option<Wanted> {
     match shard.context.watchers.interest_of_any() {
         Interest::None => None,
         Interest::Events => Some(Wanted::Event),

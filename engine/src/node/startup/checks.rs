@@ -14,7 +14,7 @@ use crate::wal;
 ///
 /// # Errors
 /// The restore marker exists, or the disk failed.
-pub(crate) async fn check_no_restore<D: Disk>(disk: &D) -> Result<(), BootError> {
+pub(crate) async fn check_no_restore(disk: &Disk) -> Result<(), BootError> {
     if !is_marked(disk, RESTORING).await? {
         return Ok(());
     }
@@ -29,7 +29,7 @@ pub(crate) async fn check_no_restore<D: Disk>(disk: &D) -> Result<(), BootError>
 ///
 /// # Errors
 /// The [`SPLIT`] marker exists, or the disk failed.
-pub(crate) async fn check_no_split<D: Disk>(disk: &D) -> Result<(), BootError> {
+pub(crate) async fn check_no_split(disk: &Disk) -> Result<(), BootError> {
     match is_marked(disk, SPLIT).await? {
         true => Err(BootError::Split),
         false => Ok(()),
@@ -40,7 +40,7 @@ pub(crate) async fn check_no_split<D: Disk>(disk: &D) -> Result<(), BootError> {
 ///
 /// # Errors
 /// The directory has lost its superblock, or the disk failed.
-pub(crate) async fn check_is_new<D: Disk>(disk: &D) -> Result<(), BootError> {
+pub(crate) async fn check_is_new(disk: &Disk) -> Result<(), BootError> {
     // An interrupted initialization leaves only empty directories.
     let in_the_making = is_marked(disk, INITIALIZING).await?;
     let found = match wal::any_lane(disk, WAL_DIR).await? {
@@ -62,7 +62,7 @@ pub(crate) async fn check_is_new<D: Disk>(disk: &D) -> Result<(), BootError> {
 }
 
 /// Returns a subdirectory left by a completed initialization, if any.
-async fn part<D: Disk>(disk: &D, in_the_making: bool) -> Option<String> {
+async fn part(disk: &Disk, in_the_making: bool) -> Option<String> {
     for part in [WAL_DIR, checkpoint::DIR, pages::DIR] {
         let listed = disk.list(part).await;
         let is_absent = listed.is_err_and(|error| error.kind() == ErrorKind::NotFound);

@@ -40,8 +40,8 @@ impl Cluster {
         codec::read_checkpointed(GroupId(0), &group.membership)
     }
 
-    pub(super) async fn recover<D: Disk>(
-        disk: &D,
+    pub(super) async fn recover(
+        disk: &Disk,
         logs: &[GroupLog],
         manifest: Option<&Manifest>,
         options: &NodeOptions,

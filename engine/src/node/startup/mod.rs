@@ -18,6 +18,7 @@ pub mod upgrade;
 
 use std::sync::Arc;
 
+use futures::future::LocalBoxFuture;
 use thiserror::Error as ThisError;
 
 use crate::env::Disk;
@@ -125,7 +126,15 @@ pub struct CoreImage {
 ///
 /// # Errors
 /// The data is damaged, unreadable or in a newer format.
-pub async fn read_node<D: Disk>(disk: &D, options: &NodeOptions) -> Result<NodeImage, BootError> {
+pub fn read_node<'a>(
+    disk: &'a Disk,
+    options: &'a NodeOptions,
+) -> LocalBoxFuture<'a, Result<NodeImage, BootError>> {
+    // Boxed, or each calling crate would compile the recovery again.
+    Box::pin(recover_node(disk, options))
+}
+
+async fn recover_node(disk: &Disk, options: &NodeOptions) -> Result<NodeImage, BootError> {
     checks::check_no_restore(disk).await?;
     if !options.is_reduced {
         checks::check_no_split(disk).await?;
@@ -229,7 +238,7 @@ fn empty_logs(shards: u16, manifest: Option<&Manifest>, options: &NodeOptions) -
 }
 
 /// The log directory is created before the superblock, so its absence means the log was lost.
-async fn check_wal_is_there<D: Disk>(disk: &D) -> Result<(), BootError> {
+async fn check_wal_is_there(disk: &Disk) -> Result<(), BootError> {
     match disk.list(WAL_DIR).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             Err(BootError::Broken(format!(
@@ -258,7 +267,7 @@ fn check_superblock(found: Superblock, options: &NodeOptions) -> Result<Superblo
     }
 }
 
-async fn create<D: Disk>(disk: &D, options: &NodeOptions) -> Result<Superblock, BootError> {
+async fn create(disk: &Disk, options: &NodeOptions) -> Result<Superblock, BootError> {
     let shards = options.shards.unwrap_or(options.new_shards);
     let superblock = Superblock {
         cluster: options.identity.cluster.0,
@@ -282,10 +291,7 @@ async fn create<D: Disk>(disk: &D, options: &NodeOptions) -> Result<Superblock, 
 }
 
 /// Creates the node's directories, then the superblock.
-pub(crate) async fn put_superblock<D: Disk>(
-    disk: &D,
-    superblock: &Superblock,
-) -> Result<(), Fault> {
+pub(crate) async fn put_superblock(disk: &Disk, superblock: &Superblock) -> Result<(), Fault> {
     let pages = (0..superblock.shards).map(|shard| join(pages::DIR, &shard.to_string()));
     let dirs: Vec<String> = [pages::DIR, checkpoint::DIR, WAL_DIR]
         .map(str::to_owned)
@@ -353,8 +359,8 @@ fn covered(manifest: Option<&Manifest>, group: usize) -> Option<LogId> {
 /// Checks that the manifest is the latest one. The log marks entries as purged only once their
 /// manifest is durable, so a manifest that does not cover them is stale. Without a manifest, the
 /// log must start at the first entry.
-async fn check_checkpoint<D: Disk>(
-    disk: &D,
+async fn check_checkpoint(
+    disk: &Disk,
     manifest: Option<&Manifest>,
     logs: &[GroupLog],
 ) -> Result<(), BootError> {
@@ -385,7 +391,7 @@ impl NodeImage {
     ///
     /// # Errors
     /// The disk is full or failed.
-    pub async fn reshard_if_unused<D: Disk>(&mut self, disk: &D, shards: u16) -> Result<(), Fault> {
+    pub async fn reshard_if_unused(&mut self, disk: &Disk, shards: u16) -> Result<(), Fault> {
         let is_unused = self.manifest.is_none()
             && self.logs[0].last().is_none_or(|last| last.term == 0)
             && self.logs[1..].iter().all(|log| log.lanes.is_empty());

@@ -4,7 +4,9 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::env::Env;
+use futures::future::LocalBoxFuture;
+
+use crate::env::Disk;
 use crate::env::task::yield_now;
 use crate::error::Error;
 use crate::format::identity::Identity;
@@ -41,11 +43,20 @@ use crate::wal::{BypassWriter, FrameReader, Lane, LaneTail, sync_lane};
 ///
 /// # Errors
 /// The data is damaged or unreadable.
-pub async fn prepare<E: Env>(
+pub fn prepare(
     image: CoreImage,
-    outside: CoreEnv<E>,
+    outside: CoreEnv,
     options: &NodeOptions,
-) -> Result<Rc<Core<E>>, BootError> {
+) -> LocalBoxFuture<'_, Result<Rc<Core>, BootError>> {
+    // Boxed, or each calling crate would compile the node again.
+    Box::pin(open_core(image, outside, options))
+}
+
+async fn open_core(
+    image: CoreImage,
+    outside: CoreEnv,
+    options: &NodeOptions,
+) -> Result<Rc<Core>, BootError> {
     let CoreImage {
         core,
         superblock,
@@ -80,13 +91,13 @@ pub async fn prepare<E: Env>(
     for (id, log) in logs {
         let base = Base::of(manifest, id);
         let disk = outside.disk.clone();
-        let mut store = load::<E>(&disk, &superblock, manifest, id, &context, options).await?;
+        let mut store = load(&disk, &superblock, manifest, id, &context, options).await?;
         if context.shards > 1 {
             let listing = Listing::new(context.directories.clone(), id, context.shards);
             store.index.list_in(listing);
         }
 
-        let lane = ShardLane::new::<E>(&context, id, &lane, options.lane);
+        let lane = ShardLane::new(&context, id, &lane, options.lane);
         let data = ShardData::new(id, &context, store, disk, lane, &options.limits);
         let start = |data: &_, owner| group_start(data, owner, log, &cluster, &base, options);
         let shard = Shard::open(data, &base, identity, &options.limits, start).await?;
@@ -122,7 +133,7 @@ fn about(superblock: &Superblock, options: &NodeOptions) -> About {
     }
 }
 
-fn bypass<E: Env>(outside: &CoreEnv<E>, id: LaneId, options: &NodeOptions) -> CoreLane<E::Disk> {
+fn bypass(outside: &CoreEnv, id: LaneId, options: &NodeOptions) -> CoreLane {
     let (disk, room) = (
         outside.disk.clone(),
         outside.shared.space.room_in(id).clone(),
@@ -131,15 +142,15 @@ fn bypass<E: Env>(outside: &CoreEnv<E>, id: LaneId, options: &NodeOptions) -> Co
 }
 
 /// Opens the log, in the space of the reserve if necessary.
-async fn lane<E: Env>(
-    outside: &CoreEnv<E>,
+async fn lane(
+    outside: &CoreEnv,
     id: LaneId,
     era: u64,
     identity: Identity,
     tail: Option<LaneTail>,
     mut capacity: DiskCapacity,
     options: &NodeOptions,
-) -> Result<Lane<E::Disk>, BootError> {
+) -> Result<Lane, BootError> {
     let create = || {
         let (disk, dir, tail) = (outside.disk.clone(), WAL_DIR.to_owned(), tail.clone());
         Lane::create(disk, dir, id, era, identity, tail, options.lane)
@@ -160,12 +171,12 @@ async fn lane<E: Env>(
     Ok(lane)
 }
 
-fn context<E: Env>(
+fn context(
     core: CoreId,
     superblock: &Superblock,
     manifest: Option<&Manifest>,
     cluster: &Cluster,
-    outside: &CoreEnv<E>,
+    outside: &CoreEnv,
     options: &NodeOptions,
 ) -> Result<CoreContext, Error> {
     if core == CoreId(0) {
@@ -203,14 +214,14 @@ fn context<E: Env>(
 }
 
 /// Loads a shard's index from the checkpoint, and opens its pages.
-async fn load<E: Env>(
-    disk: &E::Disk,
+async fn load(
+    disk: &Disk,
     superblock: &Superblock,
     manifest: Option<&Manifest>,
     id: ShardId,
     context: &CoreContext,
     options: &NodeOptions,
-) -> Result<Store<E::Disk>, BootError> {
+) -> Result<Store, BootError> {
     let identity = superblock.identity();
     let mut page_options = PageOptions::new(id, identity);
     let share = options.page_cache_bytes / u64::from(superblock.shards.max(1));
@@ -220,7 +231,7 @@ async fn load<E: Env>(
     let handles = options.limits.page_handles_max / usize::from(superblock.shards.max(1));
     page_options.handles_max = handles;
     let pause = async || {
-        yield_now::<E>().await;
+        yield_now().await;
         let memory = &context.memory;
         if memory.is_scarce() {
             memory.release();
@@ -234,8 +245,8 @@ async fn load<E: Env>(
     Ok(Store::new(index, pages, context.writes.clone()))
 }
 
-fn group_start<E: Env>(
-    shard: &ShardData<E>,
+fn group_start(
+    shard: &ShardData,
     owner: Rc<dyn Owner>,
     log: GroupLog,
     cluster: &Cluster,

@@ -99,10 +99,10 @@ pub struct RestoreEnd {
 }
 
 /// A restore in progress.
-pub struct Restore<D: Disk> {
-    disk: D,
+pub struct Restore {
+    disk: Disk,
     superblock: Superblock,
-    shards: Vec<Part<D>>,
+    shards: Vec<Part>,
     pending_bytes: usize,
     pending_bytes_max: usize,
     last: Revision,
@@ -112,22 +112,22 @@ pub struct Restore<D: Disk> {
 }
 
 /// One shard being restored.
-pub(super) struct Part<D: Disk> {
+pub(super) struct Part {
     index: Index,
-    pages: Pages<D>,
+    pages: Pages,
     pending: Vec<RestoreRecord>,
     pending_bytes: usize,
     /// The index file of the last checkpoint.
     saved: ShardImage,
 }
 
-impl<D: Disk> Restore<D> {
+impl Restore {
     /// Starts a restore, or goes on after the last [`Restore::save`]. The caller must have removed
     /// the log and the superblock that an interrupted [`Restore::finish`] may have written.
     ///
     /// # Errors
     /// The files are damaged or those of another store, or the disk is full or failed.
-    pub async fn open(disk: D, superblock: Superblock) -> Result<Self, BootError> {
+    pub async fn open(disk: Disk, superblock: Superblock) -> Result<Self, BootError> {
         let saved = checkpoint::load_manifest(&disk, superblock.identity()).await?;
         let images = saved.as_ref().map_or(&[][..], |it| &it.shards);
         let (found, wanted) = (images.len() as u16, superblock.shards);
@@ -309,8 +309,8 @@ impl<D: Disk> Restore<D> {
 
 /// Writes the log that a checkpoint requires. It has no entries, only each group's purge position
 /// from `covered`, and `term` unless that is 0.
-pub(super) async fn begin_log<D: Disk>(
-    disk: &D,
+pub(super) async fn begin_log(
+    disk: &Disk,
     superblock: &Superblock,
     covered: impl Iterator<Item = LogPosition>,
     term: u64,
@@ -350,8 +350,8 @@ pub(super) async fn begin_log<D: Disk>(
     Ok(end)
 }
 
-impl<D: Disk> Part<D> {
-    pub(super) fn new(index: Index, pages: Pages<D>) -> Self {
+impl Part {
+    pub(super) fn new(index: Index, pages: Pages) -> Self {
         Self {
             index,
             pages,
@@ -412,7 +412,7 @@ impl<D: Disk> Part<D> {
 
     pub(super) async fn write_index(
         &mut self,
-        disk: &D,
+        disk: &Disk,
         head: IndexHead,
     ) -> Result<ShardImage, BootError> {
         // Nothing is compacted here, so no saved version is garbage.

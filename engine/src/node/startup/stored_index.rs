@@ -9,12 +9,12 @@ use crate::mvcc::{Builder, Index};
 use crate::node::startup::BootError;
 
 /// Returns the index and pages of `options.shard`. Calls `pause` between steps.
-pub(super) async fn load<D: Disk>(
-    disk: &D,
+pub(super) async fn load(
+    disk: &Disk,
     options: PageOptions,
     manifest: Option<&Manifest>,
     pause: impl AsyncFn() -> Result<(), BootError>,
-) -> Result<(Index, Pages<D>), BootError> {
+) -> Result<(Index, Pages), BootError> {
     let image = manifest.and_then(|it| it.shards.get(usize::from(options.shard.0)));
     let (Some(manifest), Some(image)) = (manifest, image) else {
         let pages = Pages::open(disk.clone(), options, 1, &[]).await?;

@@ -2,8 +2,8 @@
 #![allow(clippy::unwrap_used)]
 
 use super::read_node;
+use crate::env::OpenMode;
 use crate::env::memory::MemoryDisk;
-use crate::env::{Disk, OpenMode};
 use crate::ids::ShardId;
 use crate::mvcc::pages;
 use crate::node::cluster::markers::{self, JOINING};

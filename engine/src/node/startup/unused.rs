@@ -30,26 +30,26 @@ const PICKED_BYTES: usize = 256;
 /// A restore sealed at most this much at once, so a batch this large reads few pages twice.
 const BATCH_BYTES_MAX: usize = 64 << 20;
 
-pub struct UnusedStore<D: Disk> {
+pub struct UnusedStore {
     pub superblock: Superblock,
     pub members: Members,
     pub end: RestoreEnd,
-    disk: D,
+    disk: Disk,
     manifest: Manifest,
     /// Opened by the first pass.
-    pages: Vec<Pages<D>>,
+    pages: Vec<Pages>,
     /// The versions that come next, each with its shard and key.
     picked: BTreeMap<Revision, (usize, Bytes, Version)>,
     /// The revision of the last record that was returned or skipped.
     last: Revision,
 }
 
-impl<D: Disk> UnusedStore<D> {
+impl UnusedStore {
     /// Returns `None` if the disk has no such store. Changes nothing on it.
     ///
     /// # Errors
     /// The data is damaged or unreadable.
-    pub async fn open(disk: D) -> Result<Option<Self>, BootError> {
+    pub async fn open(disk: Disk) -> Result<Option<Self>, BootError> {
         let Some(superblock) = superblock::load(&disk).await? else {
             return Ok(None);
         };

@@ -5,13 +5,13 @@ use super::super::lane::tests::{LANE, ME, during, head, open, small};
 use super::super::{Lane, LaneImage, Lsn, WalError, recover};
 use super::*;
 use crate::env::memory::MemoryDisk;
-use crate::env::{Disk, DiskFile, OpenMode};
+use crate::env::{DirectBuf, OpenMode};
 
 fn path(number: u64) -> String {
     format!("wal/lane-00003/{number:020}.seg")
 }
 
-async fn fill(lane: &Lane<MemoryDisk>, count: u64) {
+async fn fill(lane: &Lane, count: u64) {
     for _ in 0..count {
         let index = lane.next().0;
         lane.append(head(index), &[&[7; 3000]], None).unwrap();
@@ -65,7 +65,7 @@ fn lost_durable_tail_is_not_a_torn_write() {
         let last = images(&disk).await[0].frames[19].place;
         let at = u64::from(last.offset) - 64;
         let file = disk.open(&path(3), OpenMode::WRITE).await.unwrap();
-        file.write(at, file.alloc(8192)).await.unwrap();
+        file.write(at, DirectBuf::zeroed(8192)).await.unwrap();
         let rest = images(&disk).await;
         assert_eq!(rest[0].tail.last_lsn, Lsn(19));
         let Err(WalError::EndsEarly { file, offset, .. }) = check_ends("wal", &rest, &[end]) else {

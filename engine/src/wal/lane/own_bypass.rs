@@ -2,15 +2,14 @@
 //! the frames that other cores have written.
 
 use super::Lane;
-use crate::env::Disk;
 use crate::wal::batch::Passing;
 use crate::wal::{Done, FailedWrite};
 
-pub struct OwnBypass<'a, D: Disk> {
-    pub(super) lane: &'a Lane<D>,
+pub struct OwnBypass<'a> {
+    pub(super) lane: &'a Lane,
 }
 
-impl<D: Disk> OwnBypass<'_, D> {
+impl OwnBypass<'_> {
     /// From now on, opens the bypass in its `Room` whenever the lane is idle.
     pub fn allow(&self) {
         self.lane.0.has_bypass.set(true);
@@ -62,12 +61,7 @@ impl<D: Disk> OwnBypass<'_, D> {
         let failed = self.lane.0.state.borrow().failed.clone();
         match failed {
             Some(error) => done(Err(error)),
-            None => self
-                .lane
-                .0
-                .state
-                .borrow_mut()
-                .repeat(&self.lane.0.buffers, write, done),
+            None => self.lane.0.state.borrow_mut().repeat(write, done),
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::{LocalBoxFuture, select};
 
 use super::Lane;
-use crate::env::{Disk, Env};
+use crate::env::task::{now_ns, sleep};
 use crate::limits::WAL_FILL_BYTES;
 use crate::wal::Lsn;
 
@@ -28,17 +28,14 @@ pub(in crate::wal) struct Timer {
 }
 
 impl Timer {
-    pub(super) fn of<E: Env>() -> Self {
-        Self {
-            now_ns: E::now_ns,
-            sleep: |time| Box::pin(E::sleep(time)),
-        }
+    pub(super) fn of_executor() -> Self {
+        Self { now_ns, sleep }
     }
 }
 
 /// Paces the writes of one fill.
-pub(in crate::wal) struct Pacer<'a, D: Disk> {
-    lane: &'a Lane<D>,
+pub(in crate::wal) struct Pacer<'a> {
+    lane: &'a Lane,
     timer: Option<Timer>,
     /// When the previous write began.
     began_ns: Option<u64>,
@@ -46,8 +43,8 @@ pub(in crate::wal) struct Pacer<'a, D: Disk> {
     next: Lsn,
 }
 
-impl<'a, D: Disk> Pacer<'a, D> {
-    pub fn new(lane: &'a Lane<D>) -> Self {
+impl<'a> Pacer<'a> {
+    pub fn new(lane: &'a Lane) -> Self {
         Self {
             lane,
             timer: lane.0.timer.get(),

@@ -5,7 +5,6 @@
 use std::cell::Cell;
 
 use super::Lane;
-use crate::env::Disk;
 use crate::wal::WalError;
 
 /// After this many failed attempts, the owner's remedies have not helped.
@@ -28,7 +27,7 @@ pub(in crate::wal) struct Stalls {
     retries: Cell<u64>,
 }
 
-impl<D: Disk> Lane<D> {
+impl Lane {
     /// Runs `attempt`, and again after each [`Lane::retry_stalled`] for as long as it finds no
     /// space. Each attempt must repeat all its writes, since a failed sync may drop them.
     pub(in crate::wal) async fn until_space<T>(

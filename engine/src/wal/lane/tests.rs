@@ -11,8 +11,8 @@ use super::super::{
     Done, FrameHead, FrameLocation, Identity, Lane, LaneImage, LaneOptions, Lsn, Stage, WalError,
     era_after, recover,
 };
+use crate::env::OpenMode;
 use crate::env::memory::{MemoryDisk, OpKind};
-use crate::env::{Disk, OpenMode};
 use crate::error::Class;
 use crate::ids::{ClusterId, GroupId, LaneId, MemberId};
 use crate::wal::FrameReader;
@@ -46,22 +46,19 @@ pub(in super::super) fn head(index: u64) -> FrameHead {
 pub(in super::super) async fn open(
     disk: &MemoryDisk,
     options: LaneOptions,
-) -> Result<(Lane<MemoryDisk>, Vec<LaneImage>), WalError> {
+) -> Result<(Lane, Vec<LaneImage>), WalError> {
     let images = recover(disk, "wal", ME).await?;
     let era = era_after(&images);
     let tail = images
         .iter()
         .find(|image| image.lane == LANE)
         .map(|image| image.tail.clone());
-    let lane = Lane::create(disk.clone(), "wal".into(), LANE, era, ME, tail, options).await?;
+    let lane = Lane::create(disk.shared(), "wal".into(), LANE, era, ME, tail, options).await?;
     Ok((lane, images))
 }
 
 /// Runs the lane until `future` completes, then shuts it down cleanly.
-pub(in super::super) async fn during<T>(
-    lane: &Lane<MemoryDisk>,
-    future: impl Future<Output = T>,
-) -> T {
+pub(in super::super) async fn during<T>(lane: &Lane, future: impl Future<Output = T>) -> T {
     let mut running = pin!(lane.run());
     match select(pin!(future), running.as_mut()).await {
         Either::Left((output, _)) => {
@@ -75,7 +72,7 @@ pub(in super::super) async fn during<T>(
 }
 
 /// Runs the lane until it is idle.
-fn settle(disk: &MemoryDisk, lane: &Lane<MemoryDisk>) {
+fn settle(disk: &MemoryDisk, lane: &Lane) {
     assert!(disk.run(lane.run()).is_none(), "the lane ended");
 }
 
@@ -114,7 +111,7 @@ fn frames_are_durable_in_order_and_read_back() {
         during(&lane, async {
             lane.flush().await.unwrap();
             assert_eq!(lane.durable(), Lsn(300));
-            let all = FrameReader::new(disk.clone(), "wal")
+            let all = FrameReader::new(disk.shared(), "wal")
                 .read(places.clone())
                 .await
                 .unwrap();
@@ -182,7 +179,7 @@ fn segments_rotate_and_are_recycled() {
     }
     assert!(last.segment > 25, "{last:?}");
     assert!(lane.stats().recycled > 20, "{:?}", lane.stats());
-    let reader = FrameReader::new(disk.clone(), "wal");
+    let reader = FrameReader::new(disk.shared(), "wal");
     assert!(disk.run(reader.read(vec![first])).unwrap().is_err());
     let read = disk.run(reader.read(vec![last])).unwrap().unwrap();
     assert_eq!(read, [payload(199, 3000)]);
@@ -350,7 +347,7 @@ fn read_errors_report_location() {
         during(&lane, lane.flush()).await.unwrap();
         let path = "wal/lane-00003/00000000000000000001.seg";
         disk.flip_bit(path, u64::from(place.offset) + 2, 5);
-        let error = FrameReader::new(disk, "wal")
+        let error = FrameReader::new(disk.shared(), "wal")
             .read(vec![place])
             .await
             .unwrap_err();
@@ -365,7 +362,7 @@ fn read_errors_report_location() {
 fn invalid_options_and_eras_are_rejected() {
     test(1, async |disk| {
         let make = |era, tail, options| {
-            Lane::create(disk.clone(), "wal".into(), LANE, era, ME, tail, options)
+            Lane::create(disk.shared(), "wal".into(), LANE, era, ME, tail, options)
         };
         for options in [
             LaneOptions {

@@ -15,7 +15,7 @@ use super::super::{
     remove_lane,
 };
 use crate::env::memory::{MemoryDisk, SyncKind};
-use crate::env::{Disk, DiskFile, OpenMode};
+use crate::env::{DirectBuf, OpenMode};
 use crate::ids::{ClusterId, LaneId, MemberId};
 
 fn path(number: u64) -> String {
@@ -55,7 +55,7 @@ fn payload(index: u64) -> Vec<u8> {
 }
 
 /// Appends frames `from..=to`, each durable before the next.
-async fn fill(lane: &Lane<MemoryDisk>, from: u64, to: u64) {
+async fn fill(lane: &Lane, from: u64, to: u64) {
     for index in from..=to {
         lane.append(head(index), &[&payload(index)], None).unwrap();
         lane.flush().await.unwrap();
@@ -63,14 +63,14 @@ async fn fill(lane: &Lane<MemoryDisk>, from: u64, to: u64) {
 }
 
 /// One era that appends `from..=to`.
-async fn era(disk: &MemoryDisk, from: u64, to: u64) -> Lane<MemoryDisk> {
+async fn era(disk: &MemoryDisk, from: u64, to: u64) -> Lane {
     let (lane, _) = open(disk, small(8)).await.unwrap();
     during(&lane, fill(&lane, from, to)).await;
     lane
 }
 
 /// Like `era`, but the process is killed, so there is no closing frame.
-fn killed(disk: &MemoryDisk, from: u64, to: u64) -> Lane<MemoryDisk> {
+fn killed(disk: &MemoryDisk, from: u64, to: u64) -> Lane {
     let (lane, _) = disk.run(open(disk, small(8))).unwrap().unwrap();
     for index in from..=to {
         lane.append(head(index), &[&payload(index)], None).unwrap();
@@ -81,7 +81,7 @@ fn killed(disk: &MemoryDisk, from: u64, to: u64) -> Lane<MemoryDisk> {
 
 async fn patch(disk: &MemoryDisk, path: &str, at: u64, change: impl FnOnce(&mut [u8])) {
     let file = disk.open(path, OpenMode::WRITE).await.unwrap();
-    let mut block = file.alloc(4096);
+    let mut block = DirectBuf::zeroed(4096);
     block
         .as_mut()
         .copy_from_slice(&file.read(at, 4096).await.unwrap());

@@ -3,9 +3,8 @@
 use std::io;
 use std::os::fd::AsFd;
 
+use engine::env::ALIGN_BYTES;
 use rustix::fs::{AtFlags, OFlags, StatxFlags};
-
-use crate::buffer::ALIGN_BYTES;
 
 /// Turns direct I/O off for `file` if the file system says that it would refuse blocks of
 /// [`ALIGN_BYTES`], as XFS with 16 KiB sectors does. Kernels before 6.1 do not say.

@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use engine::env::{DiskFile, write_zeros};
+use engine::env::{ALIGN_BYTES, DirectBuf, FileBackend, IoFuture, write_zeros};
+use futures::future::LocalBoxFuture;
 
 use super::descriptor::Descriptor;
 use super::durable::{SyncMethod, chooser};
 use super::named;
-use crate::buffer::{ALIGN_BYTES, DirectBuf};
 use crate::driver::Operation;
 use crate::errno::{self, RetryDelay};
 
@@ -203,33 +203,19 @@ impl DirectFile {
     }
 }
 
-impl DiskFile for DirectFile {
-    type Buf = DirectBuf;
-
-    fn alloc(&self, len: usize) -> DirectBuf {
-        DirectBuf::zeroed(len)
-    }
-
-    fn with_capacity(&self, capacity: usize) -> DirectBuf {
-        DirectBuf::empty(capacity)
-    }
-
-    fn grow(&self, buf: &mut DirectBuf, len: usize) {
-        buf.grow(len);
-    }
-
-    fn write(&self, offset: u64, buf: DirectBuf) -> impl Future<Output = io::Result<()>> + use<> {
+impl FileBackend for DirectFile {
+    fn write(&self, offset: u64, buf: DirectBuf) -> IoFuture<()> {
         let written = self.write_keeping(offset, buf);
-        async move { written.await.0 }
+        Box::pin(async move { written.await.0 })
     }
 
     fn write_keeping(
         &self,
         offset: u64,
         buf: DirectBuf,
-    ) -> impl Future<Output = (io::Result<()>, DirectBuf)> + use<> {
+    ) -> LocalBoxFuture<'static, (io::Result<()>, DirectBuf)> {
         let this = self.clone();
-        async move {
+        Box::pin(async move {
             if buf.is_empty() {
                 return (Ok(()), buf);
             }
@@ -242,22 +228,22 @@ impl DiskFile for DirectFile {
             };
             this.poison_on_failure(&written);
             (written, buf)
-        }
+        })
     }
 
-    fn reserve(&self, from: u64, to: u64) -> impl Future<Output = io::Result<()>> + use<> {
+    fn reserve(&self, from: u64, to: u64) -> IoFuture<()> {
         let this = self.clone();
-        async move {
+        Box::pin(async move {
             if this.allocate(from, to).await? {
                 return Ok(());
             }
             write_zeros(&this, from, to).await
-        }
+        })
     }
 
-    fn read(&self, offset: u64, len: usize) -> impl Future<Output = io::Result<Bytes>> + use<> {
+    fn read(&self, offset: u64, len: usize) -> IoFuture<Bytes> {
         let this = self.clone();
-        async move {
+        Box::pin(async move {
             if len == 0 {
                 return Ok(Bytes::new());
             }
@@ -276,22 +262,22 @@ impl DiskFile for DirectFile {
             }
             let end = buf.len().min(skip + len);
             Ok(Bytes::from_owner(buf).slice(skip..end))
-        }
+        })
     }
 
-    fn sync(&self) -> impl Future<Output = io::Result<()>> + use<> {
+    fn sync(&self) -> IoFuture<()> {
         let this = self.clone();
-        async move {
+        Box::pin(async move {
             this.check_not_poisoned()?;
             let synced = this.sync_data().await;
             this.poison_on_failure(&synced);
             synced.map_err(|e| named(&format!("{}: syncing", this.path), &e))
-        }
+        })
     }
 
-    fn len(&self) -> impl Future<Output = io::Result<u64>> + use<> {
+    fn len(&self) -> IoFuture<u64> {
         let size = rustix::fs::fstat(self.fd.as_fd()).map(|stat| stat.st_size as u64);
         let size = size.map_err(|e| named(&self.path, &e.into()));
-        async move { size }
+        Box::pin(async move { size })
     }
 }

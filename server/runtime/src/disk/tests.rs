@@ -1,12 +1,10 @@
 //! Tests the `engine::env::disk` contract on a real file system and on tmpfs.
 #![allow(clippy::unwrap_used)]
 
+use engine::env::DirectBuf;
 use std::time::Duration;
 
-use engine::env::DiskFile;
-
 use super::*;
-use crate::buffer::DirectBuf;
 use crate::local::Executor;
 
 fn run<T>(future: impl Future<Output = T>) -> T {
@@ -46,8 +44,8 @@ fn on_every_disk<F: Future<Output = ()>>(body: impl Fn(DirectDisk) -> F) {
     }
 }
 
-fn filled(file: &DirectFile, len: usize, seed: u64) -> DirectBuf {
-    let mut buf = file.alloc(len);
+fn filled(len: usize, seed: u64) -> DirectBuf {
+    let mut buf = DirectBuf::zeroed(len);
     assert!(buf.iter().all(|b| *b == 0), "a new buffer is zeroed");
     for (i, b) in buf.as_mut().iter_mut().enumerate() {
         *b = pattern(seed + i as u64);
@@ -63,8 +61,8 @@ fn pattern(at: u64) -> u8 {
 fn unaligned_reads_return_written_data() {
     on_every_disk(|disk| async move {
         let file = disk.open("data", OpenMode::CREATE).await.unwrap();
-        file.write(0, filled(&file, 16384, 0)).await.unwrap();
-        file.write(16384, filled(&file, 4096, 16384)).await.unwrap();
+        file.write(0, filled(16384, 0)).await.unwrap();
+        file.write(16384, filled(4096, 16384)).await.unwrap();
         assert_eq!(file.len().await.unwrap(), 20480);
         let spans = [
             (0, 20480),
@@ -110,9 +108,7 @@ fn durable_writes_are_readable() {
         let file = disk.open("wal", mode).await.unwrap();
         // Enough writes to exercise both durable write methods.
         for i in 0..80u64 {
-            file.write(i * 4096, filled(&file, 4096, i * 4096))
-                .await
-                .unwrap();
+            file.write(i * 4096, filled(4096, i * 4096)).await.unwrap();
         }
         drop(file);
         let file = disk.open("wal", OpenMode::READ).await.unwrap();
@@ -130,7 +126,7 @@ fn create_list_rename_and_remove() {
             disk.open(name, OpenMode::CREATE).await.unwrap();
         }
         assert_eq!(disk.list("a").await.unwrap(), ["1", "10", "2", "b"]);
-        let again = disk.open("a/1", OpenMode::CREATE).await.unwrap_err();
+        let again = disk.open("a/1", OpenMode::CREATE).await.err().unwrap();
         assert_eq!(again.kind(), ErrorKind::AlreadyExists);
         disk.rename("a/1", "a/2").await.unwrap();
         disk.remove("a/10").await.unwrap();
@@ -159,7 +155,7 @@ fn tmpfs_free_space_respects_memory_limit() {
 #[test]
 fn missing_and_escaping_paths_are_rejected() {
     on_every_disk(|disk| async move {
-        let missing = disk.open("gone/file", OpenMode::READ).await.unwrap_err();
+        let missing = disk.open("gone/file", OpenMode::READ).await.err().unwrap();
         assert_eq!(missing.kind(), ErrorKind::NotFound);
         assert!(missing.to_string().contains("gone/file"), "{missing}");
         assert_eq!(
@@ -171,7 +167,7 @@ fn missing_and_escaping_paths_are_rejected() {
             ErrorKind::NotFound
         );
         for path in ["../x", "/etc/passwd", "a/../../x"] {
-            let outside = disk.open(path, OpenMode::READ).await.unwrap_err();
+            let outside = disk.open(path, OpenMode::READ).await.err().unwrap();
             assert_eq!(outside.kind(), ErrorKind::InvalidInput, "{path}");
         }
     });
@@ -183,7 +179,7 @@ fn write_to_read_only_file_reports_path_and_offset() {
         disk.open("r", OpenMode::CREATE).await.unwrap();
         let file = disk.open("r", OpenMode::READ).await.unwrap();
         let error = file
-            .write(8192, file.alloc(4096))
+            .write(8192, DirectBuf::zeroed(4096))
             .await
             .unwrap_err()
             .to_string();
@@ -200,7 +196,7 @@ fn concurrent_writes_all_complete() {
     // Exceeds both the submission queue size and the epoll backend's worker count.
     on_every_disk(|disk| async move {
         let file = disk.open("many", OpenMode::CREATE).await.unwrap();
-        let writes = (0..600u64).map(|i| file.write(i * 4096, filled(&file, 4096, i * 4096)));
+        let writes = (0..600u64).map(|i| file.write(i * 4096, filled(4096, i * 4096)));
         for written in futures::future::join_all(writes).await {
             written.unwrap();
         }
@@ -215,7 +211,7 @@ fn chunked_write_is_complete() {
     on_every_disk(|disk| async move {
         let file = disk.open("large", OpenMode::CREATE).await.unwrap();
         let len = 3 * super::BACKGROUND_WRITE_BYTES + 4096;
-        file.write(4096, filled(&file, len, 4096)).await.unwrap();
+        file.write(4096, filled(len, 4096)).await.unwrap();
         let got = file.read(4096, len).await.unwrap();
         assert_eq!(got.len(), len);
         assert!(got.iter().zip(4096..).all(|(b, at)| *b == pattern(at)));
@@ -246,7 +242,7 @@ fn closing_file_releases_descriptor() {
 
 #[test]
 fn passes_engine_disk_suite() {
-    on_every_disk(engine::env::suite::run);
+    on_every_disk(|disk| engine::env::suite::run(disk.shared()));
 }
 
 #[test]

@@ -70,13 +70,6 @@ impl State {
     /// Schedules `future` without polling it. `None` if the executor is being dropped.
     pub fn spawn<T: 'static>(
         self: Rc<Self>,
-        future: impl Future<Output = T> + 'static,
-    ) -> Option<JoinHandle<T>> {
-        self.spawn_boxed(Box::pin(future))
-    }
-
-    fn spawn_boxed<T: 'static>(
-        self: Rc<Self>,
         mut future: Pin<Box<dyn Future<Output = T>>>,
     ) -> Option<JoinHandle<T>> {
         if !self.is_running.get() {
@@ -233,6 +226,7 @@ struct Entered;
 
 impl Entered {
     fn new(state: &Rc<State>) -> Self {
+        engine::env::task::bind(&crate::FOR_ENGINE);
         CURRENT.set(Some(state.clone()));
         Self
     }

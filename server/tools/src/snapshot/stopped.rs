@@ -12,7 +12,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use engine::env::{Clock, NoPeers};
+use engine::env::task::spawn;
+use engine::env::{Clock, Disk, NoPeers};
 use engine::error::Error;
 use engine::format::identity::Identity;
 use engine::format::superblock;
@@ -74,7 +75,7 @@ pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
     let file = whole_file::create(&part).map_err(failed)?;
     remote::block_on(async {
         let disk = DirectDisk::open(scratch.path()).await.map_err(failed)?;
-        let core = start(disk.with_copy_on_write()).await;
+        let core = start(disk.with_copy_on_write().shared()).await;
         let core = core.map_err(|error| boot_exit(&error))?;
         let written = write(&core, &file).await;
         core.stop().await;
@@ -139,7 +140,7 @@ impl Clock for StoppedClock {
     }
 }
 
-async fn start(disk: DirectDisk) -> Result<Rc<Core>, BootError> {
+async fn start(disk: Disk) -> Result<Rc<Core>, BootError> {
     let options = options();
     let image = startup::read_node(&disk, &options).await?;
     let (outbox, mut inbox) = Mailboxes::new(1).remove(0).open();
@@ -154,7 +155,7 @@ async fn start(disk: DirectDisk) -> Result<Rc<Core>, BootError> {
     let core: Rc<Core> = prepare(image.split(&options).remove(0), outside, &options).await?;
     core.run();
     let receiver = core.clone();
-    core.spawn(async move {
+    spawn(async move {
         let mut messages = Vec::new();
         loop {
             inbox.receive(&mut messages).await;

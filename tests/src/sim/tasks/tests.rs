@@ -48,5 +48,5 @@ fn timers_fire_in_deadline_order() {
 
 #[test]
 fn simulator_passes_openraft_runtime_suite() {
-    engine::env::raft_runtime::check::<crate::sim::clock::SimEnv>(|future| run(future));
+    engine::env::raft_runtime::check(|future| run(future));
 }

@@ -5,7 +5,6 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::env::Disk;
 use crate::env::memory::MemoryDisk;
 use crate::format::checkpoint::IndexHead;
 use crate::format::document;
@@ -45,7 +44,7 @@ fn key(number: i64) -> Key {
 
 struct Store {
     disk: MemoryDisk,
-    pages: Pages<MemoryDisk>,
+    pages: Pages,
     index: BTreeMap<Key, (i64, PageSlot)>,
     revision: i64,
     generation: u64,
@@ -73,7 +72,7 @@ impl Store {
         let removed = remove_others(&disk, found.as_ref().map_or(&[], |it| &it.shards)).await;
         removed.map_err(text)?;
         let Some(manifest) = found else {
-            let pages = Pages::open(disk.clone(), options, 0, &[])
+            let pages = Pages::open(disk.shared(), options, 0, &[])
                 .await
                 .map_err(text)?;
             return Ok(Self {
@@ -95,7 +94,7 @@ impl Store {
             index.insert(key.into(), (last.main(), last.unpack().slot().unwrap()));
         }
         let files = reader.files();
-        let pages = Pages::open(disk.clone(), options, image.next_file, files);
+        let pages = Pages::open(disk.shared(), options, image.next_file, files);
         let pages = pages.await.map_err(text)?;
         let Manifest {
             settled,

@@ -16,7 +16,7 @@ fn missing_or_truncated_file_fails_open() {
     let mut files = pages.files();
     files[0].blocks = 2;
     let found = disk
-        .run(Pages::open(disk.clone(), options(), 1, &files))
+        .run(Pages::open(disk.shared(), options(), 1, &files))
         .unwrap()
         .err();
     let Some(PageError::Fault(Fault::Corrupt { path, offset, .. })) = found else {

@@ -37,7 +37,7 @@ fn restart_appends_after_checkpointed_blocks() {
     seal(&disk, &pages, &lost);
     disk.crash();
     let again = disk
-        .run(Pages::open(disk.clone(), options(), next, &files))
+        .run(Pages::open(disk.shared(), options(), next, &files))
         .unwrap()
         .unwrap();
     let second: Vec<_> = (50..70).map(|main| record(main, 100)).collect();
@@ -55,7 +55,7 @@ fn orphan_files_are_removed_and_numbers_not_reused() {
     let pages = open(&disk);
     seal(&disk, &pages, &[record(2, 10)]);
     let again = disk
-        .run(Pages::open(disk.clone(), options(), 5, &[]))
+        .run(Pages::open(disk.shared(), options(), 5, &[]))
         .unwrap()
         .unwrap();
     assert!(disk.run(disk.list("pages/0")).unwrap().unwrap().is_empty());
@@ -69,7 +69,7 @@ fn open_file_handles_are_bounded() {
     let mut options = options();
     options.handles_max = 2;
     options.cache_bytes = 0;
-    let pages = disk.run(Pages::open(disk.clone(), options, 0, &[]));
+    let pages = disk.run(Pages::open(disk.shared(), options, 0, &[]));
     let pages = pages.unwrap().unwrap();
     let mut index = BTreeMap::new();
     for main in 2..9 {

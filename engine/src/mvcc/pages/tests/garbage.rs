@@ -3,12 +3,7 @@
 use super::*;
 
 /// Rewrites a file as a shard does, by resealing its live records.
-fn rewrite(
-    disk: &MemoryDisk,
-    pages: &Pages<MemoryDisk>,
-    file: u32,
-    index: &mut BTreeMap<Revision, PageSlot>,
-) {
+fn rewrite(disk: &MemoryDisk, pages: &Pages, file: u32, index: &mut BTreeMap<Revision, PageSlot>) {
     let mut from = Some(0);
     let mut live = Vec::new();
     while let Some(block) = from {
@@ -80,11 +75,7 @@ fn rewritten_file_is_removed_after_next_checkpoint() {
 }
 
 /// Rewrites and removes every file that a forced collection selects.
-fn rewrite_all(
-    disk: &MemoryDisk,
-    pages: &Pages<MemoryDisk>,
-    index: &mut BTreeMap<Revision, PageSlot>,
-) {
+fn rewrite_all(disk: &MemoryDisk, pages: &Pages, index: &mut BTreeMap<Revision, PageSlot>) {
     for begun in 0.. {
         let Some(work) = pages.garbage(true) else {
             return;

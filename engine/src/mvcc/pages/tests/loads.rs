@@ -6,7 +6,7 @@ use super::*;
 use crate::error::Class;
 
 /// Runs `load` against a cold cache and counts the disk operations that it leaves pending.
-fn reads_of(load: impl Fn(&Pages<MemoryDisk>, PageId, &MemoryDisk)) -> u64 {
+fn reads_of(load: impl Fn(&Pages, PageId, &MemoryDisk)) -> u64 {
     let disk = disk();
     let pages = open(&disk);
     let slot = seal(&disk, &pages, &[record(2, 10)])[0];

@@ -10,8 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 
-use crate::env::Env;
-use crate::env::raft_runtime::within;
+use crate::env::task::{sleep, spawn, within};
 use crate::error::{Class, Error};
 use crate::format::checkpoint::{FileImage, Footer};
 use crate::format::fault::Fault;
@@ -80,9 +79,9 @@ struct Source<'a> {
     copied: &'a Copied,
 }
 
-pub(crate) struct Fetcher<E: Env> {
-    local: Rc<LocalMember<E>>,
-    checkpoints: Rc<Checkpoints<E>>,
+pub(crate) struct Fetcher {
+    local: Rc<LocalMember>,
+    checkpoints: Rc<Checkpoints>,
     requests: Rc<PeerRequests>,
     is_running: Cell<bool>,
     /// The last peer that sent `NeedsCheckpoint`.
@@ -97,10 +96,10 @@ pub(crate) struct Fetcher<E: Env> {
     unsaved: Cell<u64>,
 }
 
-impl<E: Env> Fetcher<E> {
+impl Fetcher {
     pub fn new(
-        local: &Rc<LocalMember<E>>,
-        checkpoints: &Rc<Checkpoints<E>>,
+        local: &Rc<LocalMember>,
+        checkpoints: &Rc<Checkpoints>,
         requests: &Rc<PeerRequests>,
         inherited: Option<Fetched>,
     ) -> Self {
@@ -144,7 +143,7 @@ impl<E: Env> Fetcher<E> {
             return;
         }
         let this = self.clone();
-        E::spawn(async move {
+        spawn(async move {
             let others = this.local.context.members().last_voters();
             let others = others.into_iter();
             let others = others.filter(|member| ![from, this.local.about.member].contains(member));
@@ -185,7 +184,7 @@ impl<E: Env> Fetcher<E> {
     async fn back_off_fetch(&self, doublings: u32) {
         let tries = (self.full_tries.get() + 1).min(doublings);
         self.full_tries.set(tries);
-        E::sleep(PART_TIMEOUT * (1 << tries)).await;
+        sleep(PART_TIMEOUT * (1 << tries)).await;
         self.is_running.set(false);
     }
 
@@ -488,7 +487,7 @@ impl<E: Env> Fetcher<E> {
         source: &Source<'_>,
         file: CheckpointFile,
         bytes: Range<u64>,
-        incoming: &mut IncomingFile<E::Disk, S>,
+        incoming: &mut IncomingFile<S>,
     ) -> Result<(), FetchError> {
         let end = bytes.end;
         let parts = stream::iter(bytes.step_by(PART_BYTES)).map(async |offset| {

@@ -14,8 +14,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::lock::Mutex;
 
-use crate::env::Env;
-use crate::env::task::next_period;
+use crate::env::task::{next_period, sleep};
 use crate::error::{Class, Error};
 use crate::format::checkpoint::INDEX_VERSION;
 use crate::format::identity::Identity;
@@ -88,17 +87,17 @@ impl CheckpointState {
     }
 }
 
-pub(crate) struct Checkpoints<E: Env> {
-    local: Rc<LocalMember<E>>,
+pub(crate) struct Checkpoints {
+    local: Rc<LocalMember>,
     /// Locked while a checkpoint is written, read or replaced, and while the reserve changes.
     state: Mutex<CheckpointState>,
-    reserve: Reserve<E::Disk>,
+    reserve: Reserve,
     reserve_shortage: SpaceShortage,
     pace: ReclaimPace,
 }
 
-impl<E: Env> Checkpoints<E> {
-    pub fn new(local: &Rc<LocalMember<E>>, state: CheckpointState) -> Self {
+impl Checkpoints {
+    pub fn new(local: &Rc<LocalMember>, state: CheckpointState) -> Self {
         Self {
             local: local.clone(),
             state: Mutex::new(state),
@@ -123,7 +122,7 @@ impl<E: Env> Checkpoints<E> {
         let (context, mut replicated) = (&self.local.context, BTreeMap::new());
         let (order, space, now) = (&context.order, &context.space, || context.clock.now_ns());
         loop {
-            next_period::<E>(POLL_INTERVAL, context.core).await;
+            next_period(POLL_INTERVAL, context.core).await;
             if context.stopped().is_some() {
                 return;
             }
@@ -229,8 +228,7 @@ impl<E: Env> Checkpoints<E> {
         };
         let Some(image) = current().await else { return };
         let identity = Identity::new(self.local.about.cluster, self.local.about.member.0);
-        let pause =
-            async |bytes| E::sleep(Duration::from_nanos(bytes * 1_000_000_000 / rate)).await;
+        let pause = async |bytes| sleep(Duration::from_nanos(bytes * 1_000_000_000 / rate)).await;
         if let Err(error) =
             checkpoint::verify(&self.local.disk, identity, shard, &image, pause).await
             && current()
@@ -353,7 +351,7 @@ impl<E: Env> Checkpoints<E> {
         }
         let released = oldest.iter().map(|(lane, lsn)| {
             let needed = lsn.filter(|_| !has_moved);
-            LaneWriter::<E>::remote(&self.local.context, *lane).call(async move |lane| {
+            LaneWriter::remote(&self.local.context, *lane).call(async move |lane| {
                 lane.release(needed).await;
                 Ok(())
             })

@@ -6,7 +6,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::env::{Disk, DiskFile, Env, OpenMode};
+use crate::env::OpenMode;
+use crate::env::task::spawn;
 use crate::ids::MemberId;
 use crate::mvcc::pages::cached_image;
 use crate::node::cluster::checkpoints::Checkpoints;
@@ -28,9 +29,9 @@ const READS_KEPT: usize = 4;
 /// A checkpoint's generation, the path of one of its files, and an offset in that.
 type Place = (u64, String, u64);
 
-pub(crate) struct Sender<E: Env> {
-    local: Rc<LocalMember<E>>,
-    checkpoints: Rc<Checkpoints<E>>,
+pub(crate) struct Sender {
+    local: Rc<LocalMember>,
+    checkpoints: Rc<Checkpoints>,
     /// Requests for parts, by member and token, and whether the part has been sent.
     part_requests: RefCell<BTreeMap<(MemberId, u64), bool>>,
     sends: RefCell<Transfers>,
@@ -40,8 +41,8 @@ pub(crate) struct Sender<E: Env> {
     renewals: RefCell<Renewals>,
 }
 
-impl<E: Env> Sender<E> {
-    pub fn new(local: &Rc<LocalMember<E>>, checkpoints: &Rc<Checkpoints<E>>) -> Self {
+impl Sender {
+    pub fn new(local: &Rc<LocalMember>, checkpoints: &Rc<Checkpoints>) -> Self {
         Self {
             local: local.clone(),
             checkpoints: checkpoints.clone(),
@@ -86,7 +87,7 @@ impl<E: Env> Sender<E> {
         requests.retain(|(member, old), _| *member != to || old.abs_diff(token) < REMEMBERED);
         requests.insert((to, token), false);
         let (this, run) = (self.clone(), self.local.run);
-        E::spawn(async move {
+        spawn(async move {
             let (generation, bytes) = this.read_checkpoint(generation, file, offset).await;
             this.part_requests.borrow_mut().insert((to, token), true);
             let part = PeerMessage::CheckpointPart {
@@ -156,12 +157,12 @@ impl<E: Env> Sender<E> {
         drop(state);
         // The peer must be done before the log that is held for it reaches its limit.
         let is_late = self.local.context.space.log_bytes() > self.local.limits.checkpoint_bytes;
-        pacer.rest::<E>(is_late).await;
+        pacer.rest(is_late).await;
         match read {
             Ok(bytes) => (in_force, bytes),
             Err(error) => {
                 tracing::warn!(path, %error, "failed to send checkpoint chunk");
-                E::spawn(self.clone().scrub(file));
+                spawn(self.clone().scrub(file));
                 (0, Bytes::new())
             }
         }

@@ -30,7 +30,7 @@ fn dirs(shards: u16) -> impl Iterator<Item = String> {
 }
 
 /// Lists the incoming files in `dir`, with the suffix stripped.
-async fn incoming<D: Disk>(disk: &D, dir: &str) -> Result<Vec<String>, Fault> {
+async fn incoming(disk: &Disk, dir: &str) -> Result<Vec<String>, Fault> {
     let names = none_if_missing(disk.list(dir).await).io_context("list", dir)?;
     let names = names.unwrap_or_default().into_iter();
     let names = names.filter(|name| name != MANIFEST);
@@ -39,7 +39,7 @@ async fn incoming<D: Disk>(disk: &D, dir: &str) -> Result<Vec<String>, Fault> {
 }
 
 /// Removes all fetched files.
-pub(crate) async fn clear<D: Disk>(disk: &D, shards: u16) -> Result<(), Fault> {
+pub(crate) async fn clear(disk: &Disk, shards: u16) -> Result<(), Fault> {
     // Remove the manifest first: its presence implies that the other files exist.
     document::remove_leftover(disk, checkpoint::DIR, MANIFEST).await?;
     sync(disk, checkpoint::DIR).await?;
@@ -47,8 +47,8 @@ pub(crate) async fn clear<D: Disk>(disk: &D, shards: u16) -> Result<(), Fault> {
 }
 
 /// Removes the files of an incomplete fetch, except paths for which `stays` is true.
-pub(crate) async fn remove_parts<D: Disk>(
-    disk: &D,
+pub(crate) async fn remove_parts(
+    disk: &Disk,
     shards: u16,
     stays: impl Fn(&str) -> bool,
 ) -> Result<(), Fault> {
@@ -56,7 +56,7 @@ pub(crate) async fn remove_parts<D: Disk>(
     remove(disk, paths.iter().filter(|path| !stays(path))).await
 }
 
-async fn list_parts<D: Disk>(disk: &D, shards: u16) -> Result<Vec<String>, Fault> {
+async fn list_parts(disk: &Disk, shards: u16) -> Result<Vec<String>, Fault> {
     document::remove_leftover(disk, checkpoint::DIR, TEMP).await?;
     let mut paths = Vec::new();
     for dir in dirs(shards) {
@@ -65,7 +65,7 @@ async fn list_parts<D: Disk>(disk: &D, shards: u16) -> Result<Vec<String>, Fault
     Ok(paths)
 }
 
-async fn remove<D: Disk>(disk: &D, parts: impl Iterator<Item = &String>) -> Result<(), Fault> {
+async fn remove(disk: &Disk, parts: impl Iterator<Item = &String>) -> Result<(), Fault> {
     for part in parts {
         let path = part.clone() + INCOMING;
         disk.remove(&path).await.io_context("remove", &path)?;
@@ -78,8 +78,8 @@ async fn remove<D: Disk>(disk: &D, parts: impl Iterator<Item = &String>) -> Resu
 }
 
 /// Records `fetched` for the next start.
-pub(crate) async fn save_progress<D: Disk>(
-    disk: &D,
+pub(crate) async fn save_progress(
+    disk: &Disk,
     shards: u16,
     fetched: &Fetched,
 ) -> Result<(), Fault> {
@@ -91,7 +91,7 @@ pub(crate) async fn save_progress<D: Disk>(
 }
 
 /// Returns the progress of an incomplete fetch. If that is unknown, removes its files.
-async fn load_progress<D: Disk>(disk: &D, shards: u16) -> Result<Option<Fetched>, Fault> {
+async fn load_progress(disk: &Disk, shards: u16) -> Result<Option<Fetched>, Fault> {
     let paths = list_parts(disk, shards).await?;
     if paths.iter().any(|path| path == PROGRESS)
         && let Ok(Some(image)) = document::read(disk, &format!("{PROGRESS}{INCOMING}")).await
@@ -107,7 +107,7 @@ async fn load_progress<D: Disk>(disk: &D, shards: u16) -> Result<Option<Fetched>
 
 /// Commits a fetch: fsyncs the directories, then writes the manifest. All files must already be
 /// durable.
-pub(crate) async fn complete<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(), Fault> {
+pub(crate) async fn complete(disk: &Disk, manifest: &Manifest) -> Result<(), Fault> {
     for dir in dirs(manifest.shards.len() as u16) {
         sync(disk, &dir).await?;
     }
@@ -119,8 +119,8 @@ pub(crate) async fn complete<D: Disk>(disk: &D, manifest: &Manifest) -> Result<(
 ///
 /// # Errors
 /// The disk failed, or the files belong to another member.
-pub(crate) async fn adopt<D: Disk>(
-    disk: &D,
+pub(crate) async fn adopt(
+    disk: &Disk,
     superblock: &Superblock,
 ) -> Result<Option<Fetched>, CheckpointError> {
     match install(disk, superblock).await {
@@ -133,10 +133,7 @@ pub(crate) async fn adopt<D: Disk>(
     }
 }
 
-async fn install<D: Disk>(
-    disk: &D,
-    superblock: &Superblock,
-) -> Result<Option<Fetched>, CheckpointError> {
+async fn install(disk: &Disk, superblock: &Superblock) -> Result<Option<Fetched>, CheckpointError> {
     let identity = superblock.identity();
     let path = join(checkpoint::DIR, MANIFEST);
     let Some(image) = document::read(disk, &path).await? else {
@@ -162,7 +159,7 @@ async fn install<D: Disk>(
     Ok(None)
 }
 
-async fn sync<D: Disk>(disk: &D, dir: &str) -> Result<(), Fault> {
+async fn sync(disk: &Disk, dir: &str) -> Result<(), Fault> {
     disk.sync_dir(dir)
         .await
         .io_context("sync the directory", dir)

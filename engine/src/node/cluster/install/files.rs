@@ -23,16 +23,16 @@ pub(crate) trait Rewriter {
 }
 
 /// A file being received in parts.
-pub(crate) struct IncomingFile<D: Disk, S> {
+pub(crate) struct IncomingFile<S> {
     signer: S,
     /// Bytes not yet consumed by the signer.
     received: Vec<u8>,
-    file: FileWriter<D>,
+    file: FileWriter,
 }
 
-impl<D: Disk, S: Rewriter> IncomingFile<D, S> {
+impl<S: Rewriter> IncomingFile<S> {
     /// Creates the temporary file that will later be renamed to `path`.
-    pub async fn create(disk: &D, path: &str, signer: S) -> Result<Self, Fault> {
+    pub async fn create(disk: &Disk, path: &str, signer: S) -> Result<Self, Fault> {
         Ok(Self {
             signer,
             received: Vec::new(),
@@ -41,9 +41,9 @@ impl<D: Disk, S: Rewriter> IncomingFile<D, S> {
     }
 
     /// Like [`IncomingFile::create`], but resumes after `len` bytes kept from an earlier attempt.
-    pub async fn go_on(disk: &D, path: &str, signer: S, len: u64) -> Result<Self, Fault> {
+    pub async fn go_on(disk: &Disk, path: &str, signer: S, len: u64) -> Result<Self, Fault> {
         // A member that copies a checkpoint is too far behind to commit anything.
-        let disk = &disk.clone().with_large_writes();
+        let disk = &disk.with_large_writes();
         if len == 0 {
             return Self::create(disk, path, signer).await;
         }

@@ -5,7 +5,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use crate::env::Env;
+use crate::env::task::spawn;
 use crate::error::Error;
 use crate::ids::{Epoch, ShardId};
 use crate::node::cluster::leadership::Leadership;
@@ -41,15 +41,15 @@ impl Waits {
     }
 }
 
-pub(crate) struct Epochs<E: Env> {
-    local: Rc<LocalMember<E>>,
-    leadership: Rc<Leadership<E>>,
+pub(crate) struct Epochs {
+    local: Rc<LocalMember>,
+    leadership: Rc<Leadership>,
     waits: RefCell<Waits>,
     is_entering: Cell<bool>,
 }
 
-impl<E: Env> Epochs<E> {
-    pub fn new(local: &Rc<LocalMember<E>>, leadership: &Rc<Leadership<E>>) -> Self {
+impl Epochs {
+    pub fn new(local: &Rc<LocalMember>, leadership: &Rc<Leadership>) -> Self {
         let begun = ShardWait::Epoch(local.context.order.epoch());
         Self {
             local: local.clone(),
@@ -62,7 +62,7 @@ impl<E: Env> Epochs<E> {
     pub fn on_wait(self: &Rc<Self>, shard: ShardId, wait: ShardWait) {
         self.waits.borrow_mut().0[usize::from(shard.0)] = wait;
         if !self.is_entering.replace(true) {
-            E::spawn(self.clone().advance());
+            spawn(self.clone().advance());
         }
     }
 
@@ -109,7 +109,7 @@ impl<E: Env> Epochs<E> {
 }
 
 /// Drops one core's void changes, which are those above `settled`. Nothing commits meanwhile.
-fn drop_void<E: Env>(shards: &Shards<E>, settled: i64) {
+fn drop_void(shards: &Shards, settled: i64) {
     let context = &shards.context;
     context.writes.parts.take(context.core, |_, _| true);
     shards.owned().for_each(|it| it.applier.drop_void(settled));

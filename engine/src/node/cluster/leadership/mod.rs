@@ -12,8 +12,8 @@ use std::rc::Rc;
 use futures::future::select;
 
 use self::timer::{ElectionTimer, Seen};
-use crate::env::Env;
-use crate::env::raft_runtime::{Instant, within};
+use crate::env::raft_runtime::Instant;
+use crate::env::task::{spawn, within};
 use crate::error::Error;
 use crate::format::superblock;
 use crate::ids::Epoch;
@@ -27,10 +27,10 @@ use crate::node::cluster::reign::{Reign, ReignParts};
 /// longest log it would often win again, and fail again.
 const STAND_BACK_TIMEOUTS: u32 = 4;
 
-pub(crate) struct Leadership<E: Env> {
-    local: Rc<LocalMember<E>>,
-    parts: ReignParts<E>,
-    reign: RefCell<Option<Rc<Reign<E>>>>,
+pub(crate) struct Leadership {
+    local: Rc<LocalMember>,
+    parts: ReignParts,
+    reign: RefCell<Option<Rc<Reign>>>,
     /// The last term in which this node led, and until when.
     last_term: Cell<u64>,
     led_until: Cell<Option<Instant>>,
@@ -42,11 +42,11 @@ pub(crate) struct Leadership<E: Env> {
     is_format_raised: Cell<bool>,
 }
 
-impl<E: Env> Leadership<E> {
+impl Leadership {
     pub fn new(
-        local: &Rc<LocalMember<E>>,
-        roster: &Rc<Roster<E>>,
-        compactions: &Rc<Compactions<E>>,
+        local: &Rc<LocalMember>,
+        roster: &Rc<Roster>,
+        compactions: &Rc<Compactions>,
     ) -> Self {
         Self {
             local: local.clone(),
@@ -65,18 +65,18 @@ impl<E: Env> Leadership<E> {
     }
 
     /// This node's reign, from its election on.
-    pub fn reign(&self) -> Option<Rc<Reign<E>>> {
+    pub fn reign(&self) -> Option<Rc<Reign>> {
         self.reign.borrow().clone()
     }
 
     /// This node's reign, from the end of its takeover on.
-    pub fn serving_reign(&self) -> Result<Rc<Reign<E>>, Error> {
+    pub fn serving_reign(&self) -> Result<Rc<Reign>, Error> {
         let reign = self.reign().ok_or(Error::NoLeader)?;
         reign.term.check_serving().map(|()| reign)
     }
 
     /// This node's reign, while it assigns revisions.
-    pub fn open_reign(&self) -> Result<Rc<Reign<E>>, Error> {
+    pub fn open_reign(&self) -> Result<Rc<Reign>, Error> {
         let reign = self.reign().ok_or(Error::NoLeader)?;
         reign.term.check_open().map(|()| reign)
     }
@@ -111,7 +111,7 @@ impl<E: Env> Leadership<E> {
     }
 
     /// Returns once the node stops, or with the reason why it should no longer lead.
-    async fn send_heartbeats(self: &Rc<Self>, term: &Term<E>) -> Option<Resignation> {
+    async fn send_heartbeats(self: &Rc<Self>, term: &Term) -> Option<Resignation> {
         let (local, context) = (&self.local, &self.local.context);
         let (group, timing) = (&local.group, context.timing);
         let has_ended = || (group.led_term() != Some(term.number)).then_some(());
@@ -217,7 +217,7 @@ impl<E: Env> Leadership<E> {
             tracing::info!(term, leader = id, leader_name, "lost leader");
         }
         if leader.is_some() && !self.is_format_raised.replace(true) {
-            E::spawn(self.clone().raise_format());
+            spawn(self.clone().raise_format());
         }
         local.notify_leader_change();
     }
@@ -278,9 +278,9 @@ impl<E: Env> Leadership<E> {
     }
 
     /// Steps down, and then makes group 0 leave the term.
-    fn resign(&self, term: Rc<Term<E>>, Resignation { to, why }: Resignation) {
+    fn resign(&self, term: Rc<Term>, Resignation { to, why }: Resignation) {
         self.step_down(&why);
-        E::spawn(async move {
+        spawn(async move {
             if let Some(to) = to {
                 within(term.context.timing.election(), term.ask_to_lead(to)).await;
             }

@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 
-use crate::env::Env;
-use crate::env::raft_runtime::{Instant, within};
+use crate::env::raft_runtime::Instant;
 use crate::env::signal::Signal;
+use crate::env::task::{sleep, within};
 use crate::error::Error;
 use crate::format::fault::Fault;
 use crate::group::types::LogId;
@@ -33,9 +33,9 @@ use crate::node::cores::message::{JoinReply, PeerMessage};
 /// Interval between queries to the peers.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-pub(crate) struct Joining<E: Env> {
-    local: Rc<LocalMember<E>>,
-    roster: Rc<Roster<E>>,
+pub(crate) struct Joining {
+    local: Rc<LocalMember>,
+    roster: Rc<Roster>,
     /// The peers' replies to this member's query.
     replies: RefCell<BTreeMap<MemberId, JoinReply>>,
     /// The entries that this member needs before it votes, once the leader has named them.
@@ -43,8 +43,8 @@ pub(crate) struct Joining<E: Env> {
     admitted: Signal,
 }
 
-impl<E: Env> Joining<E> {
-    pub fn new(local: &Rc<LocalMember<E>>, roster: &Rc<Roster<E>>) -> Self {
+impl Joining {
+    pub fn new(local: &Rc<LocalMember>, roster: &Rc<Roster>) -> Self {
         Self {
             local: local.clone(),
             roster: roster.clone(),
@@ -100,7 +100,7 @@ impl<E: Env> Joining<E> {
         loop {
             self.local.context.check_running()?;
             let others = self.local.send_to_others(&PeerMessage::AskBegun);
-            E::sleep(ASK_EVERY).await;
+            sleep(ASK_EVERY).await;
             let mut told = self.replies.borrow().clone();
             told.retain(|member, told| told.has_begun || others.contains(member));
             let quorum = others.len().div_ceil(2);

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use futures::future::select;
 
-use crate::env::Env;
 use crate::env::raft_runtime::Instant;
 use crate::env::signal::Signal;
+use crate::env::task::{sleep, spawn};
 use crate::error::Error;
 use crate::group::types::{Members, Peer};
 use crate::ids::MemberId;
@@ -26,8 +26,8 @@ use crate::request::ChangeMembers;
 /// Retry interval for publishing this member's attributes.
 const PUBLISH_EVERY: Duration = Duration::from_millis(100);
 
-pub(crate) struct Roster<E: Env> {
-    local: Rc<LocalMember<E>>,
+pub(crate) struct Roster {
+    local: Rc<LocalMember>,
     /// Signaled when anything here changes, and when this member has caught up.
     changed: Signal,
     /// The members at the time this one joined. It stays connected to them while it replays
@@ -45,8 +45,8 @@ pub(crate) struct Roster<E: Env> {
     last_logged: RefCell<Option<Arc<Members>>>,
 }
 
-impl<E: Env> Roster<E> {
-    pub fn new(local: &Rc<LocalMember<E>>, contacts: BTreeMap<MemberId, Peer>) -> Self {
+impl Roster {
+    pub fn new(local: &Rc<LocalMember>, contacts: BTreeMap<MemberId, Peer>) -> Self {
         Self {
             local: local.clone(),
             changed: Signal::default(),
@@ -64,9 +64,9 @@ impl<E: Env> Roster<E> {
         self: &Rc<Self>,
         change: impl AsyncFn(ChangeMembers) -> Result<Members, Error> + 'static,
     ) {
-        E::spawn(self.clone().update_cores());
-        E::spawn(self.clone().publish_member(change));
-        E::spawn(self.clone().look_for_members());
+        spawn(self.clone().update_cores());
+        spawn(self.clone().publish_member(change));
+        spawn(self.clone().look_for_members());
     }
 
     /// Records that this member has all the entries that others rely on it for.
@@ -144,7 +144,7 @@ impl<E: Env> Roster<E> {
             }
             if !gone.is_empty() {
                 // Let the notice go out before the cores close the connections.
-                E::sleep(context.timing.heartbeat()).await;
+                sleep(context.timing.heartbeat()).await;
             }
             let (cores, sent) = (self.local.shards.cores(), view.clone());
             let updated = cores.with(|core| core.context.set_members(sent));
@@ -218,7 +218,7 @@ impl<E: Env> Roster<E> {
                 let member = PeerMessage::Member(Box::new(self.local.own_member()));
                 context.peers.send(leader, member);
             }
-            E::sleep(PUBLISH_EVERY).await;
+            sleep(PUBLISH_EVERY).await;
         }
     }
 
@@ -244,7 +244,7 @@ impl<E: Env> Roster<E> {
         let context = &self.local.context;
         while context.stopped().is_none() {
             context.member_view.wait_for_others().await;
-            E::sleep(2 * context.timing.election()).await;
+            sleep(2 * context.timing.election()).await;
             if context.order.is_open() {
                 self.busy_at.set(Instant::current());
             } else if self.is_lost() {

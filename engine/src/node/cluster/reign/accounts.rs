@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::auth::{Accounts, Change, LogIn, NAME_BYTES_MAX, Record};
-use crate::env::Env;
 use crate::error::{AuthError, Error};
 use crate::format::effects::Meta;
 use crate::node::cluster::reign::proposals::Proposal;
@@ -24,15 +23,15 @@ const TOKEN_LETTERS: usize = 16;
 
 const LETTERS: &[u8; 52] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 
-pub(crate) struct AccountChanges<E: Env> {
-    term: Rc<Term<E>>,
+pub(crate) struct AccountChanges {
+    term: Rc<Term>,
     proposed: RefCell<Option<Accounts>>,
     /// Sequence number of the last login proposed.
     last_login: Cell<u64>,
 }
 
-impl<E: Env> AccountChanges<E> {
-    pub fn new(term: &Rc<Term<E>>) -> Self {
+impl AccountChanges {
+    pub fn new(term: &Rc<Term>) -> Self {
         Self {
             term: term.clone(),
             proposed: RefCell::default(),

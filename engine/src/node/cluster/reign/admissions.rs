@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::env::Env;
 use crate::group::types::LogId;
 use crate::ids::MemberId;
 use crate::node::cluster::reign::term::Term;
@@ -13,14 +12,14 @@ use crate::node::cores::message::PeerMessage;
 /// A member's process, and its barriers once they have committed.
 type Admission = (u64, Option<Vec<LogId>>);
 
-pub(crate) struct Admissions<E: Env> {
-    term: Rc<Term<E>>,
+pub(crate) struct Admissions {
+    term: Rc<Term>,
     /// The last process of each member that has asked.
     asked: RefCell<BTreeMap<MemberId, Admission>>,
 }
 
-impl<E: Env> Admissions<E> {
-    pub(super) fn new(term: &Rc<Term<E>>) -> Self {
+impl Admissions {
+    pub(super) fn new(term: &Rc<Term>) -> Self {
         let (term, asked) = (term.clone(), RefCell::default());
         Self { term, asked }
     }

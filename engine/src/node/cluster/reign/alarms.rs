@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::node::cluster::reign::term::Term;
@@ -15,18 +14,18 @@ use crate::request::Alarms;
 /// long.
 const KEEPS_LEAD_NS: u64 = 60_000_000_000;
 
-pub(crate) struct AlarmChanges<E: Env> {
-    term: Rc<Term<E>>,
-    transfer: Rc<Transfer<E>>,
+pub(crate) struct AlarmChanges {
+    term: Rc<Term>,
+    transfer: Rc<Transfer>,
     /// A leadership transfer caused by a full disk is in progress.
     is_yielding: Cell<bool>,
     keeps_lead_until_ns: Rc<Cell<u64>>,
 }
 
-impl<E: Env> AlarmChanges<E> {
+impl AlarmChanges {
     pub fn new(
-        term: &Rc<Term<E>>,
-        transfer: &Rc<Transfer<E>>,
+        term: &Rc<Term>,
+        transfer: &Rc<Transfer>,
         keeps_lead_until_ns: &Rc<Cell<u64>>,
     ) -> Self {
         Self {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 
-use crate::env::Env;
+use crate::env::task::sleep;
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::LeaseId;
@@ -25,14 +25,14 @@ const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const ROUND_PAUSE: Duration = Duration::from_secs(5);
 const STEP_PAUSE: Duration = Duration::from_millis(10);
 
-pub(crate) struct Leases<E: Env> {
-    term: Rc<Term<E>>,
+pub(crate) struct Leases {
+    term: Rc<Term>,
     /// Grants and revokes. Nothing else is decided about a lease until its outcome is known.
     in_flight: InFlight,
 }
 
-impl<E: Env> Leases<E> {
-    pub(super) fn new(term: &Rc<Term<E>>) -> Self {
+impl Leases {
+    pub(super) fn new(term: &Rc<Term>) -> Self {
         let (term, in_flight) = (term.clone(), InFlight::default());
         Self { term, in_flight }
     }
@@ -102,7 +102,7 @@ impl<E: Env> Leases<E> {
             while ttl_s.is_none() {
                 *ttl_s = self.renew_unless_expired(*id).await?;
                 if ttl_s.is_none() {
-                    E::sleep(EXPIRY_POLL_INTERVAL).await;
+                    sleep(EXPIRY_POLL_INTERVAL).await;
                 }
             }
         }
@@ -148,7 +148,7 @@ impl<E: Env> Leases<E> {
     pub(super) async fn log_checkpoints(self: Rc<Self>) {
         let mut from = None;
         while self.term.limits.checkpoints_leases && self.term.context.stopped().is_none() {
-            E::sleep(from.map_or(ROUND_PAUSE, |_| STEP_PAUSE)).await;
+            sleep(from.map_or(ROUND_PAUSE, |_| STEP_PAUSE)).await;
             from = self.log_checkpoints_from(from.unwrap_or(LeaseId(i64::MIN)));
         }
     }

@@ -29,7 +29,6 @@ use self::revokes::Revokes;
 use self::standby::Standby;
 use self::term::Term;
 use self::transfer::Transfer;
-use crate::env::Env;
 use crate::env::raft_runtime::Instant;
 use crate::error::Error;
 use crate::format::effects::Meta;
@@ -43,35 +42,35 @@ use crate::node::cores::context::remote::Remote;
 use crate::node::cores::message::Target;
 
 /// What outlasts a reign.
-pub(crate) struct ReignParts<E: Env> {
-    pub roster: Rc<Roster<E>>,
-    pub compactions: Rc<Compactions<E>>,
+pub(crate) struct ReignParts {
+    pub roster: Rc<Roster>,
+    pub compactions: Rc<Compactions>,
     /// Until this time a full disk causes no further transfer.
     pub keeps_lead_until_ns: Rc<Cell<u64>>,
 }
 
-pub(crate) struct Reign<E: Env> {
-    pub term: Rc<Term<E>>,
-    pub transfer: Rc<Transfer<E>>,
-    pub leases: Rc<Leases<E>>,
-    pub reconfiguration: Rc<Reconfiguration<E>>,
-    pub admissions: Rc<Admissions<E>>,
-    pub revokes: Rc<Revokes<E>>,
-    pub accounts: AccountChanges<E>,
-    pub alarms: AlarmChanges<E>,
-    pub standby: Standby<E>,
-    compactions: Rc<Compactions<E>>,
+pub(crate) struct Reign {
+    pub term: Rc<Term>,
+    pub transfer: Rc<Transfer>,
+    pub leases: Rc<Leases>,
+    pub reconfiguration: Rc<Reconfiguration>,
+    pub admissions: Rc<Admissions>,
+    pub revokes: Rc<Revokes>,
+    pub accounts: AccountChanges,
+    pub alarms: AlarmChanges,
+    pub standby: Standby,
+    compactions: Rc<Compactions>,
     /// The revision of the last compaction that was proposed.
     compacting: Cell<Option<i64>>,
 }
 
-impl<E: Env> Reign<E> {
+impl Reign {
     /// Begins the takeover in the term `number`, after `failed` ones. The cluster is known to have
     /// had a leader until `led_until`.
     pub fn begin(
-        local: &Rc<LocalMember<E>>,
+        local: &Rc<LocalMember>,
         number: u64,
-        parts: &ReignParts<E>,
+        parts: &ReignParts,
         failed: u32,
         led_until: Option<Instant>,
     ) -> Rc<Self> {

@@ -14,9 +14,8 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use futures::lock::Mutex;
 
-use crate::env::Env;
-use crate::env::raft_runtime::within;
 use crate::env::signal::Signal;
+use crate::env::task::{sleep, within};
 use crate::error::Error;
 use crate::group::types::{Members, Payload, Peer, majority};
 use crate::ids::MemberId;
@@ -32,10 +31,10 @@ const STEADY: Duration = Duration::from_secs(5);
 const ALL_PARTS: u64 = 10;
 const READY_PARTS: u64 = 9;
 
-pub(crate) struct Reconfiguration<E: Env> {
-    term: Rc<Term<E>>,
-    roster: Rc<Roster<E>>,
-    transfer: Rc<Transfer<E>>,
+pub(crate) struct Reconfiguration {
+    term: Rc<Term>,
+    roster: Rc<Roster>,
+    transfer: Rc<Transfer>,
     /// Held during a change, so that each starts from the previous one's result.
     turn: Mutex<()>,
     /// The version of the membership that all groups have.
@@ -45,12 +44,8 @@ pub(crate) struct Reconfiguration<E: Env> {
     published: RefCell<BTreeMap<MemberId, Peer>>,
 }
 
-impl<E: Env> Reconfiguration<E> {
-    pub(super) fn new(
-        term: &Rc<Term<E>>,
-        roster: &Rc<Roster<E>>,
-        transfer: &Rc<Transfer<E>>,
-    ) -> Self {
+impl Reconfiguration {
+    pub(super) fn new(term: &Rc<Term>, roster: &Rc<Roster>, transfer: &Rc<Transfer>) -> Self {
         Self {
             term: term.clone(),
             roster: roster.clone(),
@@ -179,7 +174,7 @@ impl<E: Env> Reconfiguration<E> {
         loop {
             let members = self.term.group.log().changed().until(is_due).await;
             if self.complete(&members).await.is_err() {
-                E::sleep(self.term.context.timing.heartbeat()).await;
+                sleep(self.term.context.timing.heartbeat()).await;
             }
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::env::Env;
+use crate::env::task::sleep;
 use crate::error::{AuthError, Error};
 use crate::ids::{LeaseId, ShardMask};
 use crate::keys::KeyRange;
@@ -32,9 +32,9 @@ const EXPIRE_EVERY: Duration = Duration::from_millis(500);
 /// A wake-up this late counts as a stall. Shorter delays are too small to cost a client its lease.
 const STALL_NS: u64 = 250_000_000;
 
-pub(crate) struct Revokes<E: Env> {
-    term: Rc<Term<E>>,
-    leases: Rc<Leases<E>>,
+pub(crate) struct Revokes {
+    term: Rc<Term>,
+    leases: Rc<Leases>,
     /// Expiries that are not proposed yet.
     expiring: Cell<usize>,
 }
@@ -42,8 +42,8 @@ pub(crate) struct Revokes<E: Env> {
 /// The revision that deletes a lease's keys, and its removal.
 type Proposed = (i64, Proposal);
 
-impl<E: Env> Revokes<E> {
-    pub fn new(term: &Rc<Term<E>>, leases: &Rc<Leases<E>>) -> Self {
+impl Revokes {
+    pub fn new(term: &Rc<Term>, leases: &Rc<Leases>) -> Self {
         Self {
             term: term.clone(),
             leases: leases.clone(),
@@ -75,7 +75,7 @@ impl<E: Env> Revokes<E> {
         let (term, context) = (&self.term, &self.term.context);
         while context.stopped().is_none() {
             let began_ns = context.clock.now_ns();
-            E::sleep(EXPIRE_EVERY).await;
+            sleep(EXPIRE_EVERY).await;
             let (now, most) = (context.clock.now_ns(), term.limits.expire_max);
             let leases = &mut term.state.borrow_mut().leases;
             let late_ns = now.saturating_sub(began_ns + EXPIRE_EVERY.as_nanos() as u64);

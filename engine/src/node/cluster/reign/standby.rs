@@ -10,7 +10,6 @@ use futures::lock::Mutex;
 use rkyv::util::AlignedVec;
 
 use crate::auth::{Accounts, Record};
-use crate::env::Env;
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::LeaseId;
@@ -32,8 +31,8 @@ const STEP_BYTES_MAX: usize = 512 << 20;
 /// Revisions that are staged without yielding.
 const TURN_REVISIONS: usize = 128;
 
-pub(crate) struct Standby<E: Env> {
-    term: Rc<Term<E>>,
+pub(crate) struct Standby {
+    term: Rc<Term>,
     unfinished: RefCell<VecDeque<(u64, AlignedVec)>>,
     /// Held while a step runs.
     turn: Mutex<()>,
@@ -41,8 +40,8 @@ pub(crate) struct Standby<E: Env> {
     cutting: Cell<u64>,
 }
 
-impl<E: Env> Standby<E> {
-    pub fn new(term: &Rc<Term<E>>) -> Self {
+impl Standby {
+    pub fn new(term: &Rc<Term>) -> Self {
         Self {
             term: term.clone(),
             unfinished: RefCell::default(),
@@ -123,7 +122,7 @@ impl<E: Env> Standby<E> {
                 drop(turn);
                 // The sender may need the space for its next step.
                 let physical = true;
-                Reign::<E>::remote(&self.term.context)
+                Reign::remote(&self.term.context)
                     .limited(0)
                     .call(async move |reign| reign.compact(revision, physical).await)
                     .await?;
@@ -154,7 +153,7 @@ impl<E: Env> Standby<E> {
             for copy in turn {
                 self.stage_copy(copy).await?;
             }
-            self.term.context.steps.next::<E>().await;
+            self.term.context.steps.next().await;
         }
         Ok(())
     }

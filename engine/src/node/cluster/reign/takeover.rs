@@ -3,7 +3,6 @@
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
-use crate::env::Env;
 use crate::env::raft_runtime::Instant;
 use crate::error::Error;
 use crate::format::fault::Fault;
@@ -21,10 +20,7 @@ const SYNCS_TO_CATCH_UP: u32 = 3;
 
 /// Returns `None` once every shard has applied this leader's fence, or a member that is ahead of
 /// this one in some log.
-pub(super) async fn take_groups<E: Env>(
-    term: &Term<E>,
-    failed: u32,
-) -> Result<Option<MemberId>, Error> {
+pub(super) async fn take_groups(term: &Term, failed: u32) -> Result<Option<MemberId>, Error> {
     let patience = term.context.timing.election() / 2 + SYNCS_TO_CATCH_UP * term.group.vote_time();
     let lead = TakeLead {
         reign: term.number,
@@ -45,9 +41,9 @@ pub(super) async fn take_groups<E: Env>(
 }
 
 /// Passes leases, alarms and the last compaction to all cores, then starts assigning revisions.
-pub(super) async fn open<E: Env>(
-    term: &Term<E>,
-    compactions: &Compactions<E>,
+pub(super) async fn open(
+    term: &Term,
+    compactions: &Compactions,
     led_until: Option<Instant>,
 ) -> Result<(), Error> {
     let (context, order) = (&term.context, &term.context.order);

@@ -11,9 +11,9 @@ use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::try_join;
 
-use crate::env::Env;
-use crate::env::raft_runtime::{Instant, within};
+use crate::env::raft_runtime::Instant;
 use crate::env::signal::Signal;
+use crate::env::task::{sleep, spawn, within};
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::{Epoch, LeaseId, MemberId};
@@ -31,9 +31,9 @@ pub(crate) struct Resignation {
     pub why: String,
 }
 
-pub(crate) struct Term<E: Env> {
+pub(crate) struct Term {
     pub number: u64,
-    local: Rc<LocalMember<E>>,
+    local: Rc<LocalMember>,
     scope: Scope,
     /// The takeover has ended. The order is open since, except during a transfer.
     has_opened: Cell<bool>,
@@ -44,16 +44,16 @@ pub(crate) struct Term<E: Env> {
     last_proposal: RefCell<Option<Proposal>>,
 }
 
-impl<E: Env> Deref for Term<E> {
-    type Target = LocalMember<E>;
+impl Deref for Term {
+    type Target = LocalMember;
 
-    fn deref(&self) -> &LocalMember<E> {
+    fn deref(&self) -> &LocalMember {
         &self.local
     }
 }
 
-impl<E: Env> Term<E> {
-    pub(super) fn new(local: &Rc<LocalMember<E>>, number: u64) -> Self {
+impl Term {
+    pub(super) fn new(local: &Rc<LocalMember>, number: u64) -> Self {
         Self {
             number,
             local: local.clone(),
@@ -89,7 +89,7 @@ impl<E: Env> Term<E> {
     /// Spawns a task that ends with the term.
     pub fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) {
         let term = self.clone();
-        E::spawn(async move { term.scope.during(task).map(drop).await });
+        spawn(async move { term.scope.during(task).map(drop).await });
     }
 
     /// Begins to assign revisions, or resumes after a failed transfer.
@@ -297,7 +297,7 @@ impl<E: Env> Term<E> {
             if enough(&answered) || began.elapsed() > self.context.timing.election() {
                 return enough(&answered);
             }
-            E::sleep(RESPONSE_POLL_INTERVAL).await;
+            sleep(RESPONSE_POLL_INTERVAL).await;
         }
     }
 }

@@ -8,8 +8,7 @@ use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::env::Env;
-use crate::env::raft_runtime::within;
+use crate::env::task::{sleep, within};
 use crate::error::Error;
 use crate::ids::MemberId;
 use crate::node::cluster::reign::term::Term;
@@ -17,14 +16,14 @@ use crate::node::cluster::reign::term::Term;
 /// How often a transfer checks what its target has stored.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-pub(crate) struct Transfer<E: Env> {
-    term: Rc<Term<E>>,
+pub(crate) struct Transfer {
+    term: Rc<Term>,
     /// A transfer because of a slow disk is in progress.
     is_leaving: Cell<bool>,
 }
 
-impl<E: Env> Transfer<E> {
-    pub(super) fn new(term: &Rc<Term<E>>) -> Self {
+impl Transfer {
+    pub(super) fn new(term: &Rc<Term>) -> Self {
         let (term, is_leaving) = (term.clone(), Cell::new(false));
         Self { term, is_leaving }
     }
@@ -136,7 +135,7 @@ impl<E: Env> Transfer<E> {
         let mut logs = shards.progress_by_log().await?;
         let goal: Vec<_> = logs.iter().map(|log| log.get(&own).copied()).collect();
         while (logs.iter().zip(&goal)).any(|(log, goal)| log.get(&member) < goal.as_ref()) {
-            E::sleep(PROGRESS_POLL_INTERVAL).await;
+            sleep(PROGRESS_POLL_INTERVAL).await;
             logs = shards.progress_by_log().await?;
         }
         Ok(())

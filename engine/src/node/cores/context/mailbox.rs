@@ -6,9 +6,9 @@ use std::rc::Rc;
 
 use slab::Slab;
 
+use crate::env::Mail;
 use crate::env::signal::Signal;
-use crate::env::task::start;
-use crate::env::{Env, Mail};
+use crate::env::task::{spawn, start};
 use crate::error::Error;
 use crate::ids::CoreId;
 use crate::node::cores::context::counts::{self, Counts};
@@ -141,23 +141,23 @@ impl Mailbox {
     }
 
     /// Spawns `work` and sends its result to `responder`.
-    pub fn respond_later<E: Env, R: Reply>(
+    pub fn respond_later<R: Reply>(
         self: &Rc<Self>,
         responder: Responder,
         work: impl Future<Output = Result<R, Error>> + 'static,
     ) {
         let mailbox = self.clone();
-        E::spawn(async move { mailbox.respond(responder, work.await.map(Reply::erase)) });
+        spawn(async move { mailbox.respond(responder, work.await.map(Reply::erase)) });
     }
 
     /// Begins `work` at once and sends its result to `responder`. Spawns it only if it has to wait.
-    pub fn respond_soon<E: Env, R: Reply>(
+    pub fn respond_soon<R: Reply>(
         self: &Rc<Self>,
         responder: Responder,
         work: impl Future<Output = Result<R, Error>> + 'static,
     ) {
         let mailbox = self.clone();
-        start::<E, _>(|| async move { mailbox.respond(responder, work.await.map(Reply::erase)) });
+        start(|| async move { mailbox.respond(responder, work.await.map(Reply::erase)) });
     }
 
     /// Tells core 0 of `event`. This is never refused.

@@ -21,7 +21,7 @@ use self::member_view::MemberView;
 use self::settler::Settler;
 use crate::auth::Guard;
 use crate::env::signal::{Notify, Signal};
-use crate::env::{Clock, Entropy, Env, Mail, Peers};
+use crate::env::{Clock, Disk, Entropy, Mail, Peers};
 use crate::error::{AuthError, Error};
 use crate::format::superblock::Superblock;
 use crate::group::Timing;
@@ -50,8 +50,8 @@ const HUNG_DISK_TIMEOUTS: u32 = 3;
 
 /// A core's injected dependencies: disk, clock, randomness, and transports to other cores and
 /// members.
-pub struct CoreEnv<E: Env> {
-    pub disk: E::Disk,
+pub struct CoreEnv {
+    pub disk: Disk,
     pub shared: Shared,
     /// Cross-core mailboxes.
     pub mail: Rc<dyn Mail<Message>>,
@@ -116,9 +116,9 @@ impl Deref for CoreContext {
 
 impl CoreContext {
     /// `members` lacks this member if it was removed. Only core 0 has a `state`.
-    pub(crate) fn new<E: Env>(
+    pub(crate) fn new(
         core: CoreId,
-        env: &CoreEnv<E>,
+        env: &CoreEnv,
         options: &NodeOptions,
         superblock: &Superblock,
         members: Members,

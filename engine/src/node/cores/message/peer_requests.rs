@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::channel::oneshot;
 
 use crate::env::Peers;
-use crate::env::raft_runtime::within;
+use crate::env::task::within;
 use crate::ids::MemberId;
 use crate::node::cores::message::PeerMessage;
 

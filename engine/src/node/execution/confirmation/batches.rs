@@ -10,8 +10,9 @@ use std::task::{Context, Poll};
 
 use futures::future::{Either, select};
 
-use crate::env::raft_runtime::{Instant, within};
+use crate::env::raft_runtime::Instant;
 use crate::env::signal::Signal;
+use crate::env::task::within;
 use crate::error::Error;
 use crate::group::distance::{BATCHES_PER_ROUND_TRIP, FAR, RoundTrip, hold_max};
 use crate::node::cores::message::Position;

@@ -16,9 +16,7 @@ use futures::FutureExt;
 use futures::future::{Either, select};
 
 use self::batches::{Batches, Origin};
-use crate::env::Env;
-use crate::env::raft_runtime::{self, within};
-use crate::env::task::start;
+use crate::env::task::{sleep, spawn, start, within};
 use crate::error::Error;
 use crate::group::ReadQuorum;
 use crate::ids::{CoreId, Epoch, MemberId, ShardId};
@@ -34,20 +32,19 @@ use crate::request::wait::Wait;
 const LOOK_AGAIN: Duration = Duration::from_millis(1);
 
 /// One per core.
-pub(crate) struct Confirmation<E: Env> {
+pub(crate) struct Confirmation {
     context: Rc<CoreContext>,
     /// This core's shards, ascending.
-    shards: Vec<Rc<Shard<E>>>,
+    shards: Vec<Rc<Shard>>,
     batches: Batches,
     questions: PeerRequests,
     /// Core 0 has applied the changes without a revision up to this entry of log 0.
     reached: Cell<u64>,
 }
 
-impl<E: Env> Confirmation<E> {
-    pub fn new(context: Rc<CoreContext>, shards: Vec<Rc<Shard<E>>>) -> Self {
+impl Confirmation {
+    pub fn new(context: Rc<CoreContext>, shards: Vec<Rc<Shard>>) -> Self {
         // For its timers, on a core that has opened no group.
-        raft_runtime::bind::<E>();
         Self {
             questions: PeerRequests::new(context.peers.clone(), context.entropy.next_u64()),
             context,
@@ -116,7 +113,7 @@ impl<E: Env> Confirmation<E> {
             return self.context.settler.respond_at(revision, responder, answer);
         }
         let (this, epoch) = (self.clone(), self.context.order.epoch());
-        E::spawn(async move {
+        spawn(async move {
             let holds = this.confirm_state(revision, epoch).await;
             this.context
                 .mailbox
@@ -190,7 +187,7 @@ impl<E: Env> Confirmation<E> {
                     shard,
                     term,
                 });
-                start::<E, _>(|| self.clone().answer(member, shard, token, vouch));
+                start(|| self.clone().answer(member, shard, token, vouch));
             }
             PeerMessage::Revision { token, .. } => self.questions.answer(token, message),
             _ => {}
@@ -228,7 +225,7 @@ impl<E: Env> Confirmation<E> {
             return self.position_if_leading().ok_or(Error::NoLeader);
         }
         let _waiting = Wait::ReadIndex.begin();
-        let serve = || E::spawn(self.clone().serve());
+        let serve = || spawn(self.clone().serve());
         self.batches.join(origin, serve).await
     }
 
@@ -250,7 +247,7 @@ impl<E: Env> Confirmation<E> {
         }
         // This core's connection may be the only one that hangs. Whichever comes first counts.
         let ask_core_0 = || context.mailbox.ask_core(CoreId(0), ConfirmLeader(None));
-        let late = pin!(E::sleep(context.timing.retry()).then(|()| ask_core_0()));
+        let late = pin!(sleep(context.timing.retry()).then(|()| ask_core_0()));
         match select(pin!(self.attempt()), late).await {
             Either::Left((Some(position), _)) => Ok(position),
             Either::Left((None, _)) => ask_core_0().await,
@@ -264,7 +261,7 @@ impl<E: Env> Confirmation<E> {
             self.context.leader_changed.until(has_leader).await;
             match self.attempt().await {
                 Some(position) => return position,
-                None => E::sleep(LOOK_AGAIN).await,
+                None => sleep(LOOK_AGAIN).await,
             }
         }
     }
@@ -293,7 +290,7 @@ impl<E: Env> Confirmation<E> {
         }
     }
 
-    async fn ask(&self, leader: MemberId, shard: &Shard<E>) -> Option<Position> {
+    async fn ask(&self, leader: MemberId, shard: &Shard) -> Option<Position> {
         let (context, group) = (&self.context, &shard.group);
         let question = |token| PeerMessage::ReadRevision {
             shard: shard.id,
@@ -332,7 +329,7 @@ impl<E: Env> Confirmation<E> {
         Some(Position { index, ..position })
     }
 
-    fn shard(&self, id: ShardId) -> Option<&Rc<Shard<E>>> {
+    fn shard(&self, id: ShardId) -> Option<&Rc<Shard>> {
         self.shards.iter().find(|shard| shard.id == id)
     }
 

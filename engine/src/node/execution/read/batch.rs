@@ -11,7 +11,6 @@ use futures::future::{Either, try_join_all};
 use super::shares::{self, Turns};
 use super::sort::Sorter;
 use super::{Pairs, Selection, own};
-use crate::env::Env;
 use crate::error::Error;
 use crate::format::kv_wire::entry_key;
 use crate::ids::{CoreId, ShardMask};
@@ -24,8 +23,8 @@ use crate::request::RangeRequest;
 use crate::request::cost::ReadCost;
 use crate::request::route::ShardList;
 
-pub(crate) struct Batch<'a, E: Env> {
-    pub shards: &'a Shards<E>,
+pub(crate) struct Batch<'a> {
+    pub shards: &'a Shards,
     /// The revision for reads that name none.
     pub current: i64,
     /// Whether the caller holds a permit for heavy work.
@@ -40,7 +39,7 @@ type Results = Vec<Option<Pairs>>;
 /// position of its core in the batch.
 type Cut = (usize, Vec<usize>);
 
-impl<E: Env> Batch<'_, E> {
+impl Batch<'_> {
     /// Runs the first of `requests`, and at least one.
     ///
     /// # Errors
@@ -180,8 +179,8 @@ impl<E: Env> Batch<'_, E> {
             let request = requests[number];
             if let Some(sort) = Selection::of(request).resort {
                 let mut sorter = Sorter::new(sort, request.limit());
-                sorter.add::<E>(steps, vec![run]).await;
-                run = sorter.sorted::<E>(steps, request.drops_values()).await;
+                sorter.add(steps, vec![run]).await;
+                run = sorter.sorted(steps, request.drops_values()).await;
             }
             results[number].as_mut().expect("it was cut").runs[0] = run;
         }
@@ -191,7 +190,7 @@ impl<E: Env> Batch<'_, E> {
     async fn pace(&self, done: &mut usize, pairs: usize) {
         *done += pairs;
         if *done > READ_TURN_KEYS {
-            self.shards.context.steps.next::<E>().await;
+            self.shards.context.steps.next().await;
             *done = pairs;
         }
     }

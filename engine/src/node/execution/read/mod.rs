@@ -16,7 +16,6 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 
-use crate::env::Env;
 use crate::error::{Error, check_response_size};
 use crate::ids::{CoreId, ShardId};
 use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
@@ -89,8 +88,8 @@ impl Selection {
 type Encoded = Vec<(CoreId, Vec<Run>)>;
 
 /// One attempt at a range.
-pub(crate) struct RangeRead<'a, E: Env> {
-    pub shards: &'a Shards<E>,
+pub(crate) struct RangeRead<'a> {
+    pub shards: &'a Shards,
     pub request: &'a RangeRequest,
     pub at: i64,
     /// Whether the caller holds a permit for heavy work.
@@ -99,7 +98,7 @@ pub(crate) struct RangeRead<'a, E: Env> {
     pub held: Option<&'a HeldPages>,
 }
 
-impl<E: Env> RangeRead<'_, E> {
+impl RangeRead<'_> {
     /// # Errors
     /// The revision is compacted, a page is damaged, or the response is too large.
     pub async fn run(&self) -> Result<Found<Pairs>, Error> {
@@ -126,7 +125,7 @@ impl<E: Env> RangeRead<'_, E> {
             bytes += turn.iter().map(|place| u64::from(place.bytes)).sum::<u64>();
             turns.push(turn);
             if self.is_heavy {
-                context.steps.next::<E>().await;
+                context.steps.next().await;
             } else if places.peek().is_some() || !context.memory.fits(2 * bytes) {
                 return self.cost().await.map(Err);
             }
@@ -146,15 +145,11 @@ impl<E: Env> RangeRead<'_, E> {
                     .await?;
             }
             if let Some(sorter) = &mut sorter {
-                sorter
-                    .add::<E>(&context.steps, std::mem::take(&mut runs))
-                    .await;
+                sorter.add(&context.steps, std::mem::take(&mut runs)).await;
             }
         }
         if let Some(sorter) = sorter {
-            let run = sorter
-                .sorted::<E>(&context.steps, request.drops_values())
-                .await;
+            let run = sorter.sorted(&context.steps, request.drops_values()).await;
             runs.push(run);
         }
         check_response_size(runs.iter().map(|run| run.bytes.len() as u64).sum())?;
@@ -179,7 +174,7 @@ impl<E: Env> RangeRead<'_, E> {
             .shards
             .context
             .pressure
-            .reserve::<E>(all, Error::NoMemoryToRead);
+            .reserve(all, Error::NoMemoryToRead);
         Ok(Some(Box::pin(reserved).await?.into()))
     }
 
@@ -302,7 +297,7 @@ impl<E: Env> RangeRead<'_, E> {
         let mut runs = Vec::with_capacity(turns.len());
         for (turn, places) in turns.iter().enumerate() {
             if turn > 0 {
-                context.steps.next::<E>().await;
+                context.steps.next().await;
             }
             let parts = encoded
                 .iter_mut()

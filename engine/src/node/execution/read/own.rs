@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::limits::READ_TURN_KEYS;
@@ -35,10 +34,7 @@ const PREFETCH_LINES: usize = 6;
 const CACHE_LINE_BYTES: usize = 64;
 
 /// See [`PickPairs`].
-pub(crate) async fn pick<E: Env>(
-    shards: &Shards<E>,
-    ask: &PickPairs,
-) -> Result<Option<Box<Picked>>, Error> {
+pub(crate) async fn pick(shards: &Shards, ask: &PickPairs) -> Result<Option<Box<Picked>>, Error> {
     let turn = READ_TURN_KEYS + SHARD_KEYS * ask.shards.len();
     let (mut budget, mut picks) = (turn, Picks::default());
     for id in &ask.shards {
@@ -48,12 +44,12 @@ pub(crate) async fn pick<E: Env>(
             if !ask.is_heavy {
                 return Ok(None);
             }
-            shards.context.steps.next::<E>().await;
+            shards.context.steps.next().await;
             reserved.take();
             let room = shards
                 .context
                 .pressure
-                .reserve::<E>(picker.step_bytes(), Error::NoMemoryToRead);
+                .reserve(picker.step_bytes(), Error::NoMemoryToRead);
             reserved = Some(Box::pin(room).await?);
             budget = turn;
         }
@@ -77,15 +73,12 @@ pub(crate) async fn pick<E: Env>(
 }
 
 /// See [`EncodePairs`].
-pub(crate) async fn encode<E: Env>(
-    shards: &Shards<E>,
-    ask: &EncodePairs,
-) -> Result<Vec<Run>, Error> {
+pub(crate) async fn encode(shards: &Shards, ask: &EncodePairs) -> Result<Vec<Run>, Error> {
     let (mut encoder, mut pairs) = (Encoder::new(shards, ask.access), 0);
     for turn in &ask.turns {
         pairs += turn.places.len();
         if ask.is_heavy || pairs > READ_TURN_KEYS {
-            shards.context.steps.next::<E>().await;
+            shards.context.steps.next().await;
             pairs = turn.places.len();
         }
         encoder.encode(turn)?;
@@ -108,16 +101,16 @@ struct Blank {
 }
 
 /// Encodes pairs with blanks for the values that are not in memory, and then fills those.
-struct Encoder<'a, E: Env> {
-    shards: &'a Shards<E>,
+struct Encoder<'a> {
+    shards: &'a Shards,
     values: usize,
     access: Access,
     runs: Vec<Run>,
     lacking: BTreeMap<ShardId, Fetch<Blank>>,
 }
 
-impl<'a, E: Env> Encoder<'a, E> {
-    fn new(shards: &'a Shards<E>, access: Access) -> Self {
+impl<'a> Encoder<'a> {
+    fn new(shards: &'a Shards, access: Access) -> Self {
         Self {
             shards,
             values: 0,
@@ -168,7 +161,7 @@ impl<'a, E: Env> Encoder<'a, E> {
         &Turn { rev, keys_only, .. }: &Turn,
         places: &[Place],
         versions: &[Cow<'_, Version>],
-        view_of: impl Fn(&Place) -> &'v (&'s Index, PagesView<'s, E::Disk>),
+        view_of: impl Fn(&Place) -> &'v (&'s Index, PagesView<'s>),
         out: &mut Run,
     ) {
         let mut values = [None; PREFETCH_BATCH];

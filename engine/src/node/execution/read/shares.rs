@@ -2,7 +2,6 @@
 
 use super::GET_PAIRS_MAX;
 use super::own::{self, SHARD_KEYS};
-use crate::env::Env;
 use crate::error::Error;
 use crate::limits::READ_TURN_KEYS;
 use crate::mvcc::pages::{Access, HeldPages};
@@ -12,7 +11,7 @@ use crate::node::execution::shards::Shards;
 use crate::request::cost::ReadCost;
 
 /// See [`ReadBatch`].
-pub(crate) async fn read<E: Env>(shards: &Shards<E>, ask: &ReadBatch) -> Result<Shares, Error> {
+pub(crate) async fn read(shards: &Shards, ask: &ReadBatch) -> Result<Shares, Error> {
     let mut finder = Finder {
         shards,
         ask,
@@ -24,7 +23,7 @@ pub(crate) async fn read<E: Env>(shards: &Shards<E>, ask: &ReadBatch) -> Result<
     let mut turn_began = 0;
     for read in ask.reads.iter() {
         if finder.keys - turn_began >= READ_TURN_KEYS {
-            shards.context.steps.next::<E>().await;
+            shards.context.steps.next().await;
             turn_began = finder.keys;
         }
         shares.push(finder.find(read)?);
@@ -41,8 +40,8 @@ pub(crate) async fn read<E: Env>(shards: &Shards<E>, ask: &ReadBatch) -> Result<
     Ok(Shares { shares, runs })
 }
 
-struct Finder<'a, E: Env> {
-    shards: &'a Shards<E>,
+struct Finder<'a> {
+    shards: &'a Shards,
     ask: &'a ReadBatch,
     /// The pairs of the last read that are to be encoded.
     places: Vec<Place>,
@@ -52,7 +51,7 @@ struct Finder<'a, E: Env> {
     bytes: u64,
 }
 
-impl<E: Env> Finder<'_, E> {
+impl Finder<'_> {
     fn find(&mut self, BatchedRead { search, holders }: &BatchedRead) -> Result<Share, Error> {
         let turn = READ_TURN_KEYS + SHARD_KEYS * self.ask.shards.len();
         let (mut budget, mut picks, mut is_whole) = (turn, Picks::default(), true);

@@ -1,6 +1,5 @@
 //! Sorts pairs that are already encoded, in steps, for the orders that no index can give.
 
-use crate::env::Env;
 use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
 use crate::mvcc::read::{Joining, Ordered, Run, Sort};
 use crate::node::resources::heavy_steps::Steps;
@@ -23,24 +22,24 @@ impl Sorter {
     }
 
     /// Adds pairs, and now and then drops those that cannot be within the limit.
-    pub async fn add<E: Env>(&mut self, steps: &Steps, more: Vec<Run>) {
+    pub async fn add(&mut self, steps: &Steps, more: Vec<Run>) {
         for (turn, run) in more.into_iter().enumerate() {
             if turn > 0 {
-                steps.next::<E>().await;
+                steps.next().await;
             }
             run.entries().for_each(|entry| self.run.push_entry(entry));
         }
         if self.limit > 0 && self.run.len() / 2 >= self.limit {
-            self.run = self.sorted::<E>(steps, false).await;
+            self.run = self.sorted(steps, false).await;
         }
     }
 
     /// The pairs within the limit, without their values if `is_bare`.
-    pub async fn sorted<E: Env>(&self, steps: &Steps, is_bare: bool) -> Run {
+    pub async fn sorted(&self, steps: &Steps, is_bare: bool) -> Run {
         let (run, mut parts) = (&self.run, Vec::new());
         for from in (0..run.len()).step_by(READ_TURN_KEYS) {
             if from > 0 {
-                steps.next::<E>().await;
+                steps.next().await;
             }
             parts.push(
                 self.sort
@@ -50,7 +49,7 @@ impl Sorter {
         let ordered = parts.iter().map(|places| Ordered { run, places });
         let mut joining = Joining::new(ordered.collect(), self.sort, self.limit, is_bare);
         while joining.step(READ_TURN_KEYS, READ_TURN_BYTES) {
-            steps.next::<E>().await;
+            steps.next().await;
         }
         joining.finish()
     }

@@ -2,7 +2,6 @@
 
 use super::batch::Batch;
 use super::{Found, Pairs, RangeRead, reply};
-use crate::env::Env;
 use crate::error::{Error, check_response_size};
 use crate::mvcc::pages::HeldPages;
 use crate::mvcc::read::Run;
@@ -13,8 +12,8 @@ use crate::request::txn::plan::{FlatOp, TxnPlan};
 use crate::request::txn::program;
 use crate::request::{Compare, OpReply, RangeRequest, TxnReply};
 
-pub(crate) struct TxnRead<'a, E: Env> {
-    pub shards: &'a Shards<E>,
+pub(crate) struct TxnRead<'a> {
+    pub shards: &'a Shards,
     pub plan: &'a TxnPlan,
     /// A settled revision.
     pub current: i64,
@@ -25,7 +24,7 @@ pub(crate) struct TxnRead<'a, E: Env> {
 /// The results of the last batch that are not used yet.
 type Ahead = std::vec::IntoIter<Option<Pairs>>;
 
-impl<E: Env> TxnRead<'_, E> {
+impl TxnRead<'_> {
     /// # Errors
     /// A revision cannot be read, a page is damaged, or the response is too large.
     pub async fn run(&self) -> Result<Found<TxnReply>, Error> {
@@ -115,12 +114,12 @@ impl<E: Env> TxnRead<'_, E> {
             };
             *ahead = Box::pin(batch.run(reads)).await?.into_iter();
             if ahead.len() < reads.len() {
-                shards.context.steps.next::<E>().await;
+                shards.context.steps.next().await;
             }
         }
         match ahead.next() {
             Some(Some(pairs)) => return Ok(Ok(pairs)),
-            Some(None) => shards.context.steps.next::<E>().await,
+            Some(None) => shards.context.steps.next().await,
             None => {}
         }
         let alone = RangeRead {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::ids::{CoreId, ShardId};
 use crate::keys::KeyRange;
@@ -22,7 +21,7 @@ use crate::request::txn::job::{Evaluated, Halt, Job, Work, WriteLimits};
 use crate::request::txn::program::ShardPlan;
 
 /// Runs a transaction. It may be canceled at any point: it has then happened whole or not at all.
-pub(crate) async fn serve<E: Env>(own: &Participant<E>, txn: &RunTxn, responder: Responder) {
+pub(crate) async fn serve(own: &Participant, txn: &RunTxn, responder: Responder) {
     let context = &own.shards.context;
     let ended = async {
         let preconditions = Preconditions::begin(context, txn.stamp)?;
@@ -34,15 +33,15 @@ pub(crate) async fn serve<E: Env>(own: &Participant<E>, txn: &RunTxn, responder:
 }
 
 /// A write's claims. Dropping them has each core stage the parts that it was sent meanwhile.
-pub(crate) struct Claimed<'a, E: Env> {
-    own: &'a Participant<E>,
+pub(crate) struct Claimed<'a> {
+    own: &'a Participant,
     write: i64,
     cores: ByCore,
 }
 
-impl<'a, E: Env> Claimed<'a, E> {
+impl<'a> Claimed<'a> {
     /// Queues for `footprint` on the cores of `shards`.
-    pub fn new(own: &'a Participant<E>, shards: &[ShardId], footprint: Footprint) -> Self {
+    pub fn new(own: &'a Participant, shards: &[ShardId], footprint: Footprint) -> Self {
         let (context, cores, write) = (
             &own.shards.context,
             own.shards.by_core(shards),
@@ -101,7 +100,7 @@ impl<'a, E: Env> Claimed<'a, E> {
     }
 }
 
-impl<E: Env> Drop for Claimed<'_, E> {
+impl Drop for Claimed<'_> {
     fn drop(&mut self) {
         let context = &self.own.shards.context;
         // A revoke has a part in log 0 even if it claims nothing on this core.

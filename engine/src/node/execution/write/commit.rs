@@ -1,6 +1,5 @@
 //! Gives a planned write its revision, and its shards their parts.
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::ids::{CoreId, Epoch, ShardId};
 use crate::node::cores::context::CoreContext;
@@ -112,7 +111,7 @@ impl Parts {
 }
 
 /// Stages all parts that were sent to this core.
-pub(super) fn stage_sent<E: Env>(shards: &Shards<E>) {
+pub(super) fn stage_sent(shards: &Shards) {
     let context = &shards.context;
     let sent = context.writes.parts.take(context.core, |_, _| true);
     assert!(

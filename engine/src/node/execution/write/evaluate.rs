@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use futures::future::try_join_all;
 use smallvec::SmallVec;
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::ids::{ShardId, ShardMask};
 use crate::keys::KeyRange;
@@ -26,8 +25,8 @@ use crate::request::txn::program::{FlatOp, ShardPlan};
 /// What a key takes, beside two copies of itself, while a range of them is deleted.
 const DELETE_BYTES: u64 = 400;
 
-pub(super) struct Evaluator<'a, E: Env> {
-    shards: &'a Shards<E>,
+pub(super) struct Evaluator<'a> {
+    shards: &'a Shards,
     ids: &'a [ShardId],
     /// Whether the keys that the write may put are in the directories already.
     is_listed: bool,
@@ -36,8 +35,8 @@ pub(super) struct Evaluator<'a, E: Env> {
     missing: Vec<(ShardId, Vec<PageId>)>,
 }
 
-impl<'a, E: Env> Evaluator<'a, E> {
-    pub fn new(shards: &'a Shards<E>, ids: &'a [ShardId], is_listed: bool) -> Self {
+impl<'a> Evaluator<'a> {
+    pub fn new(shards: &'a Shards, ids: &'a [ShardId], is_listed: bool) -> Self {
         Self {
             shards,
             ids,
@@ -95,9 +94,7 @@ impl<'a, E: Env> Evaluator<'a, E> {
             self.shards.own(*id).store.borrow().pages.bytes_of(pages)
         };
         let (context, bytes) = (&self.shards.context, missing.iter().map(bytes).sum());
-        let reserved = context
-            .pressure
-            .reserve::<E>(bytes, Error::NoMemoryForValues);
+        let reserved = context.pressure.reserve(bytes, Error::NoMemoryForValues);
         Box::pin(reserved).await.map(Some)
     }
 }
@@ -111,7 +108,7 @@ struct Holders {
 }
 
 impl Holders {
-    fn of<E: Env>(shards: &Shards<E>, work: &Work, is_listed: bool) -> Self {
+    fn of(shards: &Shards, work: &Work, is_listed: bool) -> Self {
         let txn = match work {
             Work::Plan { txn, .. } if txn.span_count > 0 => txn,
             _ => return Self::default(),
@@ -141,8 +138,8 @@ impl Holders {
     }
 }
 
-fn evaluate<E: Env>(
-    shard: &Shard<E>,
+fn evaluate(
+    shard: &Shard,
     job: &Job,
     holders: &Holders,
     attempts: &mut Attempts,
@@ -202,11 +199,7 @@ fn evaluate<E: Env>(
 }
 
 /// Stops large deletes before they are planned, unless their memory is `reserved`.
-fn admit_deletes<E: Env>(
-    shard: &Shard<E>,
-    ops: &[(usize, &FlatOp)],
-    reserved: u64,
-) -> Result<(), Stop> {
+fn admit_deletes(shard: &Shard, ops: &[(usize, &FlatOp)], reserved: u64) -> Result<(), Stop> {
     let (context, index, mut keys) = (&shard.context, &shard.store.borrow().index, 0);
     let admit = |keys: u64| {
         // The other shards have about as many.

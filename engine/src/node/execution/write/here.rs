@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use futures::FutureExt;
 
-use crate::env::Env;
 use crate::env::task::start;
 use crate::node::cores::message::{Responder, RunTxn};
 use crate::node::execution::shards::Shards;
@@ -20,18 +19,18 @@ use crate::request::{OpReply, TxnReply};
 /// After so many loads a write keeps a claim, so that others cannot outdate its pages forever.
 const UNCLAIMED_LOADS_MAX: usize = 16;
 
-pub(crate) fn serve<E: Env>(shards: Rc<Shards<E>>, txn: RunTxn, responder: Responder) {
+pub(crate) fn serve(shards: Rc<Shards>, txn: RunTxn, responder: Responder) {
     if let Some(ended) = swap(&shards, &txn) {
         return respond(&shards, responder, ended);
     }
-    start::<E, _>(|| async move {
+    start(|| async move {
         let ended = run(&shards, &txn).await;
         respond(&shards, responder, ended);
     });
 }
 
 /// Runs a swap as a put, if its compare holds and it waits for nothing.
-fn swap<E: Env>(shards: &Shards<E>, txn: &RunTxn) -> Option<Result<Committed, Halt>> {
+fn swap(shards: &Shards, txn: &RunTxn) -> Option<Result<Committed, Halt>> {
     let ((compare, put), context) = (txn.plan.as_swap()?, &shards.context);
     let shard = shards.own(txn.plan.op_owners[0]?);
     Preconditions::begin(context, txn.stamp).ok()?;
@@ -54,7 +53,7 @@ fn swap<E: Env>(shards: &Shards<E>, txn: &RunTxn) -> Option<Result<Committed, Ha
     Some(Ok((Box::new(reply), true)))
 }
 
-async fn run<E: Env>(shards: &Shards<E>, txn: &RunTxn) -> Result<Committed, Halt> {
+async fn run(shards: &Shards, txn: &RunTxn) -> Result<Committed, Halt> {
     let context = &shards.context;
     let mut evaluator = Evaluator::new(shards, &txn.shards, false);
     let (mut claim, mut loads) = (None, 0);
@@ -77,10 +76,10 @@ async fn run<E: Env>(shards: &Shards<E>, txn: &RunTxn) -> Result<Committed, Halt
     }
 }
 
-fn attempt<E: Env>(
-    shards: &Shards<E>,
+fn attempt(
+    shards: &Shards,
     txn: &RunTxn,
-    evaluator: &mut Evaluator<'_, E>,
+    evaluator: &mut Evaluator<'_>,
     preconditions: Preconditions,
 ) -> Result<Committed, Halt> {
     let prepared = Prepared::new(&shards.context, txn, async |job| evaluator.run(job));

@@ -7,7 +7,6 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
@@ -20,8 +19,8 @@ use crate::request::footprint::{Access, Resource};
 use crate::request::route::shard_of;
 use crate::request::txn::job::{Evaluated, Halt, Work};
 
-pub(crate) struct Participant<E: Env> {
-    pub shards: Rc<Shards<E>>,
+pub(crate) struct Participant {
+    pub shards: Rc<Shards>,
     /// By write.
     held: RefCell<BTreeMap<i64, Held>>,
     /// The number of the last write that this core began.
@@ -34,8 +33,8 @@ struct Held {
     listed: Vec<(ShardId, Bytes)>,
 }
 
-impl<E: Env> Participant<E> {
-    pub fn new(shards: &Rc<Shards<E>>) -> Self {
+impl Participant {
+    pub fn new(shards: &Rc<Shards>) -> Self {
         Self {
             shards: shards.clone(),
             held: RefCell::default(),

@@ -6,7 +6,6 @@ use std::collections::BinaryHeap;
 
 use bytes::Bytes;
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::limits::READ_TURN_KEYS;
@@ -25,8 +24,8 @@ struct Feed<'a> {
 
 /// Returns the parts, and shows each key to `check`. `None` if an entry is gone, which happens only
 /// to one that is not claimed.
-pub(crate) async fn number<E: Env>(
-    shards: &Shards<E>,
+pub(crate) async fn number(
+    shards: &Shards,
     plans: &[ShardPlan],
     check: &mut impl FnMut(&Bytes),
 ) -> Result<Option<Vec<(ShardId, Revoked)>>, Error> {
@@ -42,7 +41,7 @@ pub(crate) async fn number<E: Env>(
         for at in due {
             let feed = &mut feeds[at];
             if feed.keys.len() == 0 && !feed.ids.is_empty() {
-                shards.context.steps.next::<E>().await;
+                shards.context.steps.next().await;
                 let ids = feed.ids[..feed.ids.len().min(READ_TURN_KEYS)].to_vec();
                 let keys = shards
                     .at(feed.shard)

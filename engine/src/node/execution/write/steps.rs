@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::env::Env;
 use crate::error::{Error, check_response_size};
 use crate::ids::{ShardId, ShardMask};
 use crate::limits::PAGE_BYTES;
@@ -175,11 +174,7 @@ fn check_cost<'a>(
 }
 
 /// Responds as rule 4 allows. Call it in the turn of the commit.
-pub(super) fn respond<E: Env>(
-    shards: &Shards<E>,
-    responder: Responder,
-    ended: Result<Committed, Halt>,
-) {
+pub(super) fn respond(shards: &Shards, responder: Responder, ended: Result<Committed, Halt>) {
     let (context, confirmation) = (&shards.context, &shards.confirmation);
     match ended {
         Ok((reply, true)) => {

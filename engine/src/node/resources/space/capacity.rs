@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::sync::atomic::Ordering::SeqCst;
 
 use super::{DiskSpace, free_bytes, reserve};
-use crate::env::{Disk, DiskFile, OpenMode};
+use crate::env::{Disk, OpenMode};
 use crate::format::fault::{Fault, IoContext, join};
 use crate::limits::{BLOCK_BYTES, PAGE_FILE_BYTES, PAGE_FILE_BYTES_MIN, WAL_SEGMENT_BYTES_MIN};
 use crate::mvcc::pages;
@@ -56,7 +56,7 @@ impl DiskCapacity {
     ///
     /// # Errors
     /// The disk failed.
-    pub async fn find<D: Disk>(disk: &D) -> Result<Self, Fault> {
+    pub async fn find(disk: &Disk) -> Result<Self, Fault> {
         let log_free = free_bytes(disk, WAL_DIR).await?;
         let data_free = free_bytes(disk, pages::DIR).await?;
         let log_taken = taken(disk, WAL_DIR).await?;
@@ -85,11 +85,7 @@ impl DiskCapacity {
     ///
     /// # Errors
     /// The disk failed.
-    pub async fn begin_logs<D: Disk>(
-        &mut self,
-        disk: &D,
-        options: &NodeOptions,
-    ) -> Result<(), Fault> {
+    pub async fn begin_logs(&mut self, disk: &Disk, options: &NodeOptions) -> Result<(), Fault> {
         let mut options = options.clone();
         self.fit(&mut options);
         let segment_bytes = options.lane.segment_bytes;
@@ -105,7 +101,7 @@ impl DiskCapacity {
     ///
     /// # Errors
     /// The disk failed.
-    pub async fn spend_reserve<D: Disk>(&mut self, disk: &D) -> Result<(), Fault> {
+    pub async fn spend_reserve(&mut self, disk: &Disk) -> Result<(), Fault> {
         (self.kept, self.is_spent) = (0, true);
         reserve::spend(disk).await
     }
@@ -118,10 +114,10 @@ impl DiskCapacity {
     ///
     /// # Errors
     /// The disk failed.
-    pub async fn publish<D: Disk>(
+    pub async fn publish(
         self,
         space: &DiskSpace,
-        (disk, lane): (&D, &Lane<D>),
+        (disk, lane): (&Disk, &Lane),
         options: &NodeOptions,
     ) -> Result<(), Fault> {
         let total = options.limits.reserve_total_bytes();
@@ -182,7 +178,7 @@ impl DiskCapacity {
 }
 
 /// Total size of the files in the subdirectories of `dir`.
-async fn taken<D: Disk>(disk: &D, dir: &str) -> Result<u64, Fault> {
+async fn taken(disk: &Disk, dir: &str) -> Result<u64, Fault> {
     let list = async |dir: &str| match disk.list(dir).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
         names => names.io_context("list", dir),

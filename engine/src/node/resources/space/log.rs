@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{DiskSpace, reserve};
-use crate::env::Env;
+use crate::env::Disk;
+use crate::env::task::spawn;
 use crate::limits::BLOCK_BYTES;
 use crate::wal::{FrameHead, Lane, WalError};
 
@@ -21,14 +22,14 @@ pub(crate) enum Stage {
     Serving,
 }
 
-pub(crate) struct LogSpace<E: Env> {
-    pub lane: Lane<E::Disk>,
-    pub disk: E::Disk,
+pub(crate) struct LogSpace {
+    pub lane: Lane,
+    pub disk: Disk,
     pub space: Arc<DiskSpace>,
     pub reserve_total_bytes: u64,
 }
 
-impl<E: Env> LogSpace<E> {
+impl LogSpace {
     /// To be called before the lane runs.
     pub fn begin(&self, stage: Stage) {
         let space = self.space.clone();
@@ -46,7 +47,7 @@ impl<E: Env> LogSpace<E> {
         let lane = &self.lane;
         if lane.is_stalled() {
             let (disk, space) = (self.disk.clone(), self.space.clone());
-            E::spawn(reserve::give_to_log(
+            spawn(reserve::give_to_log(
                 lane.clone(),
                 disk,
                 space,
@@ -63,7 +64,7 @@ impl<E: Env> LogSpace<E> {
         }
         if stage == Stage::Electing && lane.left_bytes() < BLOCK_BYTES as u64 {
             let lane = lane.clone();
-            E::spawn(async move { lane.make_room().await });
+            spawn(async move { lane.make_room().await });
         }
     }
 

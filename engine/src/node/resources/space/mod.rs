@@ -219,7 +219,7 @@ impl DiskSpace {
 ///
 /// # Errors
 /// There is no space for `bytes` of values, or the disk failed.
-pub(crate) async fn check_room_for_pages<D: Disk>(disk: &D, bytes: u64) -> Result<(), Fault> {
+pub(crate) async fn check_room_for_pages(disk: &Disk, bytes: u64) -> Result<(), Fault> {
     if free_bytes(disk, pages::DIR).await? < bytes + bytes / 8 + PAGE_BYTES as u64 {
         let path = pages::DIR.to_owned();
         return Err(Fault::NoSpace { path });
@@ -231,7 +231,7 @@ pub(crate) async fn check_room_for_pages<D: Disk>(disk: &D, bytes: u64) -> Resul
 ///
 /// # Errors
 /// Fewer than `needed` bytes are free, or the disk failed.
-pub(crate) async fn check_room_for_upgrade<D: Disk>(disk: &D, needed: u64) -> Result<(), Fault> {
+pub(crate) async fn check_room_for_upgrade(disk: &Disk, needed: u64) -> Result<(), Fault> {
     match free_bytes(disk, pages::DIR).await? {
         free if free < needed => Err(Fault::NoSpace {
             path: format!("upgrading the data directory ({needed} bytes needed, {free} free)"),
@@ -241,7 +241,7 @@ pub(crate) async fn check_room_for_upgrade<D: Disk>(disk: &D, needed: u64) -> Re
 }
 
 /// Bytes that are free for files in `dir`.
-async fn free_bytes<D: Disk>(disk: &D, dir: &str) -> Result<u64, Fault> {
+async fn free_bytes(disk: &Disk, dir: &str) -> Result<u64, Fault> {
     let free = disk.free_bytes(dir).await;
     free.io_context("get the free space", dir)
 }

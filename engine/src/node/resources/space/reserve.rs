@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 use super::DiskSpace;
-use crate::env::{Disk, DiskFile, OpenMode};
+use crate::env::{Disk, OpenMode};
 use crate::format::fault::{Fault, IoContext};
 use crate::limits::BLOCK_BYTES;
 use crate::node::options::{Limits, WAL_DIR};
@@ -26,8 +26,8 @@ const FIRST_CHECKPOINT_BYTES: u64 = 32 << 20;
 const AMPLE_BYTES: u64 = 4 << 30;
 
 /// The reserve file.
-pub(crate) struct Reserve<D: Disk> {
-    disk: D,
+pub(crate) struct Reserve {
+    disk: Disk,
     space: Arc<DiskSpace>,
     /// Bytes reserved, or `None` if the file has not been checked.
     held: Cell<Option<u64>>,
@@ -42,8 +42,8 @@ pub(crate) struct Reserve<D: Disk> {
     is_faulty: Cell<bool>,
 }
 
-impl<D: Disk> Reserve<D> {
-    pub fn new(disk: D, space: Arc<DiskSpace>) -> Self {
+impl Reserve {
+    pub fn new(disk: Disk, space: Arc<DiskSpace>) -> Self {
         Self {
             disk,
             space,
@@ -158,7 +158,7 @@ impl<D: Disk> Reserve<D> {
 ///
 /// # Errors
 /// The disk failed.
-pub(super) async fn len<D: Disk>(disk: &D) -> Result<u64, Fault> {
+pub(super) async fn len(disk: &Disk) -> Result<u64, Fault> {
     let len = match disk.open(NAME, OpenMode::READ).await {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(0),
         Err(error) => Err(error),
@@ -171,7 +171,7 @@ pub(super) async fn len<D: Disk>(disk: &D) -> Result<u64, Fault> {
 ///
 /// # Errors
 /// The disk failed.
-pub(crate) async fn spend<D: Disk>(disk: &D) -> Result<(), Fault> {
+pub(crate) async fn spend(disk: &Disk) -> Result<(), Fault> {
     match disk.remove(NAME).await {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(Fault::io(NAME, "remove", &error)),
         _ => Ok(()),
@@ -180,12 +180,7 @@ pub(crate) async fn spend<D: Disk>(disk: &D) -> Result<(), Fault> {
 
 /// Gives the reserve of `total` bytes to a log whose write found no space, and retries the write.
 /// It cannot wait for the checkpoint lock, whose holder may be waiting for this log.
-pub(crate) async fn give_to_log<D: Disk>(
-    lane: Lane<D>,
-    disk: D,
-    space: Arc<DiskSpace>,
-    total: u64,
-) {
+pub(crate) async fn give_to_log(lane: Lane, disk: Disk, space: Arc<DiskSpace>, total: u64) {
     if disk.same_filesystem(WAL_DIR, "").await.unwrap_or(false) {
         // Core 0 must leave room if it refills the file meanwhile, and must look at it afterwards.
         space.log_stalls.fetch_add(1, SeqCst);

@@ -7,7 +7,6 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 
 use super::{Evaluation, HEAD, own_pair};
-use crate::env::Disk;
 use crate::event::KeyValue;
 use crate::keys::KeyRange;
 use crate::mvcc::read::Filter;
@@ -21,7 +20,7 @@ use crate::request::{RangeRequest, ReadStrategy, SortTarget};
 /// Extra candidates buffered before the top-k selection prunes them.
 const SLACK: usize = 1024;
 
-impl<D: Disk> Evaluation<'_, D> {
+impl Evaluation<'_> {
     /// The part that `plan` gets next.
     pub(super) fn range(
         &mut self,
@@ -47,7 +46,7 @@ impl<D: Disk> Evaluation<'_, D> {
         let is_cut = self.defers_values && most < usize::MAX && count > 1 && !is_by_value;
         let with_value = !is_cut && !request.is_keys_only();
         let by_value =
-            |store: &Store<D>, effort: &mut Effort, version: &Version| effort.value(store, version);
+            |store: &Store, effort: &mut Effort, version: &Version| effort.value(store, version);
         let kvs = match request.way() {
             ReadStrategy::Sorted(sort) if most < usize::MAX => match (sort.target, sort.descends) {
                 (SortTarget::Value, false) => {
@@ -96,7 +95,7 @@ impl<D: Disk> Evaluation<'_, D> {
         request: &RangeRequest,
         at: i64,
         with_value: bool,
-        mut rank: impl FnMut(&Store<D>, &mut Effort, i64, &Version) -> R,
+        mut rank: impl FnMut(&Store, &mut Effort, i64, &Version) -> R,
     ) -> Result<Vec<KeyValue>, Stop> {
         let keep = request.limit().saturating_add(1);
         let full = keep.saturating_mul(2).saturating_add(SLACK);
@@ -220,8 +219,8 @@ impl<D: Disk> Evaluation<'_, D> {
     }
 }
 
-fn read<D: Disk>(
-    store: &Store<D>,
+fn read(
+    store: &Store,
     effort: &mut Effort,
     key: &[u8],
     version: &Version,

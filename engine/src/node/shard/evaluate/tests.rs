@@ -4,7 +4,6 @@
 use bytes::Bytes;
 
 use super::{Evaluation, Stop, Verdict};
-use crate::env::Disk;
 use crate::env::memory::MemoryDisk;
 use crate::format::identity::Identity;
 use crate::ids::{Revision, ShardId};
@@ -36,11 +35,11 @@ fn options() -> PageOptions {
 }
 
 /// A store as after a restart. Each key has one value of `value_bytes` in its own page.
-fn cold(keys: i64, value_bytes: usize) -> (MemoryDisk, Store<MemoryDisk>) {
+fn cold(keys: i64, value_bytes: usize) -> (MemoryDisk, Store) {
     let disk = MemoryDisk::new(7);
     disk.set_immediate(true);
     disk.run(disk.make_dir("pages/0")).unwrap().unwrap();
-    let pages = disk.run(Pages::open(disk.clone(), options(), 1, &[]));
+    let pages = disk.run(Pages::open(disk.shared(), options(), 1, &[]));
     let pages = pages.unwrap().unwrap();
     let mut index = Index::new();
     for n in 0..keys {
@@ -63,7 +62,7 @@ fn cold(keys: i64, value_bytes: usize) -> (MemoryDisk, Store<MemoryDisk>) {
         index.stage(&record.key, version);
     }
     let (next, files) = (pages.next_file(), pages.files());
-    let pages = disk.run(Pages::open(disk.clone(), options(), next, &files));
+    let pages = disk.run(Pages::open(disk.shared(), options(), next, &files));
 
     (
         disk,
@@ -72,7 +71,7 @@ fn cold(keys: i64, value_bytes: usize) -> (MemoryDisk, Store<MemoryDisk>) {
 }
 
 /// A store whose values are all empty.
-fn of_keys(keys: u64) -> Store<MemoryDisk> {
+fn of_keys(keys: u64) -> Store {
     let (_, mut store) = cold(0, 0);
     store.index = Index::new();
     for n in 0..keys {
@@ -105,7 +104,7 @@ fn value_is(result: CompareResult, value: &'static [u8]) -> Compare {
 /// attempt requested.
 fn compare(
     disk: &MemoryDisk,
-    store: &Store<MemoryDisk>,
+    store: &Store,
     compares: &[Compare],
     budget: ReadCost,
 ) -> (Result<Vec<Verdict>, Stop>, Vec<usize>) {

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use self::remote::{RemoteLane, Unanswered};
-use crate::env::{Disk, Env};
 use crate::group::lane_access::LaneAccess;
 use crate::group::outgoing::Outgoing;
 use crate::ids::{LaneId, ShardId};
@@ -25,9 +24,9 @@ const CHANGES_KEPT: u64 = 8;
 const DELETES_KEPT: u64 = 2;
 
 /// How a core's frames reach their lane.
-pub(crate) enum CoreLane<D: Disk> {
-    Own(Lane<D>),
-    Remote(Rc<BypassWriter<D>>),
+pub(crate) enum CoreLane {
+    Own(Lane),
+    Remote(Rc<BypassWriter>),
 }
 
 pub(crate) struct ShardLane {
@@ -40,10 +39,10 @@ pub(crate) struct ShardLane {
 }
 
 impl ShardLane {
-    pub fn new<E: Env>(
+    pub fn new(
         context: &Rc<CoreContext>,
         shard: ShardId,
-        lane: &CoreLane<E::Disk>,
+        lane: &CoreLane,
         options: LaneOptions,
     ) -> Self {
         let id = context.layout.lane(shard);
@@ -51,7 +50,7 @@ impl ShardLane {
             CoreLane::Own(lane) => (Rc::new(Outgoing::new(lane.clone())), None),
             CoreLane::Remote(bypass) => {
                 let sent = Rc::<Unanswered>::default();
-                let remote = RemoteLane::<E> {
+                let remote = RemoteLane {
                     context: context.clone(),
                     shard,
                     bypass: bypass.clone(),

@@ -7,17 +7,17 @@ use std::rc::Rc;
 use slab::Slab;
 
 use super::writer::LaneWriter;
-use crate::env::Env;
+use crate::env::task::spawn;
 use crate::group::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use crate::ids::{LaneId, ShardId};
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::message::{Append, Appended, Message};
 use crate::wal::{BypassWriter, Bypassed, Done, FrameHead, WalError};
 
-pub(super) struct RemoteLane<E: Env> {
+pub(super) struct RemoteLane {
     pub context: Rc<CoreContext>,
     pub shard: ShardId,
-    pub bypass: Rc<BypassWriter<E::Disk>>,
+    pub bypass: Rc<BypassWriter>,
     pub sent: Rc<Unanswered>,
     /// The shard's share of the lane's queue.
     pub sent_bytes_max: usize,
@@ -60,17 +60,17 @@ impl Unanswered {
     }
 }
 
-impl<E: Env> RemoteLane<E> {
+impl RemoteLane {
     /// Returns whether the bypass has taken the frame.
     fn try_bypass(&self, append: &Append) -> bool {
         let Some((lsn, location, write)) = self.bypass.append(append.head, &append.payload) else {
-            self.bypass.open_wanted().into_iter().for_each(E::spawn);
+            self.bypass.open_wanted().into_iter().for_each(spawn);
             return false;
         };
         let (shard, token, place) = (self.shard, append.token, (lsn, location));
         let (context, sent) = (self.context.clone(), self.sent.clone());
-        E::spawn(async move {
-            let owner = || LaneWriter::<E>::remote(&context, location.lane);
+        spawn(async move {
+            let owner = || LaneWriter::remote(&context, location.lane);
             match write.await {
                 Bypassed::Durable => {}
                 Bypassed::Awaited => owner().notify(|it| it.lane.bypass().resume()),
@@ -89,7 +89,7 @@ impl<E: Env> RemoteLane<E> {
     }
 }
 
-impl<E: Env> LaneAccess for RemoteLane<E> {
+impl LaneAccess for RemoteLane {
     fn id(&self) -> LaneId {
         self.context.layout.lane(self.shard)
     }

@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use crate::env::Disk;
 use crate::group::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use crate::group::outgoing::Outgoing;
 use crate::ids::ShardId;
@@ -14,14 +13,14 @@ use crate::node::cores::message::{Append, Appended, Message};
 use crate::wal::{FailedWrite, Lane, WalError};
 
 /// The other cores' shards that use a lane.
-pub(crate) struct RemoteAppends<D: Disk> {
+pub(crate) struct RemoteAppends {
     context: Rc<CoreContext>,
-    lane: Lane<D>,
-    shards: RefCell<BTreeMap<ShardId, RemoteShard<D>>>,
+    lane: Lane,
+    shards: RefCell<BTreeMap<ShardId, RemoteShard>>,
 }
 
-struct RemoteShard<D: Disk> {
-    outgoing: Outgoing<D>,
+struct RemoteShard {
+    outgoing: Outgoing,
     answers: Rc<Answers>,
     on_placed: OnPlaced,
 }
@@ -36,8 +35,8 @@ struct Answers {
     failed: RefCell<Option<WalError>>,
 }
 
-impl<D: Disk> RemoteAppends<D> {
-    pub fn new(context: Rc<CoreContext>, lane: Lane<D>) -> Self {
+impl RemoteAppends {
+    pub fn new(context: Rc<CoreContext>, lane: Lane) -> Self {
         let shards = RefCell::default();
         Self {
             context,
@@ -78,7 +77,7 @@ impl<D: Disk> RemoteAppends<D> {
         self.lane.bypass().take_over(write, done);
     }
 
-    fn connect(&self, shard: ShardId) -> RemoteShard<D> {
+    fn connect(&self, shard: ShardId) -> RemoteShard {
         self.lane.bypass().allow();
         let answers = Rc::new(Answers {
             context: self.context.clone(),

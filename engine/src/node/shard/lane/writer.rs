@@ -9,7 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::select;
 
-use crate::env::Env;
+use crate::env::Disk;
+use crate::env::task::{sleep, spawn};
 use crate::format::manifest::LogEnd;
 use crate::ids::LaneId;
 use crate::node::cores::context::CoreContext;
@@ -47,11 +48,11 @@ pub enum Retention {
     Nothing,
 }
 
-pub(crate) struct LaneWriter<E: Env> {
+pub(crate) struct LaneWriter {
     context: Rc<CoreContext>,
-    pub lane: Lane<E::Disk>,
-    pub remote_appends: RemoteAppends<E::Disk>,
-    space: LogSpace<E>,
+    pub lane: Lane,
+    pub remote_appends: RemoteAppends,
+    space: LogSpace,
     /// Disk space that is retained after a checkpoint, for lagging members.
     kept_bytes: u64,
     /// The last durable frame at the last poll, if later ones were waiting.
@@ -66,13 +67,8 @@ pub(crate) struct LaneWriter<E: Env> {
     shortage: SpaceShortage,
 }
 
-impl<E: Env> LaneWriter<E> {
-    pub fn new(
-        context: &Rc<CoreContext>,
-        lane: Lane<E::Disk>,
-        disk: E::Disk,
-        limits: &Limits,
-    ) -> Self {
+impl LaneWriter {
+    pub fn new(context: &Rc<CoreContext>, lane: Lane, disk: Disk, limits: &Limits) -> Self {
         Self {
             context: context.clone(),
             remote_appends: RemoteAppends::new(context.clone(), lane.clone()),
@@ -95,9 +91,9 @@ impl<E: Env> LaneWriter<E> {
     /// Spawns the lane's writer. If that fails, the node stops.
     pub fn run(&self) {
         let (lane, context) = (self.lane.clone(), self.context.clone());
-        lane.pace_fills::<E>();
+        lane.pace_fills();
         self.space.begin(self.stage());
-        E::spawn(async move {
+        spawn(async move {
             match lane.run().await {
                 Ok(()) | Err(WalError::Stopped) => {}
                 Err(error) => context.stop(&error.into()),
@@ -108,7 +104,7 @@ impl<E: Env> LaneWriter<E> {
     /// Marks the end of the log. Gives up after a timeout if the disk hangs.
     pub async fn close(&self) {
         self.lane.stop();
-        select(pin!(self.lane.ended()), pin!(E::sleep(CLOSE_MAX))).await;
+        select(pin!(self.lane.ended()), pin!(sleep(CLOSE_MAX))).await;
     }
 
     /// The writer of `lane`, from any core.

@@ -5,7 +5,6 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::env::Env;
 use crate::error::{Class, Error};
 use crate::format::checkpoint::IndexHead;
 use crate::format::manifest::{GroupImage, LogEnd, LogPosition, ShardImage};
@@ -60,23 +59,23 @@ pub struct LogNeed {
     pub needs_other_lanes: bool,
 }
 
-pub(crate) struct Checkpointer<E: Env> {
-    data: Rc<ShardData<E>>,
+pub(crate) struct Checkpointer {
+    data: Rc<ShardData>,
     group: Group,
     coverage: Rc<Coverage>,
-    reclaimer: Rc<Reclaimer<E>>,
+    reclaimer: Rc<Reclaimer>,
     /// The cluster and member ids for the index files.
     identity: Identity,
     /// The oldest frame in the lane that the group needs. `None` retains all frames.
     needed: Cell<Option<Lsn>>,
 }
 
-impl<E: Env> Checkpointer<E> {
+impl Checkpointer {
     pub fn new(
-        data: &Rc<ShardData<E>>,
+        data: &Rc<ShardData>,
         group: &Group,
         coverage: &Rc<Coverage>,
-        reclaimer: &Rc<Reclaimer<E>>,
+        reclaimer: &Rc<Reclaimer>,
         identity: Identity,
     ) -> Self {
         Self {
@@ -162,7 +161,7 @@ impl<E: Env> Checkpointer<E> {
                     .write_out_within(self.data.memory.queue_bytes() as usize / 4)
                     .await?;
                 let is_late = self.data.context.space.log_bytes() >= write.urgent_log_bytes;
-                pacer.rest::<E>(is_late || self.reclaimer.is_urgent()).await;
+                pacer.rest(is_late || self.reclaimer.is_urgent()).await;
             }
             let pages = self.data.pages();
             writer
@@ -227,7 +226,7 @@ impl<E: Env> Checkpointer<E> {
         }
     }
 
-    fn lane(&self) -> Remote<'_, LaneWriter<E>> {
+    fn lane(&self) -> Remote<'_, LaneWriter> {
         LaneWriter::remote(&self.data.context, self.data.lane.id)
     }
 }

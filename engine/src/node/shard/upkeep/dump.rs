@@ -10,7 +10,6 @@ use std::rc::Rc;
 
 use futures::lock::Mutex;
 
-use crate::env::Env;
 use crate::error::{Error, Limit};
 use crate::limits::{DUMPS_MAX, STEP_KEYS};
 use crate::mvcc::Key;
@@ -23,15 +22,15 @@ use crate::request::connection::ConnectionId;
 /// Where a dump has come to, and the pages that it has read ahead.
 type Walk = Rc<Mutex<(DumpWalk, Scan)>>;
 
-pub(crate) struct Dumps<E: Env> {
-    data: Rc<ShardData<E>>,
-    reclaimer: Rc<Reclaimer<E>>,
+pub(crate) struct Dumps {
+    data: Rc<ShardData>,
+    reclaimer: Rc<Reclaimer>,
     /// By id.
     open: RefCell<BTreeMap<u64, (Option<ConnectionId>, Walk)>>,
 }
 
-impl<E: Env> Dumps<E> {
-    pub fn new(data: &Rc<ShardData<E>>, reclaimer: &Rc<Reclaimer<E>>) -> Self {
+impl Dumps {
+    pub fn new(data: &Rc<ShardData>, reclaimer: &Rc<Reclaimer>) -> Self {
         Self {
             data: data.clone(),
             reclaimer: reclaimer.clone(),
@@ -85,7 +84,7 @@ impl<E: Env> Dumps<E> {
             self.data
                 .context
                 .pressure
-                .wait_for_room::<E>(4 * DUMP_BYTES as u64, refusal)
+                .wait_for_room(4 * DUMP_BYTES as u64, refusal)
                 .await?;
             let open = self.walk(id)?;
             after = walk.gather(&self.data.store.borrow().index, after.as_deref(), STEP_KEYS);
@@ -94,7 +93,7 @@ impl<E: Env> Dumps<E> {
                 open.lock().await.0 = walk;
                 return Ok(leases);
             }
-            pacer.rest::<E>(false).await;
+            pacer.rest(false).await;
         }
     }
 

@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 
-use crate::env::Env;
 use crate::env::task::yield_now;
 use crate::format::fault::Fault;
 use crate::format::page::record_bytes;
@@ -24,9 +23,9 @@ const TIGHT_PARTS: u64 = 4;
 /// Record bytes that a rewrite seals at a time.
 const BATCH_BYTES: usize = 8 * PAGE_BYTES;
 
-pub(super) struct Collector<'a, E: Env>(pub &'a ShardData<E>);
+pub(super) struct Collector<'a>(pub &'a ShardData);
 
-impl<E: Env> Collector<'_, E> {
+impl Collector<'_> {
     /// Rewrites one page file, if any has enough garbage, and returns whether one had.
     pub(super) async fn step(
         &self,
@@ -88,7 +87,7 @@ impl<E: Env> Collector<'_, E> {
     /// so that readers get an error.
     async fn rewrite_file(
         &self,
-        pages: &Pages<E::Disk>,
+        pages: &Pages,
         file: u32,
         pacer: &mut Pacer<'_>,
         is_urgent: impl Fn() -> bool,
@@ -121,7 +120,7 @@ impl<E: Env> Collector<'_, E> {
                 self.rewrite(std::mem::take(&mut batch)).await?;
                 batch_bytes = 0;
             }
-            pacer.rest::<E>(is_urgent()).await;
+            pacer.rest(is_urgent()).await;
         }
         Ok(is_damaged)
     }
@@ -143,7 +142,7 @@ impl<E: Env> Collector<'_, E> {
             .await?;
         for (done, ((_, record), slot)) in live.iter().zip(slots).enumerate() {
             if done % STEP_KEYS == STEP_KEYS - 1 {
-                yield_now::<E>().await;
+                yield_now().await;
             }
             pages.dead(&self.0.store.borrow_mut().index.relocate(
                 &record.key,

@@ -6,7 +6,6 @@ use std::rc::Rc;
 use futures::channel::oneshot;
 
 use super::garbage::Collector;
-use crate::env::Env;
 use crate::env::signal::Notify;
 use crate::error::{Class, Error};
 use crate::limits::STEP_KEYS;
@@ -14,8 +13,8 @@ use crate::mvcc::PageSlot;
 use crate::node::cores::context::counts::{self, Sample};
 use crate::node::shard::data::ShardData;
 
-pub(crate) struct Reclaimer<E: Env> {
-    data: Rc<ShardData<E>>,
+pub(crate) struct Reclaimer {
+    data: Rc<ShardData>,
     wanted: Notify,
     sweep_wanted: Cell<bool>,
     rewrite_wanted: Cell<bool>,
@@ -30,8 +29,8 @@ pub(crate) struct Reclaimer<E: Env> {
     defragment_waiters: RefCell<Vec<oneshot::Sender<Result<(), Error>>>>,
 }
 
-impl<E: Env> Reclaimer<E> {
-    pub fn new(data: &Rc<ShardData<E>>) -> Self {
+impl Reclaimer {
+    pub fn new(data: &Rc<ShardData>) -> Self {
         Self {
             data: data.clone(),
             wanted: Notify::default(),
@@ -66,7 +65,7 @@ impl<E: Env> Reclaimer<E> {
                     Err(_) => self.rewrite_ended(&Err(Error::NoSpace)),
                 }
             }
-            pacer.rest::<E>(self.is_urgent()).await;
+            pacer.rest(self.is_urgent()).await;
         }
     }
 

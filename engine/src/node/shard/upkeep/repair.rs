@@ -15,8 +15,7 @@ use futures::channel::oneshot;
 use futures::future::join_all;
 
 use super::garbage::Collector;
-use crate::env::Env;
-use crate::env::raft_runtime::within;
+use crate::env::task::{spawn, within};
 use crate::error::Error;
 use crate::ids::{CoreId, MemberId};
 use crate::limits::{REQUEST_BYTES_MAX, STEP_KEYS, WRITE_BYTES};
@@ -38,14 +37,14 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// A version that is to leave its page.
 type Moving = (Key, Version, PageSlot);
 
-pub(crate) struct Repairer<E: Env> {
-    data: Rc<ShardData<E>>,
+pub(crate) struct Repairer {
+    data: Rc<ShardData>,
     /// The unanswered requests, by member and token.
     asked: RefCell<BTreeMap<(MemberId, u64), oneshot::Sender<Values>>>,
 }
 
-impl<E: Env> Repairer<E> {
-    pub fn new(data: &Rc<ShardData<E>>) -> Self {
+impl Repairer {
+    pub fn new(data: &Rc<ShardData>) -> Self {
         Self {
             data: data.clone(),
             asked: RefCell::default(),
@@ -109,7 +108,7 @@ impl<E: Env> Repairer<E> {
         let wants = |version: &Version, _| slot_of(version).is_some();
         let mut versions = ByPage::default();
         while versions.gather(&self.data.store.borrow().index, STEP_KEYS, wants) {
-            self.data.context.steps.next::<E>().await;
+            self.data.context.steps.next().await;
         }
         let mut stuck = BTreeSet::new();
         while let Some(taken) = { versions.take(&self.data.store.borrow().index, STEP_KEYS) } {
@@ -129,7 +128,7 @@ impl<E: Env> Repairer<E> {
 
     /// Seals the versions again. Returns the file of each one whose value nobody has.
     async fn reseal(&self, batch: Vec<Moving>) -> Result<Vec<u32>, Error> {
-        self.data.context.steps.next::<E>().await;
+        self.data.context.steps.next().await;
         self.data.context.check_running()?;
         let (pages, mut scan) = (self.data.pages(), Scan::default());
         let (mut records, mut lost, mut stuck) = (Vec::new(), Vec::new(), Vec::new());
@@ -189,7 +188,7 @@ impl<E: Env> Repairer<E> {
 
     pub fn receive(self: &Rc<Self>, from: MemberId, token: u64, message: RepairMessage) {
         match message {
-            RepairMessage::Ask(names) => E::spawn(self.clone().send_values(from, token, names)),
+            RepairMessage::Ask(names) => spawn(self.clone().send_values(from, token, names)),
             RepairMessage::Reply(values) => {
                 let asked = self.asked.borrow_mut().remove(&(from, token));
                 drop(asked.map(|sender| sender.send(values)));

@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 
 use crate::env::task::yield_now;
-use crate::env::{Disk, Env};
 use crate::error::Class;
 use crate::format::page::{Record, is_full, record_bytes};
 use crate::limits::STEP_KEYS;
@@ -21,8 +20,8 @@ use crate::node::shard::store::Store;
 const SEAL_STEP_BYTES: usize = 4 << 20;
 
 /// The staged versions of a shard, as records for pages.
-struct Staged<'a, D: Disk> {
-    store: &'a RefCell<Store<D>>,
+struct Staged<'a> {
+    store: &'a RefCell<Store>,
     /// The highest revision to seal.
     upto: i64,
     /// Versions consumed so far, in record order.
@@ -33,7 +32,7 @@ struct Staged<'a, D: Disk> {
     last_records: usize,
 }
 
-impl<D: Disk> Source for Staged<'_, D> {
+impl Source for Staged<'_> {
     fn page(&mut self, make: &mut dyn FnMut(&[Record<'_>])) {
         if self.left == 0 {
             return;
@@ -80,7 +79,7 @@ fn record<'a>(key: &'a Key, version: &'a Version) -> Record<'a> {
 }
 
 /// Runs one step of pending work. Returns whether it made progress.
-pub(crate) async fn step<E: Env>(shard: &ShardData<E>) -> Result<bool, PageError> {
+pub(crate) async fn step(shard: &ShardData) -> Result<bool, PageError> {
     let mut worked = false;
     recheck_free_space(shard).await?;
     let shortage = &shard.shortage;
@@ -98,7 +97,7 @@ pub(crate) async fn step<E: Env>(shard: &ShardData<E>) -> Result<bool, PageError
             sealed => sealed?,
         };
     }
-    yield_now::<E>().await;
+    yield_now().await;
     Ok(worked)
 }
 
@@ -106,15 +105,15 @@ pub(crate) async fn step<E: Env>(shard: &ShardData<E>) -> Result<bool, PageError
 ///
 /// # Errors
 /// The disk is full or failed.
-pub(crate) async fn seal_all<E: Env>(shard: &ShardData<E>, upto: i64) -> Result<(), PageError> {
+pub(crate) async fn seal_all(shard: &ShardData, upto: i64) -> Result<(), PageError> {
     while seal_some(shard, upto).await? {
-        yield_now::<E>().await;
+        yield_now().await;
     }
     Ok(())
 }
 
 /// Seals a step's worth of what is staged through `upto`. Returns whether there was any.
-async fn seal_some<E: Env>(shard: &ShardData<E>, upto: i64) -> Result<bool, PageError> {
+async fn seal_some(shard: &ShardData, upto: i64) -> Result<bool, PageError> {
     let _only = shard.sealing.lock().await;
     shard.store.borrow_mut().index.prune_staged();
     let pages = shard.pages();
@@ -129,7 +128,7 @@ async fn seal_some<E: Env>(shard: &ShardData<E>, upto: i64) -> Result<bool, Page
     };
     let began_ns = shard.context.clock.now_ns();
     let slots = pages
-        .seal_from(&mut staged, async || yield_now::<E>().await)
+        .seal_from(&mut staged, async || yield_now().await)
         .await?;
     let took_ns = shard.context.clock.now_ns().saturating_sub(began_ns);
     let taken = staged.taken;
@@ -140,14 +139,14 @@ async fn seal_some<E: Env>(shard: &ShardData<E>, upto: i64) -> Result<bool, Page
     shard.record_space_check(true);
     for (places, slots) in taken.chunks(STEP_KEYS).zip(slots.chunks(STEP_KEYS)) {
         relocate(shard, places, slots);
-        yield_now::<E>().await;
+        yield_now().await;
     }
     shard.account();
     Ok(true)
 }
 
 /// Rechecks the free space for pages after the disk was full.
-async fn recheck_free_space<E: Env>(shard: &ShardData<E>) -> Result<(), PageError> {
+async fn recheck_free_space(shard: &ShardData) -> Result<(), PageError> {
     if !shard.shortage.is_full() || shard.context.space.is_reserve_released() {
         return Ok(());
     }
@@ -161,7 +160,7 @@ async fn recheck_free_space<E: Env>(shard: &ShardData<E>) -> Result<(), PageErro
 }
 
 /// Points newly sealed versions at their page slots.
-fn relocate<E: Env>(shard: &ShardData<E>, places: &[Unsealed], slots: &[PageSlot]) {
+fn relocate(shard: &ShardData, places: &[Unsealed], slots: &[PageSlot]) {
     let mut store = shard.store.borrow_mut();
     for (place, slot) in places.iter().zip(slots) {
         if !store.index.mark_sealed(*place, *slot) {

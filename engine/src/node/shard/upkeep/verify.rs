@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::env::Env;
 use crate::error::Error;
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_RUN_BYTES, STEP_KEYS};
 use crate::mvcc::by_page::ByPage;
@@ -29,8 +28,8 @@ const VERSION_COST_BYTES: usize = 256;
 ///
 /// # Errors
 /// The node stopped.
-pub(crate) async fn scrub<E: Env>(
-    shard: &ShardData<E>,
+pub(crate) async fn scrub(
+    shard: &ShardData,
     rate: NonZeroU64,
     only: Option<u32>,
 ) -> Result<(), Error> {
@@ -58,10 +57,7 @@ pub(crate) async fn scrub<E: Env>(
 ///
 /// # Errors
 /// A page is damaged, the revision is compacted, or the node stopped.
-pub(crate) async fn digest<E: Env>(
-    shard: &ShardData<E>,
-    ask: DigestShard,
-) -> Result<Digest, Error> {
+pub(crate) async fn digest(shard: &ShardData, ask: DigestShard) -> Result<Digest, Error> {
     let (since, at) = (ask.since, ask.revision);
     let rate = ask.is_paced.then_some(DIGEST_RATE);
     let wants = |it: &Version, next: Option<i64>| match it.revision.main <= since {
@@ -75,7 +71,7 @@ pub(crate) async fn digest<E: Env>(
         shard
             .context
             .pressure
-            .wait_for_room::<E>(PAGE_RUN_BYTES as u64, refusal)
+            .wait_for_room(PAGE_RUN_BYTES as u64, refusal)
             .await?;
     }
     let (pages, mut scan) = (shard.pages(), Scan::default());
@@ -111,7 +107,7 @@ pub(crate) async fn digest<E: Env>(
                 (bytes, scan.read_bytes) = (0, 0);
             }
         }
-        shard.context.steps.next::<E>().await;
+        shard.context.steps.next().await;
     }
     // No sweep begins before this is raised.
     match shard.context.order.oldest_readable() {
@@ -124,8 +120,8 @@ pub(crate) async fn digest<E: Env>(
 }
 
 /// The value of a version, wherever it has moved. `None` if the version is gone.
-pub(super) async fn scan_value<E: Env>(
-    shard: &ShardData<E>,
+pub(super) async fn scan_value(
+    shard: &ShardData,
     scan: &mut Scan,
     key: &[u8],
     version: &Version,
@@ -149,8 +145,8 @@ pub(super) async fn scan_value<E: Env>(
 }
 
 /// Waits for as long as `bytes` take at `rate`, or without one, for the next turn.
-async fn rest<E: Env>(
-    shard: &ShardData<E>,
+async fn rest(
+    shard: &ShardData,
     pacer: &mut Pacer<'_>,
     bytes: usize,
     rate: Option<NonZeroU64>,
@@ -158,10 +154,10 @@ async fn rest<E: Env>(
     match rate {
         Some(rate) => {
             pacer
-                .rest_at_least::<E>(Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate))
+                .rest_at_least(Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate))
                 .await
         }
-        None => pacer.rest::<E>(true).await,
+        None => pacer.rest(true).await,
     }
     shard.context.check_running()
 }

@@ -48,8 +48,8 @@ fn delete(main: i64, key: &str) -> RestoreRecord {
     }
 }
 
-async fn fill(disk: &MemoryDisk, records: &[RestoreRecord]) -> Restore<MemoryDisk> {
-    let mut restore = Restore::open(disk.clone(), superblock()).await.unwrap();
+async fn fill(disk: &MemoryDisk, records: &[RestoreRecord]) -> Restore {
+    let mut restore = Restore::open(disk.shared(), superblock()).await.unwrap();
     for record in records {
         restore.push(record.clone()).await.unwrap();
     }
@@ -258,8 +258,8 @@ fn invalid_end_revision_is_rejected() {
 }
 
 /// Adds the records that are not saved yet, with saves on the way.
-async fn go_on(disk: &MemoryDisk, records: &[RestoreRecord]) -> Restore<MemoryDisk> {
-    let mut restore = Restore::open(disk.clone(), superblock()).await.unwrap();
+async fn go_on(disk: &MemoryDisk, records: &[RestoreRecord]) -> Restore {
+    let mut restore = Restore::open(disk.shared(), superblock()).await.unwrap();
     let saved = restore.revision();
     for record in records.iter().filter(|it| it.revision.main > saved) {
         restore.push(record.clone()).await.unwrap();
@@ -296,7 +296,7 @@ fn restore_resumes_after_a_power_cut_at_any_point_and_reads_back_whole() {
         disk.run(async {
             let restore = go_on(&disk, &records).await.with_members(members.clone());
             restore.finish(&end).await.unwrap();
-            let mut store = UnusedStore::open(disk.clone()).await.unwrap().unwrap();
+            let mut store = UnusedStore::open(disk.shared()).await.unwrap().unwrap();
             let mut found = Vec::new();
             while let batch @ [_, ..] = &store.read(2000).await.unwrap()[..] {
                 found.extend_from_slice(batch);

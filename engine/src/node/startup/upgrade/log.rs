@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
+use crate::env::{Disk, OpenMode, none_if_missing};
 use crate::format::fault::{Fault, IoContext, join};
 use crate::format::frame::{self, FrameHead, HEAD_BYTES};
 use crate::format::identity::Identity;
@@ -33,7 +33,7 @@ struct Listing {
     segments: Vec<(u64, String)>,
 }
 
-async fn list<D: Disk>(disk: &D) -> Result<Vec<Listing>, Fault> {
+async fn list(disk: &Disk) -> Result<Vec<Listing>, Fault> {
     let names = none_if_missing(disk.list(WAL_DIR).await).io_context("list", WAL_DIR)?;
     let mut lanes = Vec::new();
     for name in names.unwrap_or_default() {
@@ -54,7 +54,7 @@ async fn list<D: Disk>(disk: &D) -> Result<Vec<Listing>, Fault> {
 }
 
 /// Reads a segment's header block and the header of its first frame.
-async fn read_start<D: Disk>(disk: &D, path: &str) -> Result<Bytes, Fault> {
+async fn read_start(disk: &Disk, path: &str) -> Result<Bytes, Fault> {
     let opened = disk.open(path, OpenMode::READ).await;
     let read = opened
         .io_context("open", path)?
@@ -63,7 +63,7 @@ async fn read_start<D: Disk>(disk: &D, path: &str) -> Result<Bytes, Fault> {
 }
 
 /// Whether the log has segments of format 1 and of no other.
-pub(super) async fn is_format_1<D: Disk>(disk: &D) -> Result<bool, Fault> {
+pub(super) async fn is_format_1(disk: &Disk) -> Result<bool, Fault> {
     let mut found = false;
     for (_, path) in list(disk).await?.iter().flat_map(|lane| &lane.segments) {
         match Header::parse(&read_start(disk, path).await?) {
@@ -76,7 +76,7 @@ pub(super) async fn is_format_1<D: Disk>(disk: &D) -> Result<bool, Fault> {
 }
 
 /// Reads all lanes without modifying anything.
-pub(super) async fn read<D: Disk>(disk: &D, identity: Identity) -> Result<Vec<Lane>, BootError> {
+pub(super) async fn read(disk: &Disk, identity: Identity) -> Result<Vec<Lane>, BootError> {
     let mut lanes = Vec::new();
     for listing in list(disk).await? {
         let begun = begun_segments(disk, &listing, identity).await?;
@@ -104,8 +104,8 @@ struct Segment {
 }
 
 /// Returns the segments that were begun, and checks that only spares follow them.
-async fn begun_segments<D: Disk>(
-    disk: &D,
+async fn begun_segments(
+    disk: &Disk,
     lane: &Listing,
     identity: Identity,
 ) -> Result<Vec<Segment>, BootError> {
@@ -147,7 +147,7 @@ fn lost(dir: &str, number: u64) -> BootError {
     WalError::LostSegment { dir, number }.into()
 }
 
-async fn read_whole<D: Disk>(disk: &D, segment: &Segment) -> Result<Vec<u8>, Fault> {
+async fn read_whole(disk: &Disk, segment: &Segment) -> Result<Vec<u8>, Fault> {
     let (path, len) = (&segment.path, segment.header.bytes as usize);
     let file = disk.open(path, OpenMode::READ).await;
     let file = file.io_context("open", path)?;
@@ -233,7 +233,7 @@ pub(super) fn check_begins(lanes: &[Lane], ends: Option<&[LogEnd]>) -> Result<()
 }
 
 /// Removes all segments of either format, unless one of them belongs to another member.
-pub(super) async fn remove<D: Disk>(disk: &D, identity: Identity) -> Result<(), BootError> {
+pub(super) async fn remove(disk: &Disk, identity: Identity) -> Result<(), BootError> {
     let lanes = list(disk).await?;
     for (_, path) in lanes.iter().flat_map(|lane| &lane.segments) {
         let start = read_start(disk, path).await?;

@@ -17,7 +17,7 @@ use self::replay::Replayed;
 use super::restore::{Part, RestorePut, RestoreRecord, begin_log};
 use super::{BootError, check_checkpoint, check_wal_is_there, stored_index};
 use crate::auth::Accounts;
-use crate::env::{Disk, DiskFile, OpenMode};
+use crate::env::{Disk, OpenMode};
 use crate::format::checkpoint::IndexHead;
 use crate::format::effects::{Change, change_bytes};
 use crate::format::fault::Fault;
@@ -49,11 +49,7 @@ const PENDING_TEMP: &str = "MANIFEST.new";
 ///
 /// # Errors
 /// The store is damaged, or the disk is full or failed. Nothing is lost.
-pub async fn upgrade<D: Disk>(
-    disk: &D,
-    superblock: &Superblock,
-    own: &Peer,
-) -> Result<(), BootError> {
+pub async fn upgrade(disk: &Disk, superblock: &Superblock, own: &Peer) -> Result<(), BootError> {
     let mut manifest = match pending(disk).await? {
         Some(manifest) => manifest,
         // Recovery reports a log that cannot be read.
@@ -82,7 +78,7 @@ pub async fn upgrade<D: Disk>(
 }
 
 /// Returns the manifest of an interrupted conversion, and makes sure that it is durable.
-async fn pending<D: Disk>(disk: &D) -> Result<Option<Manifest>, Fault> {
+async fn pending(disk: &Disk) -> Result<Option<Manifest>, Fault> {
     let path = checkpoint::manifest_path();
     let magic = match disk.open(&path, OpenMode::READ).await {
         Ok(file) => file.read(0, PENDING.magic.len()).await,
@@ -98,14 +94,14 @@ async fn pending<D: Disk>(disk: &D) -> Result<Option<Manifest>, Fault> {
     Manifest::from_version_2(&path, &PENDING.decode(&path, &image)?).map(Some)
 }
 
-async fn sync_checkpoint_dir<D: Disk>(disk: &D) -> Result<(), Fault> {
+async fn sync_checkpoint_dir(disk: &Disk) -> Result<(), Fault> {
     let synced = disk.sync_dir(checkpoint::DIR).await;
     synced.map_err(|error| Fault::io(checkpoint::DIR, "sync the directory", &error))
 }
 
 /// Writes the pages and index files of a checkpoint of everything, and returns its manifest.
-async fn write_checkpoint<D: Disk>(
-    disk: &D,
+async fn write_checkpoint(
+    disk: &Disk,
     superblock: &Superblock,
     own: &Peer,
 ) -> Result<Manifest, BootError> {
@@ -165,8 +161,8 @@ async fn write_checkpoint<D: Disk>(
 }
 
 /// Returns each group's entries after the checkpoint, and checks that none is missing.
-async fn read_logs<D: Disk>(
-    disk: &D,
+async fn read_logs(
+    disk: &Disk,
     superblock: &Superblock,
     manifest: Option<&Manifest>,
 ) -> Result<Vec<GroupLog>, BootError> {
@@ -223,8 +219,8 @@ fn node_state(manifest: Option<&Manifest>) -> Result<NodeState, BootError> {
 }
 
 /// Refuses to begin a checkpoint that would fill the disk.
-async fn check_space<D: Disk>(
-    disk: &D,
+async fn check_space(
+    disk: &Disk,
     old: Option<&Manifest>,
     replayed: &Replayed,
 ) -> Result<(), Fault> {
@@ -235,9 +231,9 @@ async fn check_space<D: Disk>(
     check_room_for_upgrade(disk, needed).await
 }
 
-async fn write_shard<D: Disk>(
-    disk: &D,
-    mut part: Part<D>,
+async fn write_shard(
+    disk: &Disk,
+    mut part: Part,
     head: IndexHead,
     changes: Vec<(i64, Change)>,
 ) -> Result<ShardImage, BootError> {

@@ -8,8 +8,8 @@ use crate::wal::{BypassWriter, Bypassed, Room};
 
 struct Rig {
     disk: MemoryDisk,
-    lane: Lane<MemoryDisk>,
-    other: Rc<BypassWriter<MemoryDisk>>,
+    lane: Lane,
+    other: Rc<BypassWriter>,
 }
 
 impl Rig {
@@ -23,7 +23,7 @@ impl Rig {
         let (lane, _) = disk.run(open(&disk, options)).unwrap().unwrap();
         lane.report_to(room.clone());
         lane.bypass().allow();
-        let other = Rc::new(BypassWriter::new(disk.clone(), "wal", LANE, options, room));
+        let other = Rc::new(BypassWriter::new(disk.shared(), "wal", LANE, options, room));
         let rig = Self { disk, lane, other };
         rig.queue(1);
         assert!(rig.begin(2).is_none(), "it has no file yet");
@@ -92,7 +92,7 @@ fn a_frame_is_read_back_from_the_place_that_the_bypass_gave_it() {
     let (rig, bytes) = (Rig::new(true), payload(2, 9000));
     let (_, place, write) = rig.other.append(head(2), &bytes).unwrap();
     rig.disk.run(write).unwrap();
-    let reader = FrameReader::new(rig.disk.clone(), "wal");
+    let reader = FrameReader::new(rig.disk.shared(), "wal");
     assert_eq!(
         rig.disk.run(reader.read(vec![place])).unwrap().unwrap(),
         [bytes]

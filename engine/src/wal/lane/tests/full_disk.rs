@@ -37,7 +37,7 @@ fn a_full_disk_refuses_before_queueing_and_recovers() {
 }
 
 /// A lane on a disk with `free_blocks` free blocks, seven of which it must leave free.
-fn beside_others(free_blocks: u64) -> (MemoryDisk, Lane<MemoryDisk>) {
+fn beside_others(free_blocks: u64) -> (MemoryDisk, Lane) {
     let disk = MemoryDisk::new(6);
     let (lane, _) = disk.run(open(&disk, small(4))).unwrap().unwrap();
     disk.set_free_bytes(free_blocks * 4096);

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::*;
+use crate::env::DirectBuf;
 use crate::format::sector;
 
 /// Flips one bit in every `step`th byte of `file` from `from` on, one at a time. Returns how many
@@ -211,7 +212,7 @@ fn truncated_segment_is_reported() {
         let bytes = bytes.read(0, 8192).await.unwrap();
         disk.remove(&path(1)).await.unwrap();
         let file = disk.open(&path(1), OpenMode::CREATE).await.unwrap();
-        let mut buf = file.alloc(8192);
+        let mut buf = DirectBuf::zeroed(8192);
         buf.as_mut().copy_from_slice(&bytes);
         file.write(0, buf).await.unwrap();
         let error = found(&disk).await.unwrap_err();

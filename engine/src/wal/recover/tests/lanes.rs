@@ -8,7 +8,7 @@ fn lanes_are_recovered_and_removable() {
     test(1, async |disk| {
         for lane in [0, 1, 7, 40] {
             let lane = LaneId(lane);
-            let made = Lane::create(disk.clone(), "wal".into(), lane, 1, ME, None, small(4))
+            let made = Lane::create(disk.shared(), "wal".into(), lane, 1, ME, None, small(4))
                 .await
                 .unwrap();
             during(&made, fill(&made, u64::from(lane.0), u64::from(lane.0) + 3)).await;

@@ -36,7 +36,7 @@ fn appended_frames_are_recovered_with_locations() {
         }
         let (next, _) = open(&disk, small(8)).await.unwrap();
         for frame in &image.frames {
-            let read = FrameReader::new(disk.clone(), "wal")
+            let read = FrameReader::new(disk.shared(), "wal")
                 .read(vec![frame.place])
                 .await;
             assert_eq!(read.unwrap()[0], frame.payload);

@@ -1,7 +1,7 @@
 //! Operator mistakes that the engine has to handle. Two processes for one member are told apart by
 //! the server's peer connections, so `tests/cases/cluster/mistakes.rs` tests that.
 
-use engine::env::{Disk, DiskFile, OpenMode};
+use engine::env::{DirectBuf, OpenMode};
 
 use super::*;
 
@@ -17,7 +17,7 @@ async fn copy_tree(from: &MemoryDisk, to: &MemoryDisk, dir: &str) {
         let len = file.len().await.unwrap() as usize;
         let copy = to.open(&path, OpenMode::CREATE).await.unwrap();
         if len > 0 {
-            let (bytes, mut buf) = (file.read(0, len).await.unwrap(), copy.alloc(len));
+            let (bytes, mut buf) = (file.read(0, len).await.unwrap(), DirectBuf::zeroed(len));
             buf.as_mut().copy_from_slice(&bytes);
             copy.write(0, buf).await.unwrap();
         }

@@ -1,4 +1,4 @@
-//! Aligned buffers for direct I/O in `disk`. Each thread pools freed buffers by size, because fresh
+//! Aligned buffers for direct I/O. Each thread pools freed buffers by size, because fresh
 //! memory costs a page fault per 4 KiB.
 
 use std::alloc::{self, Layout};
@@ -54,7 +54,7 @@ impl DirectBuf {
     }
 
     /// An empty buffer with uninitialised capacity for at least `wanted` bytes.
-    pub(super) fn empty(wanted: usize) -> Self {
+    pub fn empty(wanted: usize) -> Self {
         let capacity = capacity(wanted);
         let start = take(capacity).map_or_else(
             // SAFETY: the layout's size is non-zero.
@@ -75,8 +75,8 @@ impl DirectBuf {
         }
     }
 
-    /// A pointer valid for writes of [`DirectBuf::capacity`] bytes.
-    pub(super) fn as_mut_ptr(&mut self) -> *mut u8 {
+    /// A pointer valid for writes of the whole capacity.
+    pub fn as_mut_ptr(&mut self) -> *mut u8 {
         self.start.as_ptr()
     }
 
@@ -84,13 +84,13 @@ impl DirectBuf {
     ///
     /// # Safety
     /// `len` must not exceed the capacity, and the first `len` bytes must be initialised.
-    pub(super) unsafe fn set_len(&mut self, len: usize) {
+    pub unsafe fn set_len(&mut self, len: usize) {
         debug_assert!(len <= self.capacity);
         self.len = len;
     }
 
     /// Appends zeros until the buffer has `len` bytes.
-    pub(super) fn grow(&mut self, len: usize) {
+    pub fn grow(&mut self, len: usize) {
         assert!(
             (self.len..=self.capacity).contains(&len),
             "a buffer grows within its capacity"
