@@ -1,15 +1,17 @@
 //! One core's watches: matches events to watchers, queues each stream's responses and catches up
-//! lagging watchers. Called by `node::watching`.
+//! lagging watchers. Called by `engine/src/node/cores/context/watching.rs`.
 //!
 //! [`Hub`] does no I/O: it takes events, history and the time as input, and produces responses and
 //! read jobs. One hub serves all watch streams of a core's connections.
 //!
 //! ```text
-//! events of one revision --> Hub::deliver --> ranges (who watches the key)
-//!                                  |              |
-//!                                recent         live watcher --> stream queue --> Hub::pop
-//!                                  |                                  | full
-//!      Hub::caught <-- history <-- Hub::next_catch_up <-- behind <----+
+//! a settled revision --> Hub::deliver_batch --> live watchers --> stream queue --> Hub::drain
+//!                                |                                  ^  ^   | full
+//!                                v                                  |  |   v
+//!                  +-----> recent events ---------------------------+  |  watchers behind
+//!                  +-----> job: read history --> Hub::complete_job ----+   |
+//!                  |                                                       |
+//!                  +------------------- Hub::next_catch_up <---------------+
 //! ```
 //!
 //! A *live* watcher receives each revision as it is delivered. A watcher that is *behind* receives
