@@ -110,7 +110,7 @@ const V2_STAGES: [&str; 5] = [
 ];
 
 const ONE_CALL: &str = "each discovery request uses its own connection";
-const TRACING: &str = "no spans are exported, since OTLP would need a second async runtime (tokio)";
+const TRACING: &str = "no spans are exported";
 const NO_BBOLT: &str = "Stoa does not use bbolt";
 const RECYCLED: &str = "log segments are recycled";
 const OWN_RAFT: &str = "Stoa's elections and catch-up have no such setting";

@@ -67,7 +67,7 @@ fn an_old_name_works_as_its_successor_with_a_warning() {
         it.flags.feature_gates.is_on("LeaseCheckpoint")
     });
     check("experimental-enable-distributed-tracing", "true", |it| {
-        it.notes[1].contains("second async runtime")
+        it.notes[1].contains("no spans are exported")
     });
     check("enable-v2", "true", |_| true);
     check("proxy", "off", |_| true);
