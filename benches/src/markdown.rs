@@ -73,30 +73,14 @@ pub struct Chart<'a> {
 
 /// A bar chart for Mermaid, which draws it where the manual is read.
 pub fn chart(chart: &Chart<'_>) -> String {
-    mermaid("xychart-beta horizontal", chart, &[])
-}
-
-/// Upright bars with a line over them. Mermaid draws no legend, so the title must name both.
-pub fn chart_with_line(chart: &Chart<'_>, line: &[f64]) -> String {
-    mermaid("xychart-beta", chart, line)
-}
-
-fn mermaid(kind: &str, chart: &Chart<'_>, line: &[f64]) -> String {
     let Chart { title, label, bars } = chart;
     let names = Vec::from_iter(bars.iter().map(|bar| format!("\"{}\"", bar.0))).join(", ");
-    let bars = Vec::from_iter(bars.iter().map(|bar| bar.1));
-    let top = bars.iter().chain(line).copied().fold(1.0, f64::max).ceil();
-    let mut out = format!(
-        "```mermaid\n{kind}\n    title \"{title}\"\n    x-axis [{names}]\n    \
-         y-axis \"{label}\" 0 --> {top}\n"
-    );
-    for (series, values) in [("bar", &bars[..]), ("line", line)] {
-        if !values.is_empty() {
-            let values = Vec::from_iter(values.iter().map(|it| format!("{it:.2}")));
-            out += &format!("    {series} [{}]\n", values.join(", "));
-        }
-    }
-    out + "```\n\n"
+    let values = Vec::from_iter(bars.iter().map(|bar| format!("{:.2}", bar.1))).join(", ");
+    let top = bars.iter().map(|bar| bar.1).fold(1.0, f64::max).ceil();
+    format!(
+        "```mermaid\nxychart-beta horizontal\n    title \"{title}\"\n    x-axis [{names}]\n    \
+         y-axis \"{label}\" 0 --> {top}\n    bar [{values}]\n```\n\n"
+    )
 }
 
 #[cfg(test)]

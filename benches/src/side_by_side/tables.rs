@@ -41,7 +41,7 @@ pub enum Form {
     Runtimes,
     /// The latencies of both servers, with the distance and the clients' member.
     Latency,
-    /// The latencies of both servers against the offered rate, as a table and as charts.
+    /// The latencies of both servers against the offered rate.
     Rates,
 }
 
@@ -54,7 +54,7 @@ pub fn render(plan: &Plan, ended: &Ended, form: Form) -> String {
     let ran = |table| format!("Stoa ran {layout}.\n\n{}", markdown::table(&table));
     match form {
         Form::Full => about(plan) + &ran(full(plan, &measured)) + system_calls(plan),
-        Form::Rates => ran(rates(&measured)) + &rate_charts(&measured),
+        Form::Rates => ran(rates(&measured)),
         Form::Table => ran(table(&measured, &[])),
         Form::WithMedian => ran(table(&measured, &[("p50", Figure::P50)])),
         Form::Headline => headline(plan, &measured, ran(table(&measured, &[]))),
@@ -219,28 +219,6 @@ fn rates(measured: &[Measured<'_>]) -> Table {
         "wake-ups / etcd's",
     ];
     Table::new("", columns, measured.iter().map(row))
-}
-
-/// A chart for each load and percentile.
-fn rate_charts(measured: &[Measured<'_>]) -> String {
-    let mut charts = String::new();
-    for rates in measured.chunk_by(|a, b| a.workload.name == b.workload.name) {
-        let load = rates[0].workload.name;
-        for (percentile, figure) in [("p50", Figure::P50), ("p99", Figure::P99)] {
-            let point = |at: &Measured<'_>| {
-                let bar = (offered(at), millis(at, ETCD, figure)?);
-                Some((bar, millis(at, STOA, figure)?))
-            };
-            let (bars, line): (Vec<_>, Vec<_>) = rates.iter().filter_map(point).unzip();
-            let chart = Chart {
-                title: &format!("{load} by offered rate: Stoa (line), etcd (bars)"),
-                label: &format!("{percentile}, ms"),
-                bars,
-            };
-            charts += &markdown::chart_with_line(&chart, &line);
-        }
-    }
-    charts
 }
 
 fn runtimes(plan: &Plan, measured: &[Measured<'_>]) -> Table {
