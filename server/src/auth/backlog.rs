@@ -36,7 +36,7 @@ pub(super) struct Backlog(Arc<Mutex<Counts>>);
 #[derive(Debug, Default)]
 struct Counts {
     by_source: BTreeMap<Source, usize>,
-    /// By whether they are part of a flood.
+    /// Counts of queued password checks: ordinary ones, then those of flooding sources.
     waiting: [usize; 2],
     /// Wrong passwords since bcrypt last found a right one.
     wrong: usize,

@@ -99,7 +99,7 @@ pub(super) fn node_options(
             recent_bytes: WATCH_RECENT_BYTES / usize::from(cores.max(1)),
             ..Settings::default()
         },
-        // The ledger has the size, which follows the memory.
+        // No fixed cap here: the memory ledger sizes the cache.
         page_cache_bytes: u64::MAX,
         batch_delay: Duration::from_micros(u64::from(profile.wal.group_commit_delay_us)),
     }

@@ -134,7 +134,7 @@ impl Index {
         first_slots(slots, bytes)
     }
 
-    /// The key of a change. If the version has been dropped, it is any key or none.
+    /// The key of a change. For a dropped version, this may return `None` or an unrelated key.
     pub(super) fn key_of(&self, change: Change) -> Option<Key> {
         let leaves = &self.tree.leaves;
         leaves.entries.get(change.id).map(|_| leaves.key(change.id))

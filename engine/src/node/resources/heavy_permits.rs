@@ -59,9 +59,8 @@ impl Permits {
         (self.running.borrow().len(), self.peak.get())
     }
 
-    /// Queues a request now, and resolves once its permit fits.
-    /// A full queue refuses its last request, which is one of the
-    /// connection that has the most.
+    /// Queues a request now, and resolves once its permit fits. A full queue refuses the newest
+    /// request of the connection with the most waiting.
     pub fn begin(&self, request: PermitRequest) -> impl Future<Output = Result<(), Error>> + use<> {
         let (granted, outcome) = oneshot::channel();
         let mut waiting = self.waiting.borrow_mut();
