@@ -125,6 +125,7 @@ fn table(results: &Results) -> String {
 }
 
 #[test]
+#[ignore = "tests/run release"]
 fn refuses_a_network_with_more_than_loopback() {
     let alone = "Inter-|   Receive\n face |bytes\n    lo:       0\n";
     assert_eq!(check_isolated(alone), Ok(()));

@@ -157,6 +157,7 @@ fn check_level(peaks: &[[u64; 3]]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     #[test]
+    #[ignore = "tests/run release"]
     fn late_growth_fails_and_early_growth_does_not() {
         let check = |disk: [u64; 6]| super::check_level(&disk.map(|it| [1, it, 1]));
         assert!(check([10, 50, 90, 100, 95, 110]).is_ok());

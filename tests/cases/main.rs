@@ -1,67 +1,33 @@
-//! All tests that run servers, tools or the simulator. They form one binary, so that it links once
-//! and waiting tests overlap with busy ones. A test that is not quick names its tier in
-//! `#[ignore]`; see `tests/run`.
+//! The cases with quick tests that run servers, tools or the simulator. They form one binary, so
+//! that it links once and waiting tests overlap with busy ones. `slow.rs` has the other cases.
 
 mod backup;
-mod beside_etcd;
-mod bounds;
-mod burst;
-mod clients;
-mod cluster;
-mod cold_reads;
-mod config_file;
-mod cores;
-mod crash;
-mod damage;
-mod disk_verdict;
 mod election;
-mod etcdctl;
-mod flags;
-mod full_disk;
 mod gateway;
-mod h2spec;
-mod host_limits;
-mod host_settings;
 mod kept_data;
-mod large;
-mod listeners;
-mod loadgen_bench;
-mod loadgen_capacity;
-mod loadgen_client;
 mod loadgen_compare;
-mod loadgen_guard;
-mod loadgen_kubernetes;
-mod loadgen_merge;
-mod loadgen_plan;
-mod loadgen_report;
-mod locking;
-mod malformed;
-mod manual;
-mod members;
-mod memory_limit;
-mod migrate;
-mod monitoring;
-mod packages;
-mod pages;
-mod quota;
-mod range_stream;
 mod recorded;
-mod reexec;
-mod refusals;
-mod regressions;
-mod restart;
 mod same_answers;
 mod sim;
-mod slow_client;
-mod snapshot;
-mod space;
-mod starvation;
-mod strangers;
-mod tcp_gateway;
-mod tls;
 mod txn;
-mod unread;
-mod unusual_hosts;
-mod users;
-mod watch;
-mod without_io_uring;
+
+/// Tells whoever runs `cargo test` what it does not even compile.
+mod left_out {
+    #[test]
+    #[ignore = "not built: tests/run system has clusters, faults and the load generator"]
+    fn system_tier() {
+        panic!("run tests/run system");
+    }
+
+    #[test]
+    #[ignore = "not built: tests/run compat has the tests beside etcd and other programs"]
+    fn compat_tier() {
+        panic!("run tests/run compat");
+    }
+
+    #[test]
+    #[ignore = "not built: tests/run release has the longest tests, models and benchmarks"]
+    fn release_tier() {
+        panic!("run tests/run release");
+    }
+}

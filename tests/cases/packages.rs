@@ -119,6 +119,7 @@ fn release_sorts_above_earlier_builds_and_needs_no_maintainer() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
 fn invalid_maintainer_is_refused() {
     let out = tempfile::tempdir().unwrap();
     for (name, value) in [

@@ -5,6 +5,8 @@
 mod cited;
 #[path = "tidy/imports.rs"]
 mod imports;
+#[path = "tidy/links.rs"]
+mod links;
 #[path = "tidy/rules.rs"]
 mod rules;
 #[path = "tidy/scan.rs"]
@@ -140,6 +142,25 @@ fn unsafe_code_is_listed_with_its_reasons() {
         .map(|(name, _)| name)
         .collect();
     assert!(missing.is_empty(), "architecture.md lacks {missing:?}");
+}
+
+/// `cargo test` does not build these, and `tests/run` runs only the tests that name a tier.
+#[test]
+fn tests_outside_the_quick_build_name_a_tier() {
+    let slow = std::fs::read_to_string(root().join("tests/cases/slow.rs")).unwrap();
+    let is_slow = |name: &str| match name.strip_prefix("tests/cases/") {
+        Some(case) => slow.contains(&format!("mod {};", case.split(['/', '.']).next().unwrap())),
+        None => ["benches/", "tests/model/", "tests/src/bin/"]
+            .iter()
+            .any(|it| name.starts_with(it)),
+    };
+    for (name, source) in rust_files().iter().filter(|(name, _)| is_slow(name)) {
+        let tests = source
+            .matches("#[test]")
+            .chain(source.matches("#[tokio::test"));
+        let tiers = source.matches("#[ignore = \"tests/run ");
+        assert_eq!(tests.count(), tiers.count(), "a test in {name} never runs");
+    }
 }
 
 /// `tests/bugs/find` applies them.

@@ -6,7 +6,7 @@
 //! Nothing commits between epochs, and revisions still unsettled then are void
 //! ([`Revisions::restart`]).
 //!
-//! `engine/tests/revisions.rs` includes this file with its own atomics and checks every thread
+//! `tests/model/revisions.rs` includes this file with its own atomics and checks every thread
 //! interleaving.
 
 use super::atomic::Ordering::SeqCst;

@@ -1,0 +1,9 @@
+//! A short run of each benchmark.
+
+mod fail_over;
+mod idle;
+mod large_store;
+mod safeguards;
+mod scaling;
+mod side_by_side;
+mod sizes;
