@@ -24,26 +24,6 @@ struct AuditRecord {
     is_answered: bool,
 }
 
-/// Whether calls of `method` are audited.
-pub(super) fn is_audited(method: Method) -> bool {
-    use Method::*;
-    let is_cluster_action = matches!(
-        method,
-        KvCompact
-            | MemberAdd
-            | MemberRemove
-            | MemberUpdate
-            | MemberPromote
-            | Alarm
-            | Defragment
-            | Snapshot
-            | MoveLeader
-            | Downgrade
-    );
-    let only_reads = matches!(method, AuthStatus | UserGet | UserList | RoleGet | RoleList);
-    is_cluster_action || method.service() == "etcdserverpb.Auth" && !only_reads
-}
-
 impl Api {
     /// Runs `call` and logs its outcome, unless its request is read-only or undecodable.
     pub(super) async fn audited<T>(
@@ -53,9 +33,7 @@ impl Api {
         meta: &Metadata,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let what = describe_cluster_action(method, message)
-            .or_else(|| describe_auth_action(method, message));
-        let Some(what) = what else {
+        let Some(what) = describe(method, message) else {
             return call.await;
         };
         let login = self.wait_for_user(method, meta).await;
@@ -129,7 +107,7 @@ fn read<M: Message + Default>(message: &Bytes) -> Option<M> {
     M::decode(message.clone()).ok()
 }
 
-fn describe_cluster_action(method: Method, message: &Bytes) -> Option<String> {
+fn describe(method: Method, message: &Bytes) -> Option<String> {
     Some(match method {
         Method::KvCompact => {
             let request: pb::CompactionRequest = read(message)?;
@@ -181,7 +159,7 @@ fn describe_cluster_action(method: Method, message: &Bytes) -> Option<String> {
         }
         Method::Defragment => "defragment".to_owned(),
         Method::Snapshot => "read a snapshot".to_owned(),
-        _ => return None,
+        _ => describe_auth_action(method, message)?,
     })
 }
 
@@ -220,7 +198,8 @@ fn describe_auth_action(method: Method, message: &Bytes) -> Option<String> {
             let (key, range_end) = (request.key.into(), request.range_end.into());
             Change::RevokePermission(request.role, key, range_end)
         }
-        _ => return None,
+        // A call without a description is audited all the same.
+        _ => return Some(method.name().to_owned()),
     };
     Some(change.to_string())
 }

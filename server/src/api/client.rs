@@ -87,9 +87,9 @@ impl Client {
         request: &impl Message,
     ) -> Result<R, Status> {
         let request = request.encode_to_vec().into();
-        // Boxed because the future is recursive: `Api::ask` also dispatches locks and elections.
+        // Boxed because the future is recursive: `Api::route` also dispatches locks and elections.
         let answer: LocalBoxFuture<'_, Result<Reply, Status>> =
-            Box::pin(self.api.ask(method, request, &self.meta));
+            Box::pin(self.api.route(method, request, &self.meta));
         let broken = |error| Error::Internal(format!("cannot decode a local response: {error}"));
         Ok(R::decode(answer.await?.message()).map_err(broken)?)
     }

@@ -2,6 +2,7 @@
 //! matters for a malformed request, because decoding rejects it.
 
 use crate::grpc::{Cost, Method};
+use crate::rpc::method::Effect;
 use crate::rpc::scan::{DEPTH_MAX, OP_TXN, TXN_COMPARE, fields};
 
 // Field numbers and wire types, from the `.proto` files.
@@ -41,16 +42,14 @@ pub(super) fn is_linearizable(method: Method, message: &[u8]) -> bool {
     }
 }
 
-/// Whether a call that may have a large response changes nothing.
+/// Whether a call is sure to change nothing.
 pub(super) fn is_read_only(method: Method, message: &[u8]) -> bool {
-    match method {
-        Method::KvRange | Method::ElectionLeader => true,
-        Method::LeaseTimeToLive | Method::LeaseLeases => true,
-        Method::KvTxn => fields(message)
-            .filter(|field| field.number != TXN_COMPARE)
-            .all(|op| fields(op.bytes).all(|field| field.number == OP_RANGE)),
-        _ => false,
+    if method != Method::KvTxn {
+        return method.effect() == Effect::Reads;
     }
+    fields(message)
+        .filter(|field| field.number != TXN_COMPARE)
+        .all(|op| fields(op.bytes).all(|field| field.number == OP_RANGE))
 }
 
 /// Whether a transaction is sure to be within `ops_max`, and to decode as [`is_read_only`] saw it:

@@ -18,38 +18,13 @@ use super::{Api, cluster, decode};
 use crate::grpc::{Code, Metadata, Method, Reply, Status};
 use crate::peer::call_head::CallHead;
 use crate::peer::connection::Answer;
+use crate::rpc::method::{Effect, Route};
 use crate::rpc::scan;
-
-fn is_auth_method(method: Method) -> bool {
-    method.service() == "etcdserverpb.Auth"
-}
-
-/// Whether a call may change something that has no revision.
-pub(super) fn changes_node_state(method: Method) -> bool {
-    matches!(
-        method,
-        Method::KvCompact
-            | Method::LeaseGrant
-            | Method::LeaseRevoke
-            | Method::Alarm
-            | Method::MigrationStep
-    ) || is_auth_method(method) && method != Method::Authenticate
-}
 
 /// Maps "leader changed" to a timeout for writes, whose outcome is unknown. etcd returns "leader
 /// changed" only for reads.
 pub(super) fn proposal_lost(method: Method, status: Status) -> Status {
-    let is_change = matches!(
-        method,
-        Method::KvPut
-            | Method::KvDeleteRange
-            | Method::KvTxn
-            | Method::KvCompact
-            | Method::LeaseGrant
-            | Method::LeaseRevoke
-            | Method::Alarm
-    ) || is_auth_method(method);
-    if !is_change || status != Error::LeaderChanged.into() {
+    if !method.effect().is_proposal() || status.error() != Some(&Error::LeaderChanged) {
         return status;
     }
     let text = "etcdserver: request timed out, possibly due to previous leader failure";
@@ -71,7 +46,7 @@ fn depends_on_store(status: &Status) -> bool {
         Error::TooManyLearners,
         AuthError::Denied.into(),
     ];
-    refusals.into_iter().any(|error| *status == error.into())
+    status.error().is_some_and(|error| refusals.contains(error))
 }
 
 /// A client's call on its way to the leader.
@@ -88,15 +63,15 @@ impl LeaderCall for Forwarded<'_> {
     type Failure = Status;
 
     fn bytes(&self) -> usize {
-        match self.method {
-            Method::KvPut | Method::KvDeleteRange | Method::KvTxn => self.message.len(),
+        match self.method.effect() {
+            Effect::Keys => self.message.len(),
             // Other clients' writes must not cost anybody a lease.
             _ => 0,
         }
     }
 
     async fn run_here(&self) -> Answer {
-        let answer = (self.api).answer_leading(self.method, self.message.clone(), self.meta);
+        let answer = (self.api).dispatch_as_leader(self.method, self.message.clone(), self.meta);
         Ok((Box::pin(answer).await?, None))
     }
 
@@ -107,7 +82,7 @@ impl LeaderCall for Forwarded<'_> {
             credentials: self.api.credentials(self.meta),
             vouch: None,
         };
-        if !matches!(method, Method::LeaseKeepAlive | Method::LeaseTimeToLive) {
+        if !method.effect().is_repeatable() {
             return self.links.call(leader, head, &self.message).await;
         }
         // These commit nothing. So they need a confirmation, and may be repeated at a successor.
@@ -119,7 +94,7 @@ impl LeaderCall for Forwarded<'_> {
             .await
             .factor_first()
             .0;
-        answer.filter(|it| !matches!(it, Err(lost) if *lost == Error::LeaderChanged.into()))
+        answer.filter(|it| !matches!(it, Err(lost) if lost.error() == Some(&Error::LeaderChanged)))
     }
 
     async fn wait_visible(&self, (reply, position): &Self::Reply) {
@@ -128,7 +103,7 @@ impl LeaderCall for Forwarded<'_> {
         if self.method == Method::LeaseKeepAlive {
             return;
         }
-        if position.is_none() && changes_node_state(self.method) {
+        if position.is_none() && self.method.effect().needs_position() {
             // The leader speaks peer protocol 6. The response is valid even if it is gone by now.
             let _ = Box::pin(leader.catch_up()).await;
         }
@@ -144,13 +119,13 @@ impl LeaderCall for Forwarded<'_> {
 
 impl Api {
     /// Serves a call on a node that believes it is the leader. A read confirms its own refusals.
-    pub(super) async fn answer_leading(
+    pub(super) async fn dispatch_as_leader(
         &self,
         method: Method,
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        let answer = pin!(self.answer(method, message.clone(), meta));
+        let answer = pin!(self.dispatch(method, message.clone(), meta));
         let rests_on_state = |status: &Status| {
             depends_on_store(status) && self.is_for_leader(method, &message) == Ok(true)
         };
@@ -166,7 +141,7 @@ impl Api {
     }
 
     /// Handles a call on a follower or learner, forwarding it if it needs the leader.
-    pub(super) async fn ask_leader(
+    pub(super) async fn route_as_follower(
         &self,
         links: &Relay,
         method: Method,
@@ -177,12 +152,12 @@ impl Api {
             self.check_not_learner()?;
         }
         if !self.is_for_leader(method, &message)? {
-            return boxed(|| self.answer(method, message, meta)).await;
+            return boxed(|| self.dispatch(method, message, meta)).await;
         }
         let message = match method {
             // Fails here, with the error that etcd finds first.
-            Method::KvPut | Method::KvDeleteRange | Method::KvTxn if self.is_large(&message) => {
-                return Box::pin(self.answer(method, message, meta)).await;
+            _ if method.effect() == Effect::Keys && self.is_large(&message) => {
+                return Box::pin(self.dispatch(method, message, meta)).await;
             }
             Method::UserAdd => self.with_cost::<pb::AuthUserAddRequest>(message)?,
             Method::UserChangePassword => {
@@ -249,7 +224,7 @@ impl Api {
     fn leader_timeout_status(&self, method: Method) -> Status {
         let context = self.core.context();
         let is_known = context.status.leader().is_some();
-        if let Method::LeaseKeepAlive | Method::LeaseTimeToLive = method {
+        if method.effect().is_repeatable() {
             return match is_known {
                 true => Error::Timeout.into(),
                 false => Error::NoLeader.into(),
@@ -264,26 +239,11 @@ impl Api {
     }
 
     fn is_for_leader(&self, method: Method, message: &Bytes) -> Result<bool, Status> {
-        Ok(match method {
-            Method::KvTxn => self.txn_may_write(message)?,
-            Method::KvPut
-            | Method::KvDeleteRange
-            | Method::KvCompact
-            | Method::LeaseGrant
-            | Method::LeaseRevoke
-            | Method::LeaseKeepAlive
-            | Method::LeaseTimeToLive
-            | Method::MemberAdd
-            | Method::MemberRemove
-            | Method::MemberUpdate
-            | Method::MemberPromote
-            | Method::Downgrade
-            | Method::MigrationStep
-            | Method::Alarm => true,
-            // As in etcd, the receiving member signs JWTs itself.
-            Method::Authenticate => self.auth.has_simple_tokens,
-            // As in etcd, reads of users and roles are ordered with their changes.
-            _ => is_auth_method(method),
+        Ok(match method.route() {
+            Route::Local => false,
+            Route::Leader => true,
+            Route::LeaderIfWrites => self.txn_may_write(message)?,
+            Route::LeaderUnlessJwt => self.auth.has_simple_tokens,
         })
     }
 }

@@ -11,7 +11,7 @@ use rustc_hash::FxHashMap;
 
 use crate::Core;
 use crate::api::Api;
-use crate::api::forward::{changes_node_state, proposal_lost};
+use crate::api::forward::proposal_lost;
 use crate::auth::Authenticator;
 use crate::grpc::{Code, Metadata, Status};
 use crate::peer::admission::Admission;
@@ -83,12 +83,12 @@ impl Calls {
                 head.method,
                 Metadata::of(head.credentials).vouched(head.vouch),
             );
-            let answer = pin!(api.answer_leading(method, payload, &meta));
+            let answer = pin!(api.dispatch_as_leader(method, payload, &meta));
             let answered = match select(answer, canceled).await {
                 Either::Left((answered, _)) => answered.map_err(|it| proposal_lost(method, it)),
                 Either::Right(_) => return,
             };
-            if token & frame::TAKES_POSITION != 0 && changes_node_state(method) {
+            if token & frame::TAKES_POSITION != 0 && method.effect().needs_position() {
                 let position = frame::encode_position(api.core.leader.position());
                 outbox.answer(Kind::Position, token, &[position]);
             }

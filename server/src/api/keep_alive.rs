@@ -155,7 +155,7 @@ async fn ask_for_batch(api: &Api, ids: Vec<i64>, meta: &Metadata) -> Vec<Result<
 async fn ask(api: &Api, ids: Vec<i64>, meta: &Metadata) -> Result<Renewed, Status> {
     let request = Renewals { ids };
     let message = request.encode_to_vec().into();
-    let reply = api.ask(Method::LeaseKeepAlive, message, meta).await?;
+    let reply = api.route(Method::LeaseKeepAlive, message, meta).await?;
     let broken = |error| Error::Internal(format!("cannot decode the leader's response: {error}"));
     let Renewed { header, ttls, .. } = Renewed::decode(reply.message()).map_err(broken)?;
     let (ids, ttls) = (request.ids, or_zero(ttls));

@@ -38,6 +38,7 @@ use bytes::Bytes;
 use engine::env::task::{boxed, spawn};
 use engine::error::Error;
 use engine::ids::MemberId;
+use engine::node::frontend::leader::CallFailure;
 use engine::node::resources::in_flight::Load;
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -51,6 +52,7 @@ use crate::grpc::wire::{Header, HeaderBase};
 use crate::grpc::{Code, Cost, Inbound, Metadata, Method, Outbound, Reply, Service, Status};
 use crate::metrics::CoreMetrics;
 use crate::peer::dial::Paths;
+use crate::rpc::method::Audit;
 
 #[derive(Clone)]
 pub struct Api {
@@ -162,7 +164,7 @@ impl Api {
         })
     }
 
-    async fn answer(
+    async fn dispatch(
         &self,
         method: Method,
         message: Bytes,
@@ -173,12 +175,17 @@ impl Api {
             Method::KvPut => self.put(message, meta).await,
             Method::KvTxn => boxed(|| self.txn(message, meta)).await,
             Method::KvDeleteRange => boxed(|| self.delete(message, meta)).await,
-            _ => boxed(|| self.rare(method, message, meta)).await,
+            _ => boxed(|| self.dispatch_rare(method, message, meta)).await,
         }
     }
 
     /// Dispatches infrequent calls. Separate so that the future of a hot call stays small.
-    async fn rare(&self, method: Method, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
+    async fn dispatch_rare(
+        &self,
+        method: Method,
+        message: Bytes,
+        meta: &Metadata,
+    ) -> Result<Reply, Status> {
         match method {
             Method::KvRange => self.range(message, meta).await,
             Method::KvCompact => self.compact(message, meta).await,
@@ -225,7 +232,14 @@ impl Api {
             Method::MigrationStep => self.migration_step(message, meta).await,
             Method::HealthCheck => health::check(message),
             Method::HealthList => Ok(health::list()),
-            _ => Err(unserved(method)),
+            Method::KvPut
+            | Method::KvTxn
+            | Method::KvDeleteRange
+            | Method::KvRangeStream
+            | Method::Watch
+            | Method::Snapshot
+            | Method::ElectionObserve
+            | Method::HealthWatch => Err(unserved(method)),
         }
     }
 }
@@ -276,10 +290,10 @@ impl Service for Api {
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        if self.links.is_some() && audit::is_audited(method) {
-            return Box::pin(self.dispatch_audited(method, message, meta)).await;
+        if self.links.is_some() && method.audit() == Audit::Audited {
+            return Box::pin(self.route_audited(method, message, meta)).await;
         }
-        self.ask(method, message, meta).await
+        self.route(method, message, meta).await
     }
 
     async fn stream(
@@ -293,7 +307,15 @@ impl Service for Api {
         if self.links.is_some() && method != Method::Snapshot && self.is_learner() {
             return Err(cluster::not_for_learners());
         }
-        let stream = pin!(self.carry(method, inbound, outbound, meta));
+        let stream = pin!(async {
+            let call = || self.dispatch_stream(method, inbound, outbound, meta);
+            match method.audit() {
+                Audit::Silent => call().await,
+                Audit::Audited => {
+                    Box::pin(self.audited(method, &Bytes::new(), meta, boxed(call))).await
+                }
+            }
+        });
         match meta.require_leader {
             true => self.leader_watch.run(Need::of(method), stream).await,
             false => stream.await,
@@ -302,19 +324,24 @@ impl Service for Api {
 }
 
 impl Api {
-    /// [`Api::ask`] with audit logging. Separate so that the future of other calls stays small.
-    async fn dispatch_audited(
+    /// [`Api::route`] with audit logging. Separate so that the future of other calls stays small.
+    async fn route_audited(
         &self,
         method: Method,
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        let call = Box::pin(self.ask(method, message.clone(), meta));
+        let call = Box::pin(self.route(method, message.clone(), meta));
         self.audited(method, &message, meta, call).await
     }
 
     /// Serves a call locally or forwards it to the leader.
-    async fn ask(&self, method: Method, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
+    async fn route(
+        &self,
+        method: Method,
+        message: Bytes,
+        meta: &Metadata,
+    ) -> Result<Reply, Status> {
         self.check_leader(method, meta)?;
         if method == Method::KvRange {
             return self.range(message, meta).await;
@@ -323,19 +350,19 @@ impl Api {
             Some(links) if !self.is_alone() => links,
             // A sole member, or one that the sender of a forwarded call considers the leader.
             _ => {
-                return boxed(|| self.answer_leading(method, message, meta))
+                return boxed(|| self.dispatch_as_leader(method, message, meta))
                     .await
                     .map_err(|it| proposal_lost(method, it));
             }
         };
         if self.core.context().order.is_open() {
-            match boxed(|| self.answer_leading(method, message.clone(), meta)).await {
+            match boxed(|| self.dispatch_as_leader(method, message.clone(), meta)).await {
                 // This node is not the leader and executed nothing, so a retry is safe.
-                Err(status) if status == Error::NoLeader.into() => {}
+                Err(status) if status.is_no_leader() => {}
                 answer => return answer.map_err(|it| proposal_lost(method, it)),
             }
         }
-        boxed(|| self.ask_leader(links, method, message, meta))
+        boxed(|| self.route_as_follower(links, method, message, meta))
             .await
             .map_err(|it| proposal_lost(method, it))
     }
@@ -348,7 +375,7 @@ impl Api {
         }
     }
 
-    async fn carry(
+    async fn dispatch_stream(
         &self,
         method: Method,
         inbound: Inbound,
@@ -360,10 +387,7 @@ impl Api {
             Method::KvRangeStream => self.range_stream(inbound, outbound, meta).await,
             Method::LeaseKeepAlive => keep_alive::serve(self, inbound, outbound, meta).await,
             Method::ElectionObserve => self.observe(inbound, outbound, meta).await,
-            Method::Snapshot => {
-                let call = Box::pin(self.snapshot(inbound, outbound, meta));
-                Box::pin(self.audited(method, &Bytes::new(), meta, call)).await
-            }
+            Method::Snapshot => Box::pin(self.snapshot(inbound, outbound, meta)).await,
             Method::HealthWatch => health::watch(inbound, outbound).await,
             _ => Err(unserved(method)),
         }

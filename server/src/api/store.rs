@@ -28,10 +28,10 @@ use super::Api;
 use crate::Core;
 use crate::grpc::Metadata;
 
-const OUTRUN: Error = Error::Auth(AuthError::StalePermit);
+const STALE_PERMIT: Error = Error::Auth(AuthError::StalePermit);
 
-/// What etcd says the first time that a request is outrun. Its clients try again.
-const OUTRUN_TOO_OFTEN: Error = Error::Auth(AuthError::OldRevision);
+/// What etcd says the first time that a permit is stale. Its clients try again.
+const STALE_TOO_OFTEN: Error = Error::Auth(AuthError::OldRevision);
 
 /// Leases whose keys one request checks at a time.
 const LEASE_CHECKS_MAX: usize = 128;
@@ -106,7 +106,7 @@ impl Store {
 
     /// Authorizes a read. This member may not have seen a recent grant, so unless `may_be_old` it
     /// catches up with the leader before denying access.
-    async fn leave(
+    async fn authorize_read(
         &self,
         may_be_old: bool,
         check: impl Fn(&Permit) -> Result<(), AuthError>,
@@ -142,12 +142,14 @@ impl Store {
 
     /// As [`Store::check_admin`], but a denial rests on the cluster's latest users and roles.
     pub async fn confirm_admin(&self) -> Result<(), Error> {
-        self.leave(false, Permit::check_admin).await.map(drop)
+        self.authorize_read(false, Permit::check_admin)
+            .await
+            .map(drop)
     }
 
     pub async fn range(&self, request: &RangeRequest) -> Result<RangeReply, Error> {
         let check = |permit: &Permit| permit.check(Read, &request.range);
-        let permit = self.leave(request.serializable, check).await?;
+        let permit = self.authorize_read(request.serializable, check).await?;
         let reply = self.core.reads.range(request).await?;
         if !self.holds(&permit) {
             check(&self.permit())?;
@@ -163,11 +165,11 @@ impl Store {
                 Box::pin(self.check_put(permit, &request)).await?;
             }
             match self.core.writes.put(&request).await {
-                Err(OUTRUN) => {}
+                Err(STALE_PERMIT) => {}
                 done => return done,
             }
         }
-        Err(OUTRUN_TOO_OFTEN)
+        Err(STALE_TOO_OFTEN)
     }
 
     async fn check_put(&self, permit: Permit, request: &PutRequest) -> Result<(), Error> {
@@ -188,11 +190,11 @@ impl Store {
                 ..request.clone()
             };
             match self.core.writes.delete(request).await {
-                Err(OUTRUN) => {}
+                Err(STALE_PERMIT) => {}
                 done => return done,
             }
         }
-        Err(OUTRUN_TOO_OFTEN)
+        Err(STALE_TOO_OFTEN)
     }
 
     pub async fn txn(&self, plan: &Arc<TxnPlan>) -> Result<TxnReply, Error> {
@@ -202,7 +204,7 @@ impl Store {
                 _ => Box::pin(self.check_txn(plan)).await?,
             };
             match self.core.writes.run(plan, permit.stamp()).await {
-                Err(OUTRUN) => {}
+                Err(STALE_PERMIT) => {}
                 // The engine does not check the stamp of a transaction that only reads.
                 Ok(reply) if !plan.may_write && !self.holds(&permit) => {
                     check_txn(&self.permit(), plan)?;
@@ -211,13 +213,13 @@ impl Store {
                 done => return done,
             }
         }
-        Err(OUTRUN_TOO_OFTEN)
+        Err(STALE_TOO_OFTEN)
     }
 
     async fn check_txn(&self, plan: &TxnPlan) -> Result<Permit, Error> {
         let may_be_old = !plan.may_write && !plan.is_linearizable;
         let permit = self
-            .leave(may_be_old, |permit| check_txn(permit, plan))
+            .authorize_read(may_be_old, |permit| check_txn(permit, plan))
             .await?;
         let leases = BTreeSet::from_iter(plan.ops.iter().filter_map(|op| match op {
             FlatOp::Put(put) if put.lease != 0 => Some(put.lease),
@@ -284,11 +286,11 @@ impl Store {
                 keys: self.check_lease(&permit, Write, id).await?,
             };
             match self.core.leases.revoke(revoke).await {
-                Err(OUTRUN) => {}
+                Err(STALE_PERMIT) => {}
                 done => return done,
             }
         }
-        Err(OUTRUN_TOO_OFTEN)
+        Err(STALE_TOO_OFTEN)
     }
 
     pub async fn lease_keep_alive(
@@ -319,7 +321,7 @@ impl Store {
                 return Ok(lease);
             }
         }
-        Err(OUTRUN_TOO_OFTEN)
+        Err(STALE_TOO_OFTEN)
     }
 
     /// As in etcd, a non-root caller needs read permission on every key of every lease.

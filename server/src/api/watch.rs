@@ -61,7 +61,7 @@ impl Feed for Permitted<'_> {
             let Error::Auth(_) = refusal else {
                 return Err(refusal);
             };
-            let Status { code, message } = refusal.into();
+            let Status { code, message, .. } = refusal.into();
             // Formatted like a grpc-go error.
             let reason = format!("rpc error: code = {} desc = {message}", code.label());
             self.stream.refuse(reason);

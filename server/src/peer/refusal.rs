@@ -66,12 +66,21 @@ pub fn refusal(payload: &mut Bytes) -> Status {
     };
     let code = Code::ALL.into_iter().find(|known| *known as u8 == code);
     let text = String::from_utf8_lossy(payload).into_owned();
-    Status::new(code.unwrap_or(Code::Unknown), text)
+    Status::from_peer(code.unwrap_or(Code::Unknown), text)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn errors_that_decide_a_retry_keep_their_type_between_members() {
+        use engine::error::Error;
+        for error in [Error::NoLeader, Error::LeaderChanged] {
+            let mut sent = refuse(&error.clone().into()).remove(0);
+            assert_eq!(refusal(&mut sent).error(), Some(&error));
+        }
+    }
 
     #[test]
     fn repeated_refusal_is_logged_once() {

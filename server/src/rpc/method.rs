@@ -19,8 +19,85 @@ impl Kind {
     }
 }
 
+/// What a call may change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Nothing.
+    Reads,
+    /// Only what no log records, such as a lease's deadline.
+    Unlogged,
+    Keys,
+    /// The queue of a lock or an election, through calls of its own.
+    Queue,
+    /// State without a revision. As in etcd, reads of users and roles count as changes.
+    State,
+    Login,
+    /// The members, or the cluster's version.
+    Members,
+    /// A standby's copy of another cluster.
+    Standby,
+}
+
+impl Effect {
+    /// Whether a follower needs more than the response's revision to know that it has the change.
+    pub fn needs_position(self) -> bool {
+        match self {
+            Self::State | Self::Standby => true,
+            Self::Reads
+            | Self::Unlogged
+            | Self::Keys
+            | Self::Queue
+            | Self::Login
+            | Self::Members => false,
+        }
+    }
+
+    /// Whether etcd reports a change of leader during the call as a timeout.
+    pub fn is_proposal(self) -> bool {
+        match self {
+            Self::Keys | Self::State | Self::Login => true,
+            Self::Reads | Self::Unlogged | Self::Queue | Self::Members | Self::Standby => false,
+        }
+    }
+
+    /// Whether the call commits nothing, so that it may be repeated at another leader.
+    pub fn is_repeatable(self) -> bool {
+        match self {
+            Self::Reads | Self::Unlogged => true,
+            Self::Keys
+            | Self::Queue
+            | Self::State
+            | Self::Login
+            | Self::Members
+            | Self::Standby => false,
+        }
+    }
+}
+
+/// Which member runs a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Route {
+    /// The one that receives it.
+    Local,
+    Leader,
+    /// The leader, if a branch of the transaction writes.
+    LeaderIfWrites,
+    /// The leader issues simple tokens. As in etcd, the receiving member signs JWTs itself.
+    LeaderUnlessJwt,
+}
+
+/// Whether the audit log records a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audit {
+    Audited,
+    Silent,
+}
+
 macro_rules! methods {
-    ($($variant:ident $kind:ident $service:literal $name:literal;)*) => {
+    ($(
+        $variant:ident $kind:ident $service:literal $name:literal
+        $effect:ident $route:ident $audit:ident;
+    )*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[repr(u8)]
         pub enum Method {
@@ -48,65 +125,78 @@ macro_rules! methods {
             pub fn kind(self) -> Kind {
                 match self { $(Self::$variant => Kind::$kind,)* }
             }
+
+            pub fn effect(self) -> Effect {
+                match self { $(Self::$variant => Effect::$effect,)* }
+            }
+
+            pub fn route(self) -> Route {
+                match self { $(Self::$variant => Route::$route,)* }
+            }
+
+            pub fn audit(self) -> Audit {
+                match self { $(Self::$variant => Audit::$audit,)* }
+            }
         }
     };
 }
 
+// Columns: variant, kind, service, name, effect, route, audit.
 // The hot ones first: paths are compared in this order.
 methods! {
-    KvRange Unary "etcdserverpb.KV" "Range";
-    KvTxn Unary "etcdserverpb.KV" "Txn";
-    KvPut Unary "etcdserverpb.KV" "Put";
-    KvDeleteRange Unary "etcdserverpb.KV" "DeleteRange";
-    KvRangeStream ServerStream "etcdserverpb.KV" "RangeStream";
-    KvCompact Unary "etcdserverpb.KV" "Compact";
-    Watch Bidi "etcdserverpb.Watch" "Watch";
-    LeaseGrant Unary "etcdserverpb.Lease" "LeaseGrant";
-    LeaseRevoke Unary "etcdserverpb.Lease" "LeaseRevoke";
-    LeaseKeepAlive Bidi "etcdserverpb.Lease" "LeaseKeepAlive";
-    LeaseTimeToLive Unary "etcdserverpb.Lease" "LeaseTimeToLive";
-    LeaseLeases Unary "etcdserverpb.Lease" "LeaseLeases";
-    MemberAdd Unary "etcdserverpb.Cluster" "MemberAdd";
-    MemberRemove Unary "etcdserverpb.Cluster" "MemberRemove";
-    MemberUpdate Unary "etcdserverpb.Cluster" "MemberUpdate";
-    MemberList Unary "etcdserverpb.Cluster" "MemberList";
-    MemberPromote Unary "etcdserverpb.Cluster" "MemberPromote";
-    Alarm Unary "etcdserverpb.Maintenance" "Alarm";
-    Status Unary "etcdserverpb.Maintenance" "Status";
-    Defragment Unary "etcdserverpb.Maintenance" "Defragment";
-    Hash Unary "etcdserverpb.Maintenance" "Hash";
-    HashKv Unary "etcdserverpb.Maintenance" "HashKV";
-    Snapshot ServerStream "etcdserverpb.Maintenance" "Snapshot";
-    MoveLeader Unary "etcdserverpb.Maintenance" "MoveLeader";
-    Downgrade Unary "etcdserverpb.Maintenance" "Downgrade";
-    AuthEnable Unary "etcdserverpb.Auth" "AuthEnable";
-    AuthDisable Unary "etcdserverpb.Auth" "AuthDisable";
-    AuthStatus Unary "etcdserverpb.Auth" "AuthStatus";
-    Authenticate Unary "etcdserverpb.Auth" "Authenticate";
-    UserAdd Unary "etcdserverpb.Auth" "UserAdd";
-    UserGet Unary "etcdserverpb.Auth" "UserGet";
-    UserList Unary "etcdserverpb.Auth" "UserList";
-    UserDelete Unary "etcdserverpb.Auth" "UserDelete";
-    UserChangePassword Unary "etcdserverpb.Auth" "UserChangePassword";
-    UserGrantRole Unary "etcdserverpb.Auth" "UserGrantRole";
-    UserRevokeRole Unary "etcdserverpb.Auth" "UserRevokeRole";
-    RoleAdd Unary "etcdserverpb.Auth" "RoleAdd";
-    RoleGet Unary "etcdserverpb.Auth" "RoleGet";
-    RoleList Unary "etcdserverpb.Auth" "RoleList";
-    RoleDelete Unary "etcdserverpb.Auth" "RoleDelete";
-    RoleGrantPermission Unary "etcdserverpb.Auth" "RoleGrantPermission";
-    RoleRevokePermission Unary "etcdserverpb.Auth" "RoleRevokePermission";
-    ElectionCampaign Unary "v3electionpb.Election" "Campaign";
-    ElectionProclaim Unary "v3electionpb.Election" "Proclaim";
-    ElectionLeader Unary "v3electionpb.Election" "Leader";
-    ElectionObserve ServerStream "v3electionpb.Election" "Observe";
-    ElectionResign Unary "v3electionpb.Election" "Resign";
-    LockLock Unary "v3lockpb.Lock" "Lock";
-    LockUnlock Unary "v3lockpb.Lock" "Unlock";
-    HealthCheck Unary "grpc.health.v1.Health" "Check";
-    HealthWatch ServerStream "grpc.health.v1.Health" "Watch";
-    HealthList Unary "grpc.health.v1.Health" "List";
-    MigrationStep Unary "stoapb.Migration" "Step";
+    KvRange Unary "etcdserverpb.KV" "Range" Reads Local Silent;
+    KvTxn Unary "etcdserverpb.KV" "Txn" Keys LeaderIfWrites Silent;
+    KvPut Unary "etcdserverpb.KV" "Put" Keys Leader Silent;
+    KvDeleteRange Unary "etcdserverpb.KV" "DeleteRange" Keys Leader Silent;
+    KvRangeStream ServerStream "etcdserverpb.KV" "RangeStream" Reads Local Silent;
+    KvCompact Unary "etcdserverpb.KV" "Compact" State Leader Audited;
+    Watch Bidi "etcdserverpb.Watch" "Watch" Reads Local Silent;
+    LeaseGrant Unary "etcdserverpb.Lease" "LeaseGrant" State Leader Silent;
+    LeaseRevoke Unary "etcdserverpb.Lease" "LeaseRevoke" State Leader Silent;
+    LeaseKeepAlive Bidi "etcdserverpb.Lease" "LeaseKeepAlive" Unlogged Leader Silent;
+    LeaseTimeToLive Unary "etcdserverpb.Lease" "LeaseTimeToLive" Reads Leader Silent;
+    LeaseLeases Unary "etcdserverpb.Lease" "LeaseLeases" Reads Local Silent;
+    MemberAdd Unary "etcdserverpb.Cluster" "MemberAdd" Members Leader Audited;
+    MemberRemove Unary "etcdserverpb.Cluster" "MemberRemove" Members Leader Audited;
+    MemberUpdate Unary "etcdserverpb.Cluster" "MemberUpdate" Members Leader Audited;
+    MemberList Unary "etcdserverpb.Cluster" "MemberList" Reads Local Silent;
+    MemberPromote Unary "etcdserverpb.Cluster" "MemberPromote" Members Leader Audited;
+    Alarm Unary "etcdserverpb.Maintenance" "Alarm" State Leader Audited;
+    Status Unary "etcdserverpb.Maintenance" "Status" Reads Local Silent;
+    Defragment Unary "etcdserverpb.Maintenance" "Defragment" Unlogged Local Audited;
+    Hash Unary "etcdserverpb.Maintenance" "Hash" Reads Local Silent;
+    HashKv Unary "etcdserverpb.Maintenance" "HashKV" Reads Local Silent;
+    Snapshot ServerStream "etcdserverpb.Maintenance" "Snapshot" Reads Local Audited;
+    MoveLeader Unary "etcdserverpb.Maintenance" "MoveLeader" Unlogged Local Audited;
+    Downgrade Unary "etcdserverpb.Maintenance" "Downgrade" Members Leader Audited;
+    AuthEnable Unary "etcdserverpb.Auth" "AuthEnable" State Leader Audited;
+    AuthDisable Unary "etcdserverpb.Auth" "AuthDisable" State Leader Audited;
+    AuthStatus Unary "etcdserverpb.Auth" "AuthStatus" State Leader Silent;
+    Authenticate Unary "etcdserverpb.Auth" "Authenticate" Login LeaderUnlessJwt Audited;
+    UserAdd Unary "etcdserverpb.Auth" "UserAdd" State Leader Audited;
+    UserGet Unary "etcdserverpb.Auth" "UserGet" State Leader Silent;
+    UserList Unary "etcdserverpb.Auth" "UserList" State Leader Silent;
+    UserDelete Unary "etcdserverpb.Auth" "UserDelete" State Leader Audited;
+    UserChangePassword Unary "etcdserverpb.Auth" "UserChangePassword" State Leader Audited;
+    UserGrantRole Unary "etcdserverpb.Auth" "UserGrantRole" State Leader Audited;
+    UserRevokeRole Unary "etcdserverpb.Auth" "UserRevokeRole" State Leader Audited;
+    RoleAdd Unary "etcdserverpb.Auth" "RoleAdd" State Leader Audited;
+    RoleGet Unary "etcdserverpb.Auth" "RoleGet" State Leader Silent;
+    RoleList Unary "etcdserverpb.Auth" "RoleList" State Leader Silent;
+    RoleDelete Unary "etcdserverpb.Auth" "RoleDelete" State Leader Audited;
+    RoleGrantPermission Unary "etcdserverpb.Auth" "RoleGrantPermission" State Leader Audited;
+    RoleRevokePermission Unary "etcdserverpb.Auth" "RoleRevokePermission" State Leader Audited;
+    ElectionCampaign Unary "v3electionpb.Election" "Campaign" Queue Local Silent;
+    ElectionProclaim Unary "v3electionpb.Election" "Proclaim" Queue Local Silent;
+    ElectionLeader Unary "v3electionpb.Election" "Leader" Reads Local Silent;
+    ElectionObserve ServerStream "v3electionpb.Election" "Observe" Reads Local Silent;
+    ElectionResign Unary "v3electionpb.Election" "Resign" Queue Local Silent;
+    LockLock Unary "v3lockpb.Lock" "Lock" Queue Local Silent;
+    LockUnlock Unary "v3lockpb.Lock" "Unlock" Queue Local Silent;
+    HealthCheck Unary "grpc.health.v1.Health" "Check" Reads Local Silent;
+    HealthWatch ServerStream "grpc.health.v1.Health" "Watch" Reads Local Silent;
+    HealthList Unary "grpc.health.v1.Health" "List" Reads Local Silent;
+    MigrationStep Unary "stoapb.Migration" "Step" Standby Leader Silent;
 }
 
 impl Method {

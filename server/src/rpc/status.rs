@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 
 use engine::error::{AuthError, Error, Limit};
+use engine::node::frontend::leader::CallFailure;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use crate::log::throttle::Throttle;
@@ -60,12 +61,27 @@ pub const UNDECODABLE: &str = "grpc: error unmarshalling request";
 /// Characters that `grpc-message` percent-encodes, in addition to all non-ASCII ones.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Eq)]
 pub struct Status {
     /// The code; never [`Code::Ok`].
     pub code: Code,
     /// The error message. etcd clients compare it byte for byte.
     pub message: Cow<'static, str>,
+    /// What the server decides by. The code and the message are only for the wire.
+    error: Option<Box<Error>>,
+}
+
+/// Whether a client would see the same.
+impl PartialEq for Status {
+    fn eq(&self, other: &Self) -> bool {
+        self.code == other.code && self.message == other.message
+    }
+}
+
+impl CallFailure for Status {
+    fn is_no_leader(&self) -> bool {
+        self.error() == Some(&Error::NoLeader)
+    }
 }
 
 impl Status {
@@ -73,7 +89,23 @@ impl Status {
         Self {
             code,
             message: message.into(),
+            error: None,
         }
+    }
+
+    /// Decodes another member's status. Every release sends only the code and the message, so this
+    /// restores the errors that decide whether a forwarded call is repeated.
+    pub fn from_peer(code: Code, message: String) -> Self {
+        let status = Self::new(code, message);
+        let mut known = [Error::NoLeader, Error::LeaderChanged]
+            .into_iter()
+            .map(Self::from);
+        known.find(|known| *known == status).unwrap_or(status)
+    }
+
+    /// The engine's error that this status reports, if any.
+    pub fn error(&self) -> Option<&Error> {
+        self.error.as_deref()
     }
 
     /// Returns the first 8 KiB of the message, percent-encoded for `grpc-message`.
@@ -171,7 +203,11 @@ impl From<Error> for Status {
         if let Error::Limit(limit) = error {
             log_refusal(limit);
         }
-        Self::new(code(&error), error.to_string())
+        Self {
+            code: code(&error),
+            message: error.to_string().into(),
+            error: Some(Box::new(error)),
+        }
     }
 }
 

@@ -27,10 +27,21 @@ const LEADER_MAX: Duration = Duration::from_secs(5);
 const LOOK_AGAIN_MIN: Duration = Duration::from_millis(1);
 const LOOK_AGAIN_MAX: Duration = Duration::from_millis(20);
 
-/// A call that only the leader can run. One that fails with [`Error::NoLeader`] has done nothing.
+pub trait CallFailure: From<Error> {
+    /// Whether this is [`Error::NoLeader`], after which the call has done nothing.
+    fn is_no_leader(&self) -> bool;
+}
+
+impl CallFailure for Error {
+    fn is_no_leader(&self) -> bool {
+        *self == Self::NoLeader
+    }
+}
+
+/// A call that only the leader can run.
 pub trait LeaderCall {
     type Reply;
-    type Failure: From<Error> + PartialEq;
+    type Failure: CallFailure;
 
     /// The memory that it holds while it waits.
     fn bytes(&self) -> usize {
@@ -134,11 +145,10 @@ impl Leader {
         let order = &self.context.order;
         let mut late = pin!(sleep(self.context.timing.request()));
         let mut interval = LOOK_AGAIN_MIN;
-        let is_unled = |failure: &C::Failure| *failure == Error::NoLeader.into();
         loop {
             if order.is_open() {
                 match call.run_here().await {
-                    Err(failure) if is_unled(&failure) => {}
+                    Err(failure) if failure.is_no_leader() => {}
                     answered => return answered,
                 }
             }
@@ -152,7 +162,7 @@ impl Leader {
                 let _waiting = Wait::Leader.begin();
                 match select(pin!(call.send(leader)), pin!(self.given_up(leader))).await {
                     // The target is no longer, or not yet, the leader.
-                    Either::Left((Some(Err(failure)), _)) if is_unled(&failure) => {}
+                    Either::Left((Some(Err(failure)), _)) if failure.is_no_leader() => {}
                     Either::Left((Some(answer), _)) => {
                         if let Ok(reply) = &answer {
                             // A member that lags far behind responds anyway at the deadline.
