@@ -2,7 +2,7 @@
 //! because a write must not fail after that.
 
 use crate::error::Error;
-use crate::format::effects::{Change, DELETE_BYTES, change_bytes};
+use crate::format::effects::{Change, DELETE_BYTES, Put, change_bytes};
 use crate::node::cores::context::CoreContext;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::effort::Stop;
@@ -82,12 +82,16 @@ fn no_room(context: &CoreContext) -> Error {
 
 /// Runs all admission checks for a write that adds `bytes` of keys and values. Deletes pass 0
 /// and are exempt from the quota and backpressure checks.
-pub(crate) fn admit(shard: &ShardData, bytes: usize) -> Result<(), Error> {
+pub(crate) fn admit(shard: &ShardData, bytes: usize, needs_memory: bool) -> Result<(), Error> {
     admit_log(shard)?;
     if bytes > 0 && shard.has_backpressure() {
         return Err(Error::TooManyRequests);
     }
-    admit_to_node(&shard.context, bytes)
+    admit_to_node(&shard.context, bytes)?;
+    if needs_memory {
+        admit_to_index(&shard.context)?;
+    }
+    Ok(())
 }
 
 /// Admission checks for any log entry, and the only ones for metas, which need only log space.
@@ -114,13 +118,16 @@ pub(crate) fn admit_plan(
             return Err(Stop::Behind);
         }
         admit_length(shard, &plan).map_err(|error| Stop::Refused(usize::MAX, error))?;
-        let mut admitted = admit(shard, planned_bytes(&plan));
-        if admitted.is_ok() && plan.changes.iter().any(|it| needs_memory(&it.change)) {
-            admitted = admit_to_index(&shard.context);
-        }
-        admitted.map_err(|error| Stop::Refused(usize::MAX, error))?;
+        let needs_memory = plan.changes.iter().any(|it| needs_memory(&it.change));
+        admit(shard, planned_bytes(&plan), needs_memory)
+            .map_err(|error| Stop::Refused(usize::MAX, error))?;
     }
     Ok(plan)
+}
+
+/// Whether [`admit_plan`] would check nothing beyond [`admit`].
+pub(crate) fn is_unhindered(shard: &ShardData) -> bool {
+    !shard.has_backpressure() && shard.lane.room.left_bytes().is_none()
 }
 
 /// Rejects a plan that is too large for a log that cannot grow, where it would wait forever.
@@ -143,7 +150,11 @@ pub(crate) fn planned_bytes(plan: &ShardPlan) -> usize {
             .change
             .put
             .as_ref()
-            .map(|put| planned.change.key.len() + put.value.len())
+            .map(|put| put_bytes(&planned.change.key, put))
     });
     puts.sum()
+}
+
+pub(super) fn put_bytes(key: &[u8], put: &Put) -> usize {
+    key.len() + put.value.len()
 }

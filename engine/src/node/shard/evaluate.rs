@@ -19,6 +19,7 @@ use crate::mvcc::pages::Access;
 use crate::mvcc::read::{Filter, fields};
 use crate::mvcc::{Key, Version};
 use crate::node::shard::effort::{Attempts, Effort, Seen, Stop};
+use crate::node::shard::put;
 use crate::node::shard::store::{Store, pair};
 use crate::request::cost::ReadCost;
 use crate::request::txn::job::Verdict;
@@ -276,15 +277,10 @@ impl<'a> Evaluation<'a> {
     }
 
     /// etcd's precheck of a put, against the state before the transaction.
-    fn check_put(&self, number: usize, put: &PutRequest) -> Result<(), Stop> {
-        if !self.store.admit_lease(put.lease, self.shard) {
-            return Err(Stop::Refused(number, Error::LeaseNotFound));
-        }
-        let keeps = put.ignore_value || put.ignore_lease;
-        if keeps && self.live(&put.key).is_none() {
-            return Err(Stop::Refused(number, Error::KeyNotFound));
-        }
-        Ok(())
+    fn check_put(&self, number: usize, request: &PutRequest) -> Result<(), Stop> {
+        let lease_exists = self.store.admit_lease(request.lease, self.shard);
+        put::check(request, lease_exists, || self.live(&request.key).is_some())
+            .map_err(|error| Stop::Refused(number, error))
     }
 
     fn live(&self, key: &[u8]) -> Option<Cow<'a, Version>> {
@@ -319,28 +315,11 @@ impl<'a> Evaluation<'a> {
     }
 
     fn put(&mut self, op: usize, request: &PutRequest, plan: &mut ShardPlan) -> Result<(), Stop> {
-        let wants = request.prev_kv || request.ignore_value;
-        let before = self.current(&request.key, wants);
-        let keeps = request.ignore_value || request.ignore_lease;
-        if keeps && before.is_none() {
-            return Err(Stop::Refused(op, Error::KeyNotFound));
-        }
+        let before = self.current(&request.key, put::reads_value(request));
+        // The precheck has found the lease.
+        let put = put::next_state(request, true, before.as_ref())
+            .map_err(|error| Stop::Refused(op, error))?;
         self.note_previous(&request.key);
-        let kept = before.clone().unwrap_or_default();
-        let put = Put {
-            create_revision: before.as_ref().map_or(PENDING, |kv| kv.create_revision),
-            version: kept.version + 1,
-            lease: if request.ignore_lease {
-                kept.lease
-            } else {
-                request.lease
-            },
-            value: if request.ignore_value {
-                kept.value
-            } else {
-                request.value.clone()
-            },
-        };
         self.own.insert(request.key.clone(), Some(put.clone()));
         let change = Change {
             sub: 0,

@@ -23,6 +23,7 @@ mod large;
 mod lead;
 mod parked;
 pub(crate) mod proposer;
+mod put;
 pub(crate) mod read;
 mod staging;
 pub(crate) mod store;

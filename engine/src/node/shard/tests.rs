@@ -7,8 +7,11 @@ use super::proposer::TakeLead;
 use crate::env::task::sleep;
 use crate::env::tests::{pass_ms, run, waits_ms};
 use crate::error::Error;
+use crate::keys::KeyRange;
 use crate::node::tests::{cluster, key};
-use crate::request::PutRequest;
+use crate::request::{
+    Compare, CompareResult, CompareTarget, Op, OpReply, PutRequest, RangeRequest, TxnRequest,
+};
 
 #[test]
 fn writer_builds_on_uncommitted_puts_which_no_client_sees() {
@@ -22,6 +25,53 @@ fn writer_builds_on_uncommitted_puts_which_no_client_sees() {
     let last = run(leader.put(1, "three")).unwrap().prev.unwrap();
     assert_eq!(last.version, 2);
     assert_eq!((last.create_revision, last.mod_revision), (2, 3));
+}
+
+#[test]
+fn random_puts_end_alike_alone_as_swaps_and_in_transactions() {
+    let [alone, swapped, planned] = [None, Some(1), Some(0)].map(|compares| {
+        let [node] = cluster();
+        let core = &node.cores[0];
+        run(core.leases.grant(1, 600)).unwrap();
+        let mut random = testkit::random::Random(1);
+        let outcomes = (0..300).map(|number| {
+            let ignore_value = random.one_in(3);
+            let ignore_lease = random.one_in(3);
+            let request = PutRequest {
+                key: random.below(40).to_string().into(),
+                value: vec![1; if ignore_value { 0 } else { number }].into(),
+                lease: if ignore_lease {
+                    0
+                } else {
+                    random.pick(&[0, 1, 2])
+                },
+                prev_kv: random.one_in(2),
+                ignore_value,
+                ignore_lease,
+                ..PutRequest::default()
+            };
+            let range = KeyRange::One(request.key.clone());
+            let holds = Compare {
+                range: range.clone(),
+                result: CompareResult::Greater,
+                target: CompareTarget::Version(-1),
+            };
+            let reply = match compares {
+                None => run(core.writes.put(&request)).map(OpReply::Put),
+                Some(compares) => run(core.writes.txn(TxnRequest {
+                    compare: vec![holds; compares],
+                    success: vec![Op::Put(request)],
+                    failure: Vec::new(),
+                }))
+                .map(|mut reply| reply.responses.remove(0)),
+            };
+            let stored = run(core.reads.range(&RangeRequest::all(range))).unwrap();
+            (format!("{reply:?}"), stored.kvs.concat())
+        });
+        Vec::from_iter(outcomes)
+    });
+    assert_eq!(alone, swapped);
+    assert_eq!(alone, planned);
 }
 
 #[test]

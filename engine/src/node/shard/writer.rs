@@ -7,7 +7,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures::channel::oneshot;
 
-use crate::error::{Error, Limit};
+use crate::error::Limit;
 use crate::event::KeyValue;
 use crate::format::effects::{Change, Meta, Put};
 use crate::ids::ShardId;
@@ -23,7 +23,7 @@ use crate::node::shard::effort::Stop;
 use crate::node::shard::evaluate::{HEAD, conclude_pairs};
 use crate::node::shard::head::Head;
 use crate::node::shard::store::{Wanted, pair};
-use crate::node::shard::{admission, head};
+use crate::node::shard::{admission, head, put};
 use crate::request::txn::range_reply::PENDING;
 use crate::request::{Compare, PutReply, PutRequest};
 use crate::watch::{EventBatch, Part};
@@ -99,59 +99,34 @@ impl Writer {
         request: &PutRequest,
         before: Option<&Version>,
     ) -> Result<(Put, Option<KeyValue>), Stop> {
+        let context = &self.data.context;
         let store = self.data.store.borrow();
         let refuse = |error| Stop::Refused(0, error);
-        self.data
-            .context
-            .check_stamp(request.stamp)
-            .map_err(refuse)?;
-        if !store.admit_lease(request.lease, self.data.id) {
-            return Err(refuse(Error::LeaseNotFound));
-        }
-        let previous = self.data.context.watchers.interest_of_any() == Interest::Previous;
-        let wants = request.prev_kv || request.ignore_value;
+        context.check_stamp(request.stamp).map_err(refuse)?;
+        let lease_exists = store.admit_lease(request.lease, self.data.id);
+        let reads_value = put::reads_value(request);
+        let is_watched = context.watchers.interest_of_any() == Interest::Previous;
         let value = match before {
-            Some(version) if wants || previous => store.value(version, Access::Once),
-            _ => Ok(Bytes::new()),
+            Some(version) if lease_exists && (reads_value || is_watched) => store
+                .value(version, Access::Once)
+                .map_err(|page| Stop::Missing(vec![page]))?,
+            _ => Bytes::new(),
         };
-        let value = value.map_err(|page| Stop::Missing(vec![page]))?;
-        if before.is_none() && (request.ignore_value || request.ignore_lease) {
-            return Err(refuse(Error::KeyNotFound));
+        let read_bytes = if reads_value { value.len() } else { 0 };
+        // Only a pair that is returned needs its key.
+        let before = before.map(|version| pair(Bytes::new(), version, value));
+        let next = put::next_state(request, lease_exists, before.as_ref()).map_err(refuse)?;
+        let bytes = admission::put_bytes(&request.key, &next);
+        admission::admit(&self.data, bytes, admission::put_needs_memory(&request.key))
+            .map_err(refuse)?;
+        if read_bytes > PAGE_BYTES && read_bytes as u64 > context.memory.room() {
+            return Err(refuse(context.memory.refuse(Limit::Memory).into()));
         }
-        admission::admit(&self.data, request.key.len() + request.value.len()).map_err(refuse)?;
-        if admission::put_needs_memory(&request.key) {
-            admission::admit_to_index(&self.data.context).map_err(refuse)?;
-        }
-        if wants && value.len() > PAGE_BYTES && value.len() as u64 > self.data.context.memory.room()
-        {
-            return Err(refuse(
-                self.data.context.memory.refuse(Limit::Memory).into(),
-            ));
-        }
-        let prev = match before {
-            Some(version) if request.prev_kv => {
-                Some(pair(request.key.clone(), version, value.clone()))
-            }
-            _ => None,
-        };
-        let kept_lease = before.map_or(0, |version| version.lease);
-        let (create, version) = before.map_or((PENDING, 1), |v| (v.create_revision, v.version + 1));
-        let value = match request.ignore_value {
-            true => value,
-            false => request.value.clone(),
-        };
-
-        let put = Put {
-            create_revision: create,
-            version,
-            lease: if request.ignore_lease {
-                kept_lease
-            } else {
-                request.lease
-            },
-            value,
-        };
-        Ok((put, prev))
+        let prev = before.filter(|_| request.prev_kv).map(|kv| KeyValue {
+            key: request.key.clone(),
+            ..kv
+        });
+        Ok((next, prev))
     }
 
     pub fn stage_part(&self, revision: i64, mut sent: SentPart) {

@@ -11,6 +11,7 @@ use crate::node::execution::shards::Shards;
 use crate::node::execution::write::commit::{Preconditions, stage_sent};
 use crate::node::execution::write::evaluate::Evaluator;
 use crate::node::execution::write::steps::{Committed, Prepared, conclude, respond};
+use crate::node::shard::admission;
 use crate::node::shard::effort::Stop;
 use crate::request::footprint::Footprint;
 use crate::request::txn::job::Halt;
@@ -34,10 +35,7 @@ fn swap(shards: &Shards, txn: &RunTxn) -> Option<Result<Committed, Halt>> {
     let ((compare, put), context) = (txn.plan.as_swap()?, &shards.context);
     let shard = shards.own(txn.plan.op_owners[0]?);
     Preconditions::begin(context, txn.stamp).ok()?;
-    if shard.has_backpressure()
-        || shard.lane.room.left_bytes().is_some()
-        || context.claims.is_taken(|| Footprint::of_put(put))
-    {
+    if !admission::is_unhindered(shard) || context.claims.is_taken(|| Footprint::of_put(put)) {
         return None;
     }
     let reply = match shard.writer.put_if(Some(compare), put) {
