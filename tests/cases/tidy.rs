@@ -242,15 +242,7 @@ fn detects_missing_module_comment() {
 }
 
 #[test]
-fn detects_long_functions_and_lines() {
-    let body = |lines: usize| format!("//! A.\nfn f() {{\n{}}}\n", "    a();\n".repeat(lines));
-    assert_eq!(
-        whats("server/src/a.rs", &body(69)),
-        ["2: fn f has 71 lines, at most 70"]
-    );
-    assert!(whats("server/src/a.rs", &body(68)).is_empty());
-    assert!(whats("server/src/a/tests.rs", &body(69)).is_empty());
-
+fn detects_long_lines() {
     let line = |n: usize| format!("//! {}\n", "é".repeat(n));
     assert_eq!(
         whats("server/src/a.rs", &line(97)),
@@ -272,20 +264,12 @@ fn braces_in_literals_and_comments_do_not_count() {
         "fn g() {}",
     ]
     .join("\n");
-    let functions = scan::functions(&scan::lines(&source));
-    let spans: Vec<_> = functions
+    let lines = scan::lines(&source);
+    let braces: Vec<_> = lines
         .iter()
-        .map(|f| (f.name.as_str(), f.first, f.last))
+        .map(|line| line.code.matches(['{', '}']).count())
         .collect();
-    assert_eq!(spans, [("f", 2, 7), ("g", 8, 8)]);
-}
-
-#[test]
-fn scanner_skips_declarations_and_fn_pointers() {
-    let source = "trait T {\n    fn a(&self, x: [u8; 3]);\n    fn b(f: fn(u8) -> u8) {\n    }\n}\n";
-    let functions = scan::functions(&scan::lines(source));
-    assert_eq!(functions.len(), 1);
-    assert_eq!((functions[0].name.as_str(), functions[0].last), ("b", 4));
+    assert_eq!(braces, [0, 1, 0, 0, 0, 0, 1, 2]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use testkit::client::{Client, create, pb, put_op, txn};
 use super::{delete, put, read};
 
 /// The path and an encoded request of each method that needs an authorization check.
+#[expect(clippy::too_many_lines, reason = "it is one table")]
 pub fn every_call() -> Vec<(&'static str, Vec<u8>)> {
     let lease = 7;
     let perm = Permission {

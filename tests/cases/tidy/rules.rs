@@ -3,8 +3,6 @@
 use crate::scan::{self, Line};
 use std::fmt;
 
-/// Maximum lines in a non-test function, from `fn` to its closing brace.
-pub const FUNCTION_LINES_MAX: usize = 70;
 /// Maximum line width.
 pub const COLUMNS_MAX: usize = 100;
 
@@ -50,7 +48,7 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Whether a file is test code: exempt from the limit on a function's length.
+/// Whether a file is test code, which may import anything and end the process.
 pub fn is_test(path: &str) -> bool {
     path.starts_with("tests/") || path.contains("/tests/") || path.ends_with("/tests.rs")
 }
@@ -73,7 +71,6 @@ pub fn check(path: &str, source: &str) -> Vec<Finding> {
     }
     leftovers(&lines, &mut found);
     if !is_test(path) {
-        long_functions(&lines, &mut found);
         ends_of_process(path, &lines, &mut found);
         if let Some(inner) = path.strip_prefix("engine/src/") {
             ambient(&lines, &mut found);
@@ -87,19 +84,6 @@ pub fn check(path: &str, source: &str) -> Vec<Finding> {
         what,
     };
     found.into_iter().map(finding).collect()
-}
-
-fn long_functions(lines: &[Line], found: &mut Vec<(usize, String)>) {
-    for function in scan::functions(lines) {
-        let length = function.last - function.first + 1;
-        if length > FUNCTION_LINES_MAX {
-            let what = format!(
-                "fn {} has {length} lines, at most {FUNCTION_LINES_MAX}",
-                function.name
-            );
-            found.push((function.first, what));
-        }
-    }
 }
 
 fn leftovers(lines: &[Line], found: &mut Vec<(usize, String)>) {

@@ -1,5 +1,5 @@
-//! A minimal Rust scanner for the style checks. Splits each line into code and comment, blanks out
-//! literals and finds function boundaries.
+//! A minimal Rust scanner for the style checks. Splits each line into code and comment, and blanks
+//! out literals.
 
 /// One line of a source file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -8,16 +8,6 @@ pub struct Line {
     pub code: String,
     /// The text of comments, markers included.
     pub comment: String,
-}
-
-/// A function with a body.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Function {
-    pub name: String,
-    /// The line of its `fn`, from 1.
-    pub first: usize,
-    /// The line of its closing brace.
-    pub last: usize,
 }
 
 /// The scanner's state.
@@ -134,62 +124,6 @@ fn in_block_comment(rest: &[char], depth: usize, line: &mut Line, inside: &mut I
         Inside::BlockComment(depth)
     };
     taken
-}
-
-/// The functions that have a body, nested ones too.
-pub fn functions(lines: &[Line]) -> Vec<Function> {
-    let mut found = Vec::new();
-    for (i, line) in lines.iter().enumerate() {
-        for (at, _) in words(&line.code).filter(|(_, word)| *word == "fn") {
-            let after = &line.code[at + 2..];
-            let name: String = after
-                .trim_start()
-                .chars()
-                .take_while(|c| is_word(*c))
-                .collect();
-            // `fn(` is the type of a function pointer.
-            if name.is_empty() {
-                continue;
-            }
-            if let Some(last) = end_of_body(lines, i, at + 2) {
-                found.push(Function {
-                    name,
-                    first: i + 1,
-                    last: last + 1,
-                });
-            }
-        }
-    }
-    found
-}
-
-/// The line that closes the next body after this position; `None` if a `;` comes first.
-fn end_of_body(lines: &[Line], line: usize, column: usize) -> Option<usize> {
-    let mut braces = 0_usize;
-    let mut brackets = 0_i32;
-    for (i, text) in lines.iter().enumerate().skip(line) {
-        let code = if i == line {
-            &text.code[column..]
-        } else {
-            &text.code
-        };
-        for c in code.chars() {
-            match c {
-                '(' | '[' => brackets += 1,
-                ')' | ']' => brackets -= 1,
-                ';' if braces == 0 && brackets == 0 => return None,
-                '{' => braces += 1,
-                '}' => {
-                    braces = braces.checked_sub(1)?;
-                    if braces == 0 && brackets == 0 {
-                        return Some(i);
-                    }
-                }
-                _ => {}
-            }
-        }
-    }
-    None
 }
 
 /// The words of a line of code, each with its byte offset.
