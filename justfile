@@ -6,7 +6,7 @@ default:
 
 # Run one node
 run *flags:
-    cargo run --release --bin stoa -- {{flags}}
+    cargo run --bin stoa -- {{flags}}
 
 # Build the tarball, the .deb and the image
 package *flags:
@@ -14,12 +14,12 @@ package *flags:
 
 # Type-check everything
 check:
-    cargo check --workspace --all-targets
+    cargo check --workspace --all-targets --test '*' --features stoa-models/models
 
 # Check format, clippy, documentation and house rules
 lint:
     cargo fmt --all --check
-    cargo clippy --workspace --all-targets --locked -- -D warnings
+    cargo clippy --workspace --all-targets --test '*' --features stoa-models/models --locked -- -D warnings
     RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked
     cargo test -p stoa-tests --test tidy
 

@@ -136,7 +136,7 @@ def fill(host: Host, value_bytes: int) -> None:
 
 @covers("README#install-run-test", "README#three-local-members", "README#performance")
 def readme(pages: Pages) -> None:
-    install, serve, use_json, use, test = pages["README#install-run-test"]
+    serve, use_json, use, test, install = pages["README#install-run-test"]
     (measure,) = pages["README#performance"]
     host = Host("a")
     host.run(install)

@@ -127,7 +127,7 @@ def main() -> None:
         case ["cargo", "build", "--release", "--bin", name] if name == binary_of(None).name:
             Path("target/release").mkdir(parents=True)
             Path("target/release", name).symlink_to(BUILT / name)
-        case ["cargo", "run", "--release"]:
+        case ["cargo", "run"]:
             os.execv(binary_of(None), ["stoa"])
         case ["cargo", "run", "--release", "-p", package, "--", *arguments]:
             os.execv(binary_of(package), [package, *arguments])
