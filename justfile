@@ -14,12 +14,12 @@ package *flags:
 
 # Type-check everything
 check:
-    cargo check --workspace --all-targets --test '*' --features stoa-models/models
+    cargo check --workspace --all-targets --features stoa-models/models
 
 # Check format, clippy, documentation and house rules
 lint:
     cargo fmt --all --check
-    cargo clippy --workspace --all-targets --test '*' --features stoa-models/models --locked -- -D warnings
+    cargo clippy --workspace --all-targets --features stoa-models/models --locked -- -D warnings
     RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked
     cargo test -p stoa-tests --test tidy
 
