@@ -90,8 +90,9 @@ fn no_import_cycles() {
     let parts = ["", "cluster/", "execution/", "cores/", "resources/"];
     let parts = parts.map(|part| format!("engine/src/node/{part}"));
     let others = ["engine/src/request/", "server/src/", "server/tools/src/"];
+    let graph = imports::imports(&files);
     for root in parts.iter().map(String::as_str).chain(others) {
-        let circles = imports::folder_circles(&files, root);
+        let circles = imports::folder_circles(&graph, root);
         assert!(circles.is_empty(), "{root}: {circles:#?}");
     }
 }
@@ -318,10 +319,10 @@ fn folders_that_import_each_other_are_found() {
         file("y/low.rs", ""),
         file("y/high.rs", ""),
     ];
-    assert!(imports::folder_circles(&files, "a/src/").is_empty());
+    assert!(imports::folder_circles(&imports::imports(&files), "a/src/").is_empty());
     files[3].1 = "use crate::x::two::Two;".to_owned();
     assert!(imports::circles(&files).is_empty());
-    let found = imports::folder_circles(&files, "a/src/");
+    let found = imports::folder_circles(&imports::imports(&files), "a/src/");
     assert_eq!(found.into_keys().collect::<Vec<_>>(), ["x", "y"]);
 }
 

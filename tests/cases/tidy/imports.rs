@@ -18,10 +18,10 @@ pub fn circles(files: &[(String, String)]) -> Graph<'_> {
 }
 
 /// As [`circles`], for the modules directly below `root`, each with all that is in its folder.
-pub fn folder_circles<'a>(files: &'a [(String, String)], root: &str) -> Graph<'a> {
+pub fn folder_circles<'a>(imports: &Graph<'a>, root: &str) -> Graph<'a> {
     let folder = |file: &'a str| file.strip_prefix(root)?.split(['/', '.']).next();
     let mut folders = Graph::new();
-    for (file, uses) in imports(files) {
+    for (file, uses) in imports.clone() {
         if let Some(own) = folder(file) {
             let others = uses.into_iter().filter_map(folder).filter(|it| *it != own);
             folders.entry(own).or_default().extend(others);
@@ -31,7 +31,7 @@ pub fn folder_circles<'a>(files: &'a [(String, String)], root: &str) -> Graph<'a
     cycles(folders)
 }
 
-fn imports(files: &[(String, String)]) -> Graph<'_> {
+pub fn imports(files: &[(String, String)]) -> Graph<'_> {
     let modules: BTreeMap<Path, (&str, Vec<Path>)> = files
         .iter()
         .filter_map(|(name, source)| {
