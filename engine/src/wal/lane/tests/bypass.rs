@@ -87,6 +87,49 @@ fn frames_of_both_writers_form_one_log_that_survives_a_power_cut() {
     }
 }
 
+/// The steps: the lane appends, the other core begins a write, ends it, and its mail arrives.
+#[test]
+fn every_order_of_the_writers_steps_leaves_a_whole_log() {
+    const STEPS: u32 = 5;
+    for order in 0..4_u32.pow(STEPS) {
+        let rig = Rig::new(order.count_ones() % 2 == 0);
+        let mut last = 1;
+        let mut writing = None;
+        let mut is_awaited = false;
+        let steps = (0..STEPS).map(|at| order / 4_u32.pow(at) % 4);
+        for step in steps.chain([2, 3]) {
+            match step {
+                0 => {
+                    last += 1;
+                    rig.queue(last);
+                }
+                1 => {
+                    if let Some(write) = rig.begin(last + 1) {
+                        assert!(writing.replace(write).is_none(), "order {order}");
+                        last += 1;
+                    }
+                }
+                2 => {
+                    let ended = writing.take().and_then(|write| rig.disk.run(write));
+                    is_awaited |= matches!(ended, Some(Bypassed::Awaited));
+                }
+                _ => {
+                    if std::mem::take(&mut is_awaited) {
+                        rig.lane.bypass().resume();
+                    }
+                    settle(&rig.disk, &rig.lane);
+                }
+            }
+            assert!(
+                writing.is_none() || rig.lane.durable() < Lsn(last),
+                "order {order}"
+            );
+        }
+        assert_eq!(rig.lane.durable(), Lsn(last), "order {order}");
+        assert_eq!(rig.crash(), Lsn(last), "order {order}");
+    }
+}
+
 #[test]
 fn a_frame_is_read_back_from_the_place_that_the_bypass_gave_it() {
     let (rig, bytes) = (Rig::new(true), payload(2, 9000));
