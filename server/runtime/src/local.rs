@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::pin::{Pin, pin};
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
@@ -26,15 +26,12 @@ use crossbeam::queue::SegQueue;
 use slab::Slab;
 
 use super::doorbell::Doorbell;
-use super::driver::{Driver, Op, Operation, Outgoing};
+use super::driver::{Driver, Op, Operation};
 use super::helper::Helper;
 use super::timer_queue::TimerQueue;
 
 /// Maximum turns between driver polls while tasks are runnable.
 const TURNS: u32 = 8;
-
-/// With more runnable tasks than this, the executor is not about to sleep.
-const QUIET_TASKS_MAX: usize = 3;
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Local>>> = const { RefCell::new(None) };
@@ -156,15 +153,6 @@ impl Local {
         self.look.set(true);
     }
 
-    /// Sends `outgoing` after the current turn, in the system call with which the executor will
-    /// probably sleep. Returns false if the caller has to send it.
-    pub(super) fn send_later(&self, outgoing: Weak<dyn Outgoing>) -> bool {
-        let is_taken =
-            self.ready.borrow().len() <= QUIET_TASKS_MAX && self.driver.send_later(outgoing);
-        self.look.update(|look| look || is_taken);
-        is_taken
-    }
-
     /// The thread for blocking calls.
     pub(super) fn helper(&self) -> &Helper {
         &self.helper
@@ -204,8 +192,6 @@ impl Local {
             if main_waker.woken.swap(false, SeqCst)
                 && let Poll::Ready(result) = main.as_mut().poll(&mut cx)
             {
-                // What was flushed last must not wait for another run.
-                self.submit();
                 return result;
             }
             self.turn();
@@ -222,17 +208,11 @@ impl Local {
             self.look.set(false);
             if idle() && self.gate.woken.is_empty() {
                 self.park(&mut bell, main_waker);
-            } else {
-                self.submit();
+            } else if self.driver.has_work() {
+                self.driver.submit();
             }
             self.driver.reap();
             self.timers.fire();
-        }
-    }
-
-    fn submit(&self) {
-        if self.driver.has_work() {
-            self.driver.submit();
         }
     }
 
@@ -253,12 +233,7 @@ impl Local {
 
     /// Sleeps until a completion, a wake-up or the next timer.
     fn park(&self, bell: &mut Bell, main: &Main) {
-        // A short send makes a task ready.
-        let woken = || {
-            !self.gate.woken.is_empty()
-                || main.woken.load(SeqCst)
-                || !self.ready.borrow().is_empty()
-        };
+        let woken = || !self.gate.woken.is_empty() || main.woken.load(SeqCst);
         if !self.spin.is_zero() && self.spin_for(self.spin, woken) {
             return;
         }
@@ -266,7 +241,7 @@ impl Local {
         self.gate.bell.prepare_park();
         if woken() {
             self.gate.bell.finish_park();
-            return self.submit();
+            return;
         }
         let timeout = self
             .timers
@@ -284,7 +259,9 @@ impl Local {
             if woken() || self.driver.has_results() {
                 return true;
             }
-            self.submit();
+            if self.driver.has_work() {
+                self.driver.submit();
+            }
             let now = Instant::now();
             let due = self.timers.next().is_some_and(|next| next <= now);
             if due || now.duration_since(begin) >= limit {

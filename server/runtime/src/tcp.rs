@@ -12,26 +12,22 @@
 //! Reads go through a per-core scratch buffer, so an idle connection holds no read buffer and one
 //! receive takes up to [`READ_BYTES`] however small the caller's buffer is.
 
-mod send_buffer;
-
 use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
-use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::net::{
-    AddressFamily, RecvFlags, SendAncillaryBuffer, Shutdown, SocketAddrAny, SocketFlags,
+    AddressFamily, RecvFlags, SendAncillaryBuffer, SendFlags, Shutdown, SocketAddrAny, SocketFlags,
     SocketType, sockopt,
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use self::send_buffer::{SEND_FLAGS, SendBuffer};
-use super::driver::{Op, Outgoing};
+use super::driver::Op;
 use super::{local, on_glommio};
 
 /// Size of the scratch buffer for one receive.
@@ -43,6 +39,9 @@ pub const GATHER_BYTES: usize = 64 << 10;
 /// Writes of at least this size are not copied but sent directly, along with any buffered data.
 const DIRECT_BYTES: usize = 16 << 10;
 
+/// Maximum capacity that an empty write buffer retains.
+const KEEP_BYTES: usize = 16 << 10;
+
 thread_local! {
     static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
@@ -50,7 +49,7 @@ thread_local! {
 #[derive(Debug)]
 enum Socket {
     /// Its readiness is polled through the local executor's driver.
-    Local(Rc<OwnedFd>),
+    Local(OwnedFd),
     Glommio(Box<on_glommio::socket::Socket>),
 }
 
@@ -76,9 +75,9 @@ pub struct CoalescedStream {
     /// Read buffer. Bytes from `taken` on are unread.
     received: Vec<u8>,
     taken: usize,
-    gathered: Rc<SendBuffer>,
-    /// Since the last receive, a send was long or had to wait.
-    is_streaming: bool,
+    /// Write buffer. Bytes from `sent` on are unsent.
+    gathered: Vec<u8>,
+    sent: usize,
 }
 
 impl CoalescedStream {
@@ -93,25 +92,18 @@ impl CoalescedStream {
             Ok(()) | Err(Errno::OPNOTSUPP) => {}
             Err(e) => return Err(e.into()),
         }
-        let (gathered, socket) = match on_glommio::try_current() {
-            Some(_) => {
-                let socket = on_glommio::socket::Socket::new(socket);
-                (SendBuffer::new(None), Socket::Glommio(Box::new(socket)))
-            }
-            None => {
-                let socket = Rc::new(socket);
-                (SendBuffer::new(Some(socket.clone())), Socket::Local(socket))
-            }
-        };
         Ok(Self {
             readable: None,
             writable: None,
-            socket,
+            socket: match on_glommio::try_current() {
+                Some(_) => Socket::Glommio(Box::new(on_glommio::socket::Socket::new(socket))),
+                None => Socket::Local(socket),
+            },
             dry: false,
             received: Vec::new(),
             taken: 0,
-            gathered,
-            is_streaming: false,
+            gathered: Vec::new(),
+            sent: 0,
         })
     }
 
@@ -164,9 +156,8 @@ impl CoalescedStream {
     /// The process is out of file descriptors.
     pub fn into_socket(mut self) -> io::Result<(OwnedFd, Vec<u8>)> {
         (self.readable, self.writable) = (None, None);
-        drop(self.gathered);
         let socket = match self.socket {
-            Socket::Local(socket) => Rc::into_inner(socket).expect("its buffer is gone"),
+            Socket::Local(socket) => socket,
             Socket::Glommio(socket) => socket.as_fd().try_clone_to_owned()?,
         };
         Ok((socket, self.received.split_off(self.taken)))
@@ -178,6 +169,10 @@ impl CoalescedStream {
     /// When the socket is no longer connected.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         address(rustix::net::getpeername(&self.socket)?)
+    }
+
+    fn unsent(&self) -> usize {
+        self.gathered.len() - self.sent
     }
 
     /// Copies buffered input into `buf`. Returns false if there was none.
@@ -222,7 +217,7 @@ impl CoalescedStream {
                 libc::POLLIN,
                 cx
             ))?;
-            (self.dry, self.is_streaming) = (false, false);
+            self.dry = false;
         }
     }
 
@@ -253,17 +248,21 @@ impl CoalescedStream {
     /// Sends the whole write buffer followed by a prefix of `more`. Returns the prefix's length.
     fn poll_send(&mut self, cx: &mut Context<'_>, more: &[u8]) -> Poll<io::Result<usize>> {
         loop {
-            let pending = self.gathered.len();
+            let pending = self.unsent();
             if pending == 0 && more.is_empty() {
+                self.forget_sent();
                 return Poll::Ready(Ok(0));
             }
             let n = ready!(self.poll_send_once(cx, more, |this| this.send(more)))?;
             if n == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.gathered.advance(n.min(pending));
-            if n > pending {
-                return Poll::Ready(Ok(n - pending));
+            self.sent += n.min(pending);
+            if n >= pending {
+                self.forget_sent();
+                if n > pending || more.is_empty() {
+                    return Poll::Ready(Ok(n - pending));
+                }
             }
         }
     }
@@ -278,16 +277,14 @@ impl CoalescedStream {
     ) -> Poll<io::Result<usize>> {
         loop {
             if self.writable.is_none() {
-                let sent = send(self);
-                self.is_streaming |= !matches!(sent, Ok(..DIRECT_BYTES));
-                match sent {
+                match send(self) {
                     Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                     sent => return Poll::Ready(sent),
                 }
             }
             if let Socket::Glommio(socket) = &mut self.socket {
                 // It has no vectored write, and waits only as part of a write.
-                let unsent = &*self.gathered.bytes();
+                let unsent = &self.gathered[self.sent..];
                 return socket.poll_write(cx, if unsent.is_empty() { more } else { unsent });
             }
             ready!(poll_ready(
@@ -301,7 +298,7 @@ impl CoalescedStream {
 
     /// Sends the write buffer and `more` with one system call.
     fn send(&self, more: &[u8]) -> io::Result<usize> {
-        let first = &*self.gathered.bytes();
+        let first = &self.gathered[self.sent..];
         if first.is_empty() || more.is_empty() {
             let one = if first.is_empty() { more } else { first };
             return Ok(rustix::net::send(&self.socket, one, SEND_FLAGS)?);
@@ -313,6 +310,16 @@ impl CoalescedStream {
         let mut nothing = SendAncillaryBuffer::default();
         let sent = rustix::net::sendmsg(&self.socket, pieces, &mut nothing, SEND_FLAGS);
         Ok(sent?)
+    }
+
+    fn forget_sent(&mut self) {
+        self.sent = 0;
+        if self.gathered.capacity() > KEEP_BYTES {
+            // Keep idle connections small, at the cost of reallocating after each large flush.
+            self.gathered = Vec::new();
+        } else {
+            self.gathered.clear();
+        }
     }
 }
 
@@ -336,6 +343,9 @@ fn poll_ready(
     *slot = None;
     Poll::Ready(result.map(|_| ()))
 }
+
+/// Never block and never raise SIGPIPE.
+const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
 pub(super) fn family(addr: SocketAddr) -> AddressFamily {
     match addr {
@@ -374,10 +384,10 @@ impl AsyncWrite for CoalescedStream {
         if buf.len() >= DIRECT_BYTES {
             return self.poll_send(cx, buf);
         }
-        if self.gathered.len() + buf.len() > GATHER_BYTES {
+        if self.unsent() + buf.len() > GATHER_BYTES {
             ready!(self.poll_send(cx, &[]))?;
         }
-        self.gathered.push(buf);
+        self.gathered.extend_from_slice(buf);
         Poll::Ready(Ok(buf.len()))
     }
 
@@ -388,16 +398,16 @@ impl AsyncWrite for CoalescedStream {
     ) -> Poll<io::Result<usize>> {
         // Send large writes without copying if nothing is buffered.
         let len: usize = bufs.iter().map(|b| b.len()).sum();
-        if self.gathered.len() == 0 && len >= DIRECT_BYTES {
+        if self.unsent() == 0 && len >= DIRECT_BYTES {
             let first = bufs.iter().find(|buf| !buf.is_empty());
             let first = first.map_or(&[][..], |buf| buf);
             return self.poll_send_once(cx, first, |this| this.send_pieces(bufs));
         }
         let mut taken = 0;
         for buf in bufs {
-            let room = self.gathered.len() + buf.len() <= GATHER_BYTES;
+            let room = self.unsent() + buf.len() <= GATHER_BYTES;
             if buf.len() < DIRECT_BYTES && room {
-                self.gathered.push(buf);
+                self.gathered.extend_from_slice(buf);
                 taken += buf.len();
             } else if taken > 0 {
                 break;
@@ -413,15 +423,11 @@ impl AsyncWrite for CoalescedStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // A stream that awaits input is not about to close, and its socket is hardly full.
-        if self.readable.is_some() && !self.is_streaming && self.gathered.flush_later() {
-            return Poll::Ready(Ok(()));
-        }
         self.poll_send(cx, &[]).map_ok(|_| ())
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_send(cx, &[]))?;
+        ready!(self.as_mut().poll_flush(cx))?;
         match rustix::net::shutdown(&self.socket, Shutdown::Write) {
             // `ENOTCONN` means that the peer has already closed the connection.
             Ok(()) | Err(Errno::NOTCONN) => Poll::Ready(Ok(())),

@@ -9,19 +9,20 @@
 
 use std::any::Any;
 use std::cell::RefCell;
+use std::io;
+use std::mem;
 use std::os::fd::RawFd;
 use std::pin::Pin;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use std::{io, mem};
 
 use slab::Slab;
 
 use self::epoll::Epoll;
-pub(crate) use self::operation::Operation;
-pub(crate) use self::uring::Outgoing;
 use self::uring::Uring;
+
+pub(crate) use self::operation::Operation;
 pub(crate) use self::workers::BlockingCall;
 
 mod epoll;
@@ -100,11 +101,6 @@ impl Driver {
             }
             _ => false,
         }
-    }
-
-    /// Has the next submission send `outgoing`. Returns false if this driver cannot.
-    pub(super) fn send_later(&self, outgoing: Weak<dyn Outgoing>) -> bool {
-        matches!(&self.backend, Backend::Uring(uring) if uring.send_later(outgoing))
     }
 
     /// Starts an operation and keeps `hold` alive until it completes.

@@ -1,19 +1,15 @@
 //! The io_uring backend. One system call submits all operations queued during an executor turn and
 //! fetches all completions.
 
-use std::cell::{Ref, RefCell};
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
-use std::os::unix::net::UnixStream;
-use std::rc::{Rc, Weak};
-use std::sync::OnceLock;
+use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, FsyncFlags, SubmitArgs, Timespec};
 use io_uring::{IoUring, Probe, cqueue, opcode};
-use smallvec::SmallVec;
 
 use super::operation::Operation;
 
@@ -29,30 +25,13 @@ const MESSAGE: u64 = u64::MAX;
 /// The user data of completions that are ignored.
 const IGNORED: u64 = u64::MAX - 1;
 
-/// The user data of a call's first send. The others follow it.
-const FIRST_SEND: u64 = 1 << 62;
-
-/// Bytes for a socket. They may grow until the ring is entered.
-pub(crate) trait Outgoing {
-    fn socket(&self) -> BorrowedFd<'_>;
-
-    fn bytes(&self) -> Ref<'_, [u8]>;
-
-    /// The socket has taken so many. One that has failed takes none.
-    fn on_sent(self: Rc<Self>, bytes: usize);
-}
-
-type Few<T> = SmallVec<[T; 4]>;
-
 /// A ring, usable only by the thread that created it.
 pub(super) struct Uring {
     ring: RefCell<IoUring>,
-    /// Completions that were taken off the ring ahead of the executor, oldest first.
+    /// Completions that `push` took off the ring to make room, oldest first.
     set_aside: RefCell<VecDeque<cqueue::Entry>>,
     /// Whether the kernel supports waking other rings with `MSG_RING`.
     messages: bool,
-    /// What the next call sends. `None` if the kernel does not report short sends.
-    outgoing: Option<RefCell<Vec<Weak<dyn Outgoing>>>>,
 }
 
 impl Uring {
@@ -72,46 +51,11 @@ impl Uring {
         let messages = ring.submitter().register_probe(&mut probe).is_ok()
             && probe.is_supported(opcode::MsgRingData::CODE)
             && ring.params().is_feature_skip_cqe_on_success();
-        let mut uring = Self {
+        Ok(Self {
             ring: RefCell::new(ring),
             set_aside: RefCell::default(),
             messages,
-            outgoing: None,
-        };
-        static CAN_SEND: OnceLock<bool> = OnceLock::new();
-        // A probe that fails, as for lack of descriptors, says nothing about the kernel.
-        let probe = || {
-            uring
-                .reports_short_sends()
-                .ok()
-                .map(|found| CAN_SEND.get_or_init(|| found))
-        };
-        if messages && CAN_SEND.get().or_else(probe) == Some(&true) {
-            uring.outgoing = Some(RefCell::default());
-        }
-        Ok(uring)
-    }
-
-    /// Whether a send to a socket that fills up ends within its system call, and tells how far it
-    /// has come. Older kernels go on in the background, or lose the count.
-    fn reports_short_sends(&self) -> io::Result<bool> {
-        static MORE_THAN_FITS: [u8; 32 << 10] = [0; _];
-        let (sender, receiver) = UnixStream::pair()?;
-        rustix::net::sockopt::set_socket_send_buffer_size(&sender, 1)?;
-        let sends = [(sender.as_fd(), &MORE_THAN_FITS[..]); 2];
-        // SAFETY: the bytes are static.
-        let sent = unsafe { self.enter_sending(sends.into_iter(), 0, None) };
-        Ok(sent[..] == [rustix::io::ioctl_fionread(&receiver)? as usize, 0])
-    }
-
-    /// Has the next system call send `outgoing`. Returns false if this kernel cannot.
-    pub(super) fn send_later(&self, outgoing: Weak<dyn Outgoing>) -> bool {
-        let list = self.outgoing.as_ref();
-        list.map(|list| list.borrow_mut().push(outgoing)).is_some()
-    }
-
-    fn has_sends(&self) -> bool {
-        self.outgoing.iter().any(|list| !list.borrow().is_empty())
+        })
     }
 
     /// The target descriptor for `MSG_RING`, or `None` if unsupported.
@@ -136,12 +80,12 @@ impl Uring {
 
     fn push(&self, entry: Entry) {
         loop {
-            // SAFETY: the contracts of `Driver::start` and `enter_sending` keep the entry's memory
-            // valid. Entries from `message` and `cancel` contain no pointers.
+            // SAFETY: the contract of `Driver::start` keeps the entry's memory valid. Entries from
+            // `message` and `cancel` contain no pointers.
             if unsafe { self.ring.borrow_mut().submission().push(&entry) }.is_ok() {
                 return;
             }
-            self.system_call(0, None);
+            self.enter(0, None);
             let mut ring = self.ring.borrow_mut();
             if ring.submission().is_full() {
                 // Old kernels submit nothing (`EBUSY`) while the completion queue overflows, and
@@ -154,76 +98,15 @@ impl Uring {
     pub(super) fn has_work(&self) -> bool {
         let mut ring = self.ring.borrow_mut();
         let submission = ring.submission();
-        !submission.is_empty()
-            || submission.taskrun()
-            || submission.cq_overflow()
-            || self.has_sends()
+        !submission.is_empty() || submission.taskrun() || submission.cq_overflow()
     }
 
     pub(super) fn has_results(&self) -> bool {
         !self.ring.borrow_mut().completion().is_empty() || !self.set_aside.borrow().is_empty()
     }
 
-    /// Submits queued entries and sends, and waits up to `timeout` for `want` completions.
+    /// Submits queued entries and waits up to `timeout` for `want` completions.
     pub(super) fn enter(&self, want: usize, timeout: Option<Duration>) {
-        let Some(list) = self.outgoing.as_ref().filter(|_| self.has_sends()) else {
-            return self.system_call(want, timeout);
-        };
-        let all: Few<_> = (list.borrow_mut().drain(..))
-            .filter_map(|it| it.upgrade())
-            .collect();
-        let lent: Few<_> = all.iter().map(|it| (it.socket(), it.bytes())).collect();
-        let sends = lent.iter().map(|(socket, bytes)| (*socket, &**bytes));
-        // SAFETY: the list exists only if `reports_short_sends`.
-        let sent = unsafe { self.enter_sending(sends, want, timeout) };
-        drop(lent);
-        for (outgoing, bytes) in all.into_iter().zip(sent) {
-            outgoing.on_sent(bytes);
-        }
-    }
-
-    /// Returns how much each socket has taken. Only a short send has a completion, since that ends
-    /// the wait.
-    ///
-    /// # Safety
-    /// Unless [`Uring::reports_short_sends`], the bytes must outlive the ring.
-    unsafe fn enter_sending<'a>(
-        &self,
-        sends: impl Iterator<Item = (BorrowedFd<'a>, &'a [u8])>,
-        want: usize,
-        timeout: Option<Duration>,
-    ) -> Few<usize> {
-        let mut sent = Few::new();
-        for (number, (socket, bytes)) in (FIRST_SEND..).zip(sends) {
-            let len = u32::try_from(bytes.len()).expect("a send buffer is small");
-            let send = opcode::Send::new(Fd(socket.as_raw_fd()), bytes.as_ptr(), len)
-                .flags(libc::MSG_WAITALL | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL);
-            self.push(send.build().flags(Flags::SKIP_SUCCESS).user_data(number));
-            sent.push(bytes.len());
-        }
-        self.system_call(want, timeout);
-        while !self.set_all_aside() {
-            self.system_call(0, None);
-        }
-        self.set_aside.borrow_mut().retain(|completion| {
-            let short = sent.get_mut(completion.user_data().wrapping_sub(FIRST_SEND) as usize);
-            short
-                .map(|it| *it = completion.result().max(0) as usize)
-                .is_none()
-        });
-        sent
-    }
-
-    /// Empties the completion queue. Returns whether the kernel has taken all entries, and holds
-    /// back no completion.
-    fn set_all_aside(&self) -> bool {
-        let mut ring = self.ring.borrow_mut();
-        self.set_aside.borrow_mut().extend(ring.completion());
-        let submission = ring.submission();
-        submission.is_empty() && !submission.cq_overflow()
-    }
-
-    fn system_call(&self, want: usize, timeout: Option<Duration>) {
         let ring = self.ring.borrow();
         let submitter = ring.submitter();
         let result = match timeout {

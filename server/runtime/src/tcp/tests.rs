@@ -152,7 +152,7 @@ async fn fill(ours: &mut CoalescedStream) -> Vec<u8> {
     let mut flushed = Vec::new();
     sockopt::set_socket_send_buffer_size(&ours.socket, 1).unwrap();
     await_input(ours);
-    while ours.gathered.len() == 0 {
+    while ours.gathered.is_empty() {
         let piece = Vec::from_iter((flushed.len()..).take(15_001).map(|at| (at % 251) as u8));
         ours.write_all(&piece).await.unwrap();
         if let Some(result) = ours.flush().now_or_never() {
@@ -181,6 +181,25 @@ fn flushed_bytes_leave_a_full_socket_without_another_flush() {
 }
 
 #[test]
+fn flushed_bytes_arrive_although_the_stream_is_dropped_with_a_full_socket() {
+    with_pair(async |_, _| {
+        let (near, far) = UnixStream::pair().unwrap();
+        let mut ours = CoalescedStream::new(near.into()).unwrap();
+        let flushed = fill(&mut ours).await;
+        drop(ours);
+        let mut peer = CoalescedStream::new(far.into()).unwrap();
+        let mut got = Vec::new();
+        peer.read_to_end(&mut got).await.unwrap();
+        assert!(
+            got.starts_with(&flushed),
+            "{} of {} bytes",
+            got.len(),
+            flushed.len()
+        );
+    });
+}
+
+#[test]
 fn stream_that_is_dropped_with_a_full_socket_closes_and_sends_nothing_else() {
     with_pair(async |mut ours, peer| {
         fill(&mut ours).await;
@@ -193,7 +212,7 @@ fn stream_that_is_dropped_with_a_full_socket_closes_and_sends_nothing_else() {
 }
 
 #[test]
-fn sends_that_overfill_the_ring_reach_their_own_sockets() {
+fn sends_on_many_streams_reach_their_own_sockets() {
     with_pair(async |_, _| {
         let mut pairs = Vec::new();
         for number in 0..150 {
