@@ -39,7 +39,7 @@ fn all() -> pb::RangeRequest {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn heavy_reads_are_limited_and_do_not_block_others() {
     const KEYS: usize = 12_000;
     const READS: usize = 48;

@@ -236,7 +236,7 @@ fn goes_on_after(kind: &Kind, rounds: u64, end: fn(&mut Target)) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn leader_kill_loses_no_writes() {
     for kind in kinds_for_faults() {
         goes_on_after(&kind, number("STOA_CLUSTER_ROUNDS", 3), Target::kill);
@@ -244,7 +244,7 @@ fn leader_kill_loses_no_writes() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn stopping_leader_transfers_leadership() {
     for kind in kinds_for_faults() {
         goes_on_after(&kind, 2, |target| {
@@ -254,7 +254,7 @@ fn stopping_leader_transfers_leadership() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn killing_all_members_loses_no_writes() {
     for kind in kinds_for_faults() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();

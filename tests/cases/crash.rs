@@ -373,7 +373,7 @@ fn four_cores_keep_acknowledged_writes() {
 
 /// Default container profiles block io_uring.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn epoll_backend_keeps_acknowledged_writes() {
     let launch = Launch {
         no_io_uring: Some(libc::EPERM),
@@ -386,7 +386,7 @@ fn epoll_backend_keeps_acknowledged_writes() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn glommio_backend_keeps_acknowledged_writes() {
     let extra = [
         "--runtime=glommio",

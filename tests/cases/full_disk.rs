@@ -219,7 +219,7 @@ fn recovers_when_external_files_are_deleted() {
 
 /// etcd runs in 123 MB. Repeated overwrites must fit as long as their history is compacted.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn runs_on_small_volume() {
     for (mib, profile) in [(64, "virtio"), (123, "nvme-plp"), (200, "nvme-plp")] {
         let volume = Volume::mount(mib).unwrap();

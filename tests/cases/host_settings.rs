@@ -280,7 +280,7 @@ fn virtio_interrupts_are_found() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn chosen_interrupt_cpus_survive_a_reboot_and_can_change() {
     let host = Host::large(true);
     for (choice, cpus, left) in [("8-15", 8..16, "=0-7,16-63"), ("auto", 48..64, "=0-47")] {

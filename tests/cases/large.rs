@@ -134,7 +134,7 @@ fn large_requests_survive_restart_on_one_shard() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn large_requests_survive_restart_on_several_shards() {
     large(3);
 }

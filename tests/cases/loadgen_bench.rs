@@ -122,7 +122,7 @@ fn reported_figures_are_consistent() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn cpu_time_of_both_sides_is_reported() {
     for target in servers() {
         // CPU time comes in ticks of 10 ms, so only a run that did enough work must show some.

@@ -121,7 +121,7 @@ fn a_search_that_the_quota_stops_gives_a_lower_bound() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn a_foreign_key_ends_the_compactions() {
     for key in ["theirs", "/stoa-loadgen/capacity/keys/theirs"] {
         let target = Target::start(Kind::Stoa(1), &[]).unwrap();
@@ -198,7 +198,7 @@ fn one_pause_does_not_decide_a_search() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn a_plan_passes_only_if_its_rate_was_met_and_its_store_fits() {
     let target = with_small_quota(Kind::Stoa(1));
     for (plan, code, words) in [
@@ -216,7 +216,7 @@ fn a_plan_passes_only_if_its_rate_was_met_and_its_store_fits() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn a_question_is_judged_as_the_play_is() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let relay = Proxy::start(target.addr(), Duration::from_millis(10)).unwrap();

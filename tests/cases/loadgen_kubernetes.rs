@@ -101,7 +101,7 @@ fn load_follows_model_and_caches_match_lists() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn a_default_run_has_the_hard_parts() {
     let target = Target::start(Kind::Stoa(2), &[]).unwrap();
     let json = play(&target, "--duration 20s --keep-keys").end();
@@ -263,7 +263,7 @@ fn bad_arguments_give_clear_errors() {
 /// One write after the other, the failure of a node with 300 pods would take 30 s, and its return
 /// twice that.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn a_distant_server_gets_the_whole_storm_in_time() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let delay = std::time::Duration::from_millis(50);

@@ -43,7 +43,7 @@ fn refusal(targets: &[Target], more: &str) -> String {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn the_planned_store_size_comes_true() {
     for (kind, product, shards) in [(Kind::Stoa(3), "stoa", 3), (Kind::Etcd, "etcd", 1)] {
         let one = [Target::start(kind, &[]).unwrap()];

@@ -43,25 +43,25 @@ fn unit_takes_etcds_settings() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn lost_member() {
     run("lost_member");
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn lost_quorum() {
     run("lost_quorum");
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn backup_and_restore() {
     run("backup_and_restore");
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn continuous_backup() {
     run("continuous_backup");
 }
@@ -85,7 +85,7 @@ fn corruption() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn certificate_rotation() {
     run("certificate_rotation");
 }

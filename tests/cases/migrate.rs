@@ -190,7 +190,7 @@ fn contents(server: &Target, from: i64) -> (Vec<pb::KeyValue>, Vec<pb::Event>, V
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn keys_history_and_leases_carry_over_from_every_release() {
     for release in peer::releases() {
         let mut it = migration(release, 1);

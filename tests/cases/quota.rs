@@ -39,7 +39,7 @@ async fn wait_until_files_fit(target: &Target) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn compaction_frees_quota_and_disk() {
     for (shards, keys, value_bytes) in [(4, 1, 900_000), (64, 4, 300_000)] {
         let (mut target, _volume) = start(shards);

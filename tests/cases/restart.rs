@@ -233,7 +233,7 @@ fn segments(target: &Target) -> usize {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn garbage_after_wal_tail_is_ignored() {
     let mut target = start(3, &["--cores", "2", "--tuning-profile", A_LOG_A_CORE]);
     let mut random = Random(7);
@@ -277,7 +277,7 @@ fn garbage_after_wal_tail_is_ignored() {
 
 /// Recycled segments hold stale frames after the tail.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn recycled_segments_replay_no_stale_frames() {
     const PUTS: u32 = 360;
     let mut target = start(1, &["--cores", "1"]);

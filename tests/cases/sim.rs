@@ -54,7 +54,7 @@ fn run_is_deterministic_per_seed() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn invariants_hold_over_many_seeds() {
     let runs: Vec<Summary> = (0..24).map(|seed| must_hold(&Plan::new(seed))).collect();
     let sum = |of: fn(&Summary) -> u64| runs.iter().map(of).sum::<u64>();

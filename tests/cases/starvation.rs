@@ -310,7 +310,7 @@ fn slow_lists_that_use_up_the_budget_hold_back_no_small_call() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn watch_history_is_cut_alike_with_any_number_of_shards() {
     for shards in [1, 4, 16] {
         let target = Target::start(Kind::Stoa(shards), &[]).unwrap();

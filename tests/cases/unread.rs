@@ -258,7 +258,7 @@ fn unread_responses_are_bounded_across_connections() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn partial_messages_are_bounded_across_connections() {
     let target = server();
     let addr = target.addr();

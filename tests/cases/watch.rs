@@ -180,7 +180,7 @@ fn etcd_keeps_watch_guarantees() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn stoa_keeps_watch_guarantees() {
     promises(Kind::Stoa(3));
 }

@@ -235,7 +235,7 @@ fn multi_shard_txn_is_charged_for_total_response() {
 /// Watchers with `prev_kv` get every previous value, although a large delete does not preload them.
 /// Preloading used as much memory as the data.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn large_delete_delivers_prev_kv_in_bounded_memory() {
     const KEYS: usize = 2000;
     const MOST_MB: u64 = 64;

@@ -48,7 +48,7 @@ async fn catch_up(target: &Target) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn corrupt_member_is_rebuilt_from_peers() {
     let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
@@ -189,13 +189,13 @@ fn goes_on_beside_a_full_disk(pick: fn(usize) -> usize) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn follower_with_full_disk_blocks_no_writes() {
     goes_on_beside_a_full_disk(|leader| (leader + 1) % 3);
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn leader_with_full_disk_transfers_leadership() {
     goes_on_beside_a_full_disk(|leader| leader);
 }

@@ -120,7 +120,7 @@ fn report_one_copy(targets: &[Target], direction: &str) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn lagging_member_catches_up_from_checkpoint() {
     for kind in super::with_etcd_in_long_runs(Kind::Stoa(SHARDS)) {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
@@ -156,7 +156,7 @@ async fn lose_one_disk(targets: &mut [Target], all: &mut Acknowledged) -> usize 
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn wiped_member_copies_checkpoint() {
     let mut targets = Target::cluster(&Kind::Stoa(SHARDS), 3, &[]).unwrap();
     run(async {
@@ -209,7 +209,7 @@ fn transfer_finishes_despite_repeated_checkpoints() {
 
 /// The leader has a corrupt page and detects it when sending it.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn corrupt_pages_are_not_transferred() {
     let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
     run(async {

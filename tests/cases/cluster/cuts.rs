@@ -54,7 +54,7 @@ fn stoa_survives_partitions_with_quorum() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn five_members_survive_partitions() {
     for kind in with_etcd_in_long_runs(Kind::Stoa(2)) {
         goes_on_despite(&kind, 5, &FAULTS_OF_FIVE);

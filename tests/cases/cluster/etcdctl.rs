@@ -286,7 +286,7 @@ fn member_commands_match_etcd() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn endpoint_commands_match_etcd() {
     assert_same_output(|story| {
         for n in 0..5 {

@@ -51,7 +51,7 @@ pub(super) fn all_serve_with(targets: &[Target], shards: u64) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn unequal_founders_agree_in_any_order() {
     for order in [&[][..], &[0, 1, 2], &[2, 1, 0]] {
         let mut targets = founders(&[1, 3, 5]);
@@ -67,7 +67,7 @@ fn unequal_founders_agree_in_any_order() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn quorum_takes_its_lowest_count_and_keeps_it() {
     let mut targets = founders(&[5, 3, 1]);
     Target::restart_all(&mut targets[..2]).unwrap();
@@ -91,7 +91,7 @@ fn one_founders_flag_decides() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn founder_that_is_killed_while_it_yields_starts_again() {
     let mut targets = founders(&[3, 5, 5]);
     let first = run_until(&targets[0], PATIENT, "serving peer traffic");

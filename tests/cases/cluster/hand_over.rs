@@ -46,7 +46,7 @@ async fn ask(
 
 /// Stoa only: etcd drops proposals during a leadership transfer.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn leader_transfer_fails_no_request() {
     // A long timeout prevents spurious elections on a busy machine.
     let patient = ["--election-timeout", "5000"];
@@ -84,7 +84,7 @@ fn leader_transfer_fails_no_request() {
 
 /// Followers forward calls as soon as they know the new leader, which may not be ready for them.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn new_leader_knows_all_granted_leases() {
     let patient = ["--election-timeout", "5000"];
     let targets = Target::cluster(&Kind::Stoa(2), 3, &patient).unwrap();

@@ -85,7 +85,7 @@ async fn recovers(targets: &[Target], acknowledged: &Acknowledged) {
 /// The more shards, the smaller is each one's share of the queue of a log that another core writes.
 /// The large puts exceed it.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn others_serve_while_the_leaders_disk_hangs_under_large_puts() {
     const SHARDS: u16 = 64;
     let disk = LoopDisk::mount(&disk_dir(), 1024).unwrap();

@@ -77,7 +77,7 @@ fn interrupt(
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn members_are_added_and_removed_while_the_leader_is_killed() {
     // The strict check would refuse changes for five seconds after each restart.
     let flags = ["--strict-reconfig-check=false"];

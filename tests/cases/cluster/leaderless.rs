@@ -163,7 +163,7 @@ async fn lose_the_others(targets: &mut [Target]) -> (Story, Vec<(u16, String)>) 
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn leaderless_errors_match_etcd() {
     let mut stories = Vec::new();
     for kind in super::COMPARED {

@@ -198,7 +198,7 @@ async fn answered_or_refused(client: &Client, revoke: &pb::LeaseRevokeRequest) -
 
 /// A lock's holder keeps renewing its lease. If that outlived the key, the lock had two holders.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn lease_and_keys_expire_atomically_across_leader_kill() {
     for (kind, size) in [(Kind::Etcd, 3), (Kind::Stoa(1), 1), (Kind::Stoa(3), 3)] {
         let mut targets = Target::cluster(&kind, size, &[]).unwrap();

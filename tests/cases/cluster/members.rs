@@ -260,7 +260,7 @@ fn replace_oldest(targets: &mut Vec<Target>, is_lost: bool) {
 
 /// Replaces two members after they die, one at a time, and the third while it is running.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn every_member_can_be_replaced() {
     for kind in with_etcd_in_long_runs(Kind::Stoa(4)) {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();
@@ -273,7 +273,7 @@ fn every_member_can_be_replaced() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn offline_member_finds_peers_at_new_urls() {
     for kind in super::kinds_for_faults() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();

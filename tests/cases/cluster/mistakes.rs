@@ -74,7 +74,7 @@ fn rolled_back_follower_catches_up() {
 
 /// The first control plane node of kubeadm keeps such flags. Stoa only: etcd rejoins by itself.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn wiped_sole_founder_is_rejected_unless_forced() {
     let mut targets = of_one(&Kind::Stoa(1), 2);
     admit(&mut targets[..2], 1);
@@ -133,7 +133,7 @@ fn a_mistyped_peer_url_can_be_corrected_in_a_cluster_of_two() {
 
 /// Stoa only: etcd admits the copy, which panics if its log is behind.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn a_copy_of_a_data_directory_has_no_vote() {
     let mut targets = Target::cluster(&Kind::Stoa(4), 3, &[]).unwrap();
     run(async { put(&connect(&targets[1]).await, "k", "v").await });
@@ -142,7 +142,7 @@ fn a_copy_of_a_data_directory_has_no_vote() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn a_second_member_of_the_same_name_has_no_vote() {
     for kind in with_etcd_in_long_runs(Kind::Stoa(4)) {
         let targets = Target::cluster(&kind, 3, &[]).unwrap();
@@ -180,7 +180,7 @@ fn empty_members_do_not_bootstrap_again() {
 /// Stoa only: etcd panics if the member is restored from the same snapshot, and may serve different
 /// data than the others if it is restored from another.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn second_restore_of_member_is_rejected() {
     let [etcdctl, _, _] = tools(LEVEL);
     let restore = |target: &Target, file: &Path| {

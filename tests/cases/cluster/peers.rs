@@ -150,7 +150,7 @@ async fn move_leader(targets: &[Target]) -> usize {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn peer_metrics_match_etcd() {
     let mut names = Vec::new();
     for kind in super::COMPARED {

@@ -13,7 +13,7 @@ use super::members::admit;
 use super::{TIMEOUT, WRITERS, connect, kinds, put};
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn force_new_cluster_recovers_from_quorum_loss() {
     for kind in kinds() {
         let mut targets = Target::cluster(&kind, 3, &[]).unwrap();

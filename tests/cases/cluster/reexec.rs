@@ -44,7 +44,7 @@ fn until_installed(target: &Target) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn reexec_does_not_repeat_force_new_cluster() {
     let mut targets = Target::cluster(&Kind::Stoa(1), 1, &[]).unwrap();
     targets[0].set_extra(&[

@@ -30,7 +30,7 @@ fn answers_of_one_member_fit_one_history() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn answers_of_three_members_fit_one_history() {
     fit_one_history(3, |targets, round, more| {
         // The leader is paused, then killed, and then a follower likewise.

@@ -78,7 +78,7 @@ fn assert_refused(target: &Target, code: i32) -> String {
 
 /// With the default token the callers expect the ID that the flags give, and otherwise another.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn wiped_founder_of_restored_cluster_must_rejoin() {
     let (_source, file) = snapshot();
     for (token, peers_secured) in [("etcd-cluster", false), ("other", true)] {

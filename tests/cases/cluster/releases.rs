@@ -89,7 +89,7 @@ fn refused(mut command: Command) -> String {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn cluster_upgrades_and_downgrades_under_load() {
     let etcdctl = etcdctl();
     let mut targets = Target::cluster(&Kind::Stoa(3), 3, &[]).unwrap();

@@ -48,7 +48,7 @@ fn goes_on(kind: &Kind, flags: &[&str]) -> Vec<Target> {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn peer_tls_rejects_untrusted_members() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);
@@ -101,7 +101,7 @@ fn peer_auto_tls_forms_cluster() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn offline_member_finds_replaced_peers_over_tls() {
     let authority = TestCa::new();
     authority.make("member", 1, &["127.0.0.1"]);

@@ -126,7 +126,7 @@ fn peers_connect_through_sni_router() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn peers_connect_over_unix_sockets() {
     let authority = TestCa::new();
     authority.make("member", 1, &["localhost"]);

@@ -35,7 +35,7 @@ fn full_index_refuses_puts_until_keys_are_deleted() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn full_member_reports_nospace_until_it_is_freed() {
     let cluster = Cluster::start(&[SMALL_MIB]);
     run(async {

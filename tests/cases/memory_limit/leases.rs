@@ -9,7 +9,7 @@ use super::streams::Watcher;
 use super::{ROOMY_MIB, SMALL_MIB, steps};
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn store_on_one_large_lease_takes_writes_in_memory_that_holds_it() {
     const COUNT: u64 = 345_600;
     let mut cluster = Cluster::start(&[ROOMY_MIB]);

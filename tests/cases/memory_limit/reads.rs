@@ -13,7 +13,7 @@ use super::streams::Watcher;
 use super::{SMALL_MIB, steps};
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn list_of_half_the_memory_succeeds_beside_a_warm_cache() {
     let (cluster, count) = warm(256, LARGE, 130);
     run(async {
@@ -93,7 +93,7 @@ fn json_list_is_served_or_refused() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn concurrent_gets_of_large_values_take_turns() {
     const HUGE: Keys = Keys::new(b'v', 16, 1 << 20);
     let (cluster, count) = warm(SMALL_MIB, HUGE, 96);

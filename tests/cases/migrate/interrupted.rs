@@ -15,7 +15,7 @@ fn counting(server: &Target, calls_left: &Arc<AtomicI64>) -> String {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn a_cut_killed_after_any_call_loses_nothing() {
     let it = with_standby(1);
     let (etcd, stoa) = (&it.etcd[0], &it.stoa[0]);
@@ -104,7 +104,7 @@ fn a_failed_cut_lets_etcd_go_on_and_a_killed_one_is_finished() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn following_survives_kills_of_itself_and_of_both_sides() {
     let mut it = migration("3.7", 3);
     let mut follower = it.start().unwrap();

@@ -83,7 +83,7 @@ fn every_panel_has_data(prometheus: &Prometheus, target: &Target, of_backup: boo
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn panels_have_data_and_alerts_follow_failing_members() {
     let throttle = Throttle::new(&disk_dir(), 3).unwrap();
     let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();

@@ -74,7 +74,7 @@ const BEHIND: i64 = 20_000;
 /// In Stoa the rounds stay small, and between any two a write completes and reaches an up-to-date
 /// watcher, even while the lagging one reads nothing.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn issue_22264_lagging_watcher_blocks_no_writes() {
     let target = start(2, &[]);
     run(async {
@@ -132,7 +132,7 @@ const GROWTH_MB: u64 = 600;
 /// etcd 16839. Each reconnecting watcher's whole backlog was read at once; with large values that
 /// took gigabytes and exhausted memory. Stoa bounds the bytes read for a lagging watcher.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn issue_16839_watch_backlog_memory_is_bounded() {
     // Cap the page cache, which is not under test.
     let mut target = start(2, &["--page-cache-bytes", "67108864"]);

@@ -10,7 +10,7 @@ use super::{LIMIT, Stream, connect, put, put_op, start, txn, watch_of};
 /// caches served reads without them. In Stoa no watcher on a stream gets an event at or below an
 /// earlier notification, under concurrent writes and constant progress requests.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn issue_15220_progress_never_overtakes_events() {
     let target = start(3, &[]);
     run(async {

@@ -114,7 +114,7 @@ fn member_that_missed_a_leases_end_may_start_first_or_last() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn any_two_of_three_different_logs_keep_all_acknowledged_writes() {
     let mut members = cluster(&Kind::Etcd, 3);
     stop(&mut members, 2);

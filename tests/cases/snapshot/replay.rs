@@ -62,7 +62,7 @@ async fn write_at_random(etcd: &Target, script: &mut Script, known: &mut Known) 
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn random_requests_are_replayed_as_etcd_applied_them() {
     for etcd in peer::etcds() {
         let mut etcd = start(Kind::EtcdAt(etcd.path));

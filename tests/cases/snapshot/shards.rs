@@ -30,7 +30,7 @@ fn all_serve(members: &mut [Target], shards: f64, seen: &StoreState) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn restored_members_take_the_lowest_count_or_a_given_one() {
     let source = start(Kind::Stoa(1));
     let (seen, file) = (filled(&source), source.home().join("saved.db"));

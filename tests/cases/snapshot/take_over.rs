@@ -118,7 +118,7 @@ fn etcdctl_3_4_restored_members_form_cluster() {
 }
 
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn imports_stopped_etcd_cluster() {
     for etcd in peer::etcds() {
         members_of_a_cluster_go_on(&Kind::EtcdAt(etcd.path));
@@ -354,7 +354,7 @@ fn import_takes_etcds_default_wal_dir_spelled_out() {
 
 /// The quota is the size that etcd reports, plus room for a put.
 #[test]
-#[ignore = "tests/run compat"]
+#[ignore = "tests/run release"]
 fn what_fits_etcds_quota_fits_after_the_import() {
     for (key_bytes, value_bytes, keys, versions) in [
         (4, 30, 100, 20_000),

@@ -90,7 +90,7 @@ fn silent_proxy_does_not_block_restart() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn copy_of_outbound_only_member_cannot_vote() {
     let (mut targets, _relays) = relayed(&[], |relay, _| relay.set(Mode::Close));
     let copy = copy_data(&mut targets[2]);

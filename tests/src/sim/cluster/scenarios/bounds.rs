@@ -22,7 +22,7 @@ fn crash_loop_does_not_fill_disk() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn hung_checkpoint_receiver_does_not_block_purge() {
     const PUTS: u64 = 200;
     scenario(3, |cluster| {
@@ -46,7 +46,7 @@ fn hung_checkpoint_receiver_does_not_block_purge() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn entries_sent_to_hung_follower_are_bounded() {
     scenario(3, |cluster| {
         // Or the leader would soon have nothing left to send.

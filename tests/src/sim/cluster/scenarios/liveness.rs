@@ -90,7 +90,7 @@ fn leader_isolated_in_one_log_steps_down() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn removal_is_acknowledged_only_after_activation() {
     // The leader's entries stop arriving after each of the four that a removal takes.
     for arriving in 0..=4 {
@@ -212,7 +212,7 @@ fn checkpoint_copy_waits_for_slow_sender() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn checkpoint_copy_survives_slow_link() {
     scenario(3, |cluster| {
         let [_, wiped, _] = cluster.started();

@@ -39,13 +39,13 @@ fn restart_after_a_move(busy: u16) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn busy_lane_keeps_log_of_moved_idle_shard() {
     restart_after_a_move(0);
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn stale_log_of_moved_busy_shard_allows_restart() {
     restart_after_a_move(1);
 }

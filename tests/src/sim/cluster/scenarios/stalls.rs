@@ -16,7 +16,7 @@ impl Cluster {
 /// If the promotion of `d` is never activated, elections come to use {a, b, c, d, e} while commits
 /// still use {a, b, c}. Then c, d and e overwrite a put that only a and b have.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn a_promotion_that_commits_after_a_failed_transfer_loses_no_write() {
     scenario(3, |cluster| {
         let [a, b, c] = cluster.started();

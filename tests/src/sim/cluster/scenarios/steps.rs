@@ -53,7 +53,7 @@ impl Cluster {
 
 /// The winner lacks an acknowledged write, and the former leader is still there to compete.
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn a_takeover_survives_the_death_of_any_member_at_any_step() {
     at_every_step(3, 3, |cluster, step, victim| {
         let members @ [leader, winner, _] = cluster.started();
@@ -135,7 +135,7 @@ fn shrinking_from_four_voters_survives_a_death_at_any_step() {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn shrinking_from_three_voters_survives_a_death_at_any_step() {
     change_voters(3, false);
 }
