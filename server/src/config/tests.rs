@@ -403,6 +403,7 @@ const LINES: [&str; 4] = [
 ];
 
 #[test]
+#[ignore = "tests/run release"]
 fn mutated_command_lines_parse_or_give_one_line_error() {
     let mut random = testkit::random::Random(8);
     let mut followed = 0;
@@ -437,6 +438,7 @@ fn mutated_command_lines_parse_or_give_one_line_error() {
 }
 
 #[test]
+#[ignore = "tests/run release"]
 fn mutated_variables_parse_or_fail() {
     let good = [
         ("ETCD_NAME", "n1"),

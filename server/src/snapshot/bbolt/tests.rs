@@ -139,6 +139,7 @@ fn truncated_file_is_rejected() {
 /// Detecting corrupt values is left to the file hash. The reader must not panic, hang or allocate
 /// without bound, and must return keys in ascending order.
 #[test]
+#[ignore = "tests/run release"]
 fn mutated_file_fails_or_reads_in_order() {
     let key = pairs(1200, |n| if n == 600 { 9000 } else { n as usize % 50 });
     let file = write([&pairs(2, |_| 1), &key, &pairs(3, |_| 2)]);
