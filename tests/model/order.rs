@@ -34,6 +34,10 @@ enum Safeguard {
     CountsForgetVoidParts,
     /// Rules 5 and 9: before a read, a quorum of some group confirms the term of the fence.
     ConfirmedReads,
+    /// Rule 9: a member that has voted for a successor confirms the former leader in no group.
+    VotesEndConfirmations,
+    /// Rule 6: no campaign that was asked for earlier commits entries of the last reign.
+    NoLateCampaigns,
     /// Rule 6: no revision is allocated before every log has the fence.
     FenceInEveryLog,
     /// Rule 6: a fence counts only if it is applied in its own epoch.
@@ -67,6 +71,8 @@ enum Safeguard {
 enum Violation {
     AcknowledgedWriteLost,
     StaleRead,
+    /// A confirmed leader has not settled a revision that a member may show to a watcher.
+    ReadBehindWatch,
     /// A refusal rests on a state older than a write that was acknowledged before it began.
     StaleRefusal,
     /// A refusal rests on a state that a later read may not see.
@@ -205,11 +211,6 @@ impl State {
         }
     }
 
-    /// Either group may confirm a reign, each only in its present term.
-    fn confirms(&self, reign: usize) -> bool {
-        reign + 1 == self.reigns.len() || self.groups[1].writers & 1 << reign != 0
-    }
-
     fn fence(&mut self, reign: u8, group: usize) {
         self.groups[group].writers |= 1 << reign;
         self.append(reign, group, Record::Fence);
@@ -220,6 +221,30 @@ impl State {
 impl Order {
     fn keeps(self, safeguard: Safeguard) -> bool {
         self.without != Some(safeguard)
+    }
+
+    /// Either group may confirm a reign, each only in its present term.
+    fn confirms(self, state: &State, reign: usize) -> bool {
+        let keeps_group_1 = state.groups[1].writers & 1 << reign != 0;
+        reign + 1 == state.reigns.len()
+            || keeps_group_1 && !self.keeps(Safeguard::VotesEndConfirmations)
+    }
+
+    /// Whether a reign would answer a read without `revision`.
+    fn reads_below(self, state: &State, revision: u8) -> bool {
+        let is_confirmed =
+            |reign| self.confirms(state, reign) || !self.keeps(Safeguard::ConfirmedReads);
+        let mut reigns = state.reigns.iter().enumerate();
+        reigns.any(|(at, it)| is_confirmed(at) && it.is_open && it.settled < revision)
+    }
+
+    /// An election commits entries before their author knows, and members then show them.
+    fn after_election(self, state: &mut State) -> Result<(), Violation> {
+        let shown = replay(self, state.groups.each_ref().map(Group::committed));
+        if self.reads_below(state, shown.settled()) {
+            return Err(Violation::ReadBehindWatch);
+        }
+        self.after_commit(state)
     }
 
     /// Mirrors `Shard::take_lead`: a reign opens with what it has settled at its fences.
@@ -326,13 +351,11 @@ impl Order {
                 return Err(Violation::AcknowledgedWriteLost);
             }
         }
-        let is_confirmed = |reign| state.confirms(reign) || !self.keeps(Safeguard::ConfirmedReads);
         let newest = state.acknowledged.last().map_or(0, |it| it.0);
-        let mut reigns = state.reigns.iter().enumerate();
-        match reigns.any(|(at, it)| is_confirmed(at) && it.is_open && it.settled < newest) {
-            true => Err(Violation::StaleRead),
-            false => Ok(()),
+        if self.reads_below(state, newest) {
+            return Err(Violation::StaleRead);
         }
+        Ok(())
     }
 
     fn may_answer(self, state: &State, refusal: Refusal) -> bool {
@@ -346,7 +369,7 @@ impl Order {
                 Safeguard::RefusalsAwaitRevokes,
                 refusal.lease != Lease::Ending,
             ),
-            (Safeguard::ConfirmedRefusals, state.confirms(reign)),
+            (Safeguard::ConfirmedRefusals, self.confirms(state, reign)),
         ];
         conditions
             .into_iter()
@@ -371,7 +394,12 @@ impl Order {
     fn takeover_steps(self, state: &State, reign: u8, steps: &mut Vec<Step>) {
         let is_last = reign as usize + 1 == state.reigns.len();
         for (group, it) in state.groups.iter().enumerate() {
-            let choices = it.committed..=it.log.len();
+            let is_late = it.fenced(state.reigns.len() as u8 - 1).is_some();
+            let choices = if is_late && self.keeps(Safeguard::NoLateCampaigns) {
+                it.committed..=it.committed
+            } else {
+                it.committed..=it.log.len()
+            };
             match (group, it.fenced(reign)) {
                 (0, None) if !is_last => {}
                 (_, None) => steps.extend(choices.map(|kept| Step::Fence(reign, group, kept))),
@@ -479,7 +507,10 @@ impl Model for Order {
             }
             Step::Commit(group) => state.groups[group].committed += 1,
         }
-        state.violation = self.after_commit(&mut state).err();
+        state.violation = match step {
+            Step::Commit(_) => self.after_commit(&mut state).err(),
+            _ => self.after_election(&mut state).err(),
+        };
         Some(state)
     }
 
@@ -544,10 +575,12 @@ fn every_ordering_safeguard_is_needed() {
         (S::CountsUndoParts, 1, &[Transaction], V::WrongCount),
         (S::CountsForgetVoidParts, 2, &[], V::WrongCount),
         (S::ConfirmedReads, 1, &[], V::StaleRead),
-        (S::FenceInEveryLog, 1, &[], V::StaleRead),
-        (S::FenceInOwnEpoch, 1, &[], V::StaleRead),
-        (S::ProposeInFencedTerm, 1, &[], V::StaleRead),
-        (S::BatchesEndWithReign, 1, &[], V::StaleRead),
+        (S::VotesEndConfirmations, 1, &[], V::ReadBehindWatch),
+        (S::NoLateCampaigns, 1, &[], V::ReadBehindWatch),
+        (S::FenceInEveryLog, 1, &[], V::RestartDiffers),
+        (S::FenceInOwnEpoch, 1, &[], V::RestartDiffers),
+        (S::ProposeInFencedTerm, 1, &[], V::RestartDiffers),
+        (S::BatchesEndWithReign, 1, &[], V::RestartDiffers),
         (S::OneReignATerm, 1, &[], V::StaleRead),
         (S::DropVoidParts, 3, &[], V::RestartDiffers),
         (S::ChangesWait, 1, &[Compact], V::ChangeTooEarly),

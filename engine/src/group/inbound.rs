@@ -259,7 +259,7 @@ impl Inbound {
         {
             return self.append(from, head, Vec::new(), answer);
         }
-        replica.owner.send(from, answer(Outcome::Accepted));
+        self.reply(from, answer(Outcome::Accepted));
         self.asked_by.set(None);
         // openraft still needs some of them, for its lease and for the commit index.
         let (now, committed) = (Instant::current(), head.committed.min(head.after));
@@ -386,13 +386,22 @@ impl Inbound {
         let mut task = boxed(|| async move {
             let answer = call().await;
             this.pending.update(|pending| pending - 1);
-            answer
-                .into_iter()
-                .for_each(|it| this.replica.owner.send(from, it));
+            if let Some(answer) = answer {
+                this.reply(from, answer);
+            }
         });
         // The first poll queues the request, so openraft gets them in the order of arrival.
         if task.as_mut().now_or_never().is_none() {
             spawn_boxed(task);
+        }
+    }
+
+    /// Sends an answer, unless it would confirm a leader whose successor this node may have elected
+    /// in group 0 (protocol.md, rule 9).
+    fn reply(&self, to: MemberId, answer: LogMessage) {
+        let owner = &self.replica.owner;
+        if !answer.confirms_leader() || owner.backs(to) {
+            owner.send(to, answer);
         }
     }
 

@@ -38,6 +38,7 @@ struct Shared {
     /// The last entry that openraft has found committed.
     decided: Cell<Option<LogId>>,
     on_decided: OnceCell<Box<dyn Fn(LogId)>>,
+    on_vote: OnceCell<Box<dyn Fn(Vote)>>,
     /// The first entry that openraft's state machine may not read yet.
     held_from: Cell<Option<u64>>,
     released: Signal,
@@ -91,6 +92,7 @@ impl LogStore {
             applied: Cell::new(covered),
             decided: Cell::default(),
             on_decided: OnceCell::new(),
+            on_vote: OnceCell::new(),
             held_from: Cell::default(),
             released: Signal::default(),
             changed: Signal::default(),
@@ -253,10 +255,17 @@ impl LogStore {
         self.0.advanced.until(is_durable).await;
     }
 
+    /// Calls `then` with the current vote, and with each later one before it is written.
+    pub(super) fn on_vote(&self, then: impl Fn(Vote) + 'static) {
+        self.ballot().inspect(|ballot| then(ballot.leader_id));
+        self.0.on_vote.get_or_init(|| Box::new(then));
+    }
+
     /// Records the vote, and resolves when it and all earlier frames are durable.
     pub(super) async fn vote(&self, ballot: Ballot) {
         // Record it before it is durable, so that `hard_state` never lags behind the frames.
         let before = self.0.vote.borrow_mut().ballot.replace(ballot);
+        self.0.on_vote.get().inspect(|then| then(ballot.leader_id));
         self.0.changed.notify();
         // Who won a term need not survive a restart: the vote in it rules out a second one.
         let vote = ballot.leader_id;

@@ -127,6 +127,11 @@ impl LogMessage {
         !matches!(self, Self::Heard { .. })
     }
 
+    /// Whether the receiver counts this toward the quorum of a read.
+    pub(super) fn confirms_leader(&self) -> bool {
+        matches!(self, Self::Heard { outcome, .. } if !matches!(outcome, Outcome::Refused(_)))
+    }
+
     /// The token of an answer.
     pub(super) fn answers(&self) -> Option<u64> {
         match self {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::types::Vote;
 use crate::error::Error;
 use crate::group::message::LogMessage;
 use crate::group::types::LogId;
@@ -23,8 +24,15 @@ pub trait Owner: 'static {
     /// entry that it may have acknowledged.
     fn is_whole(&self) -> bool;
 
+    /// Called with the replica's vote at its start, and with each new one before any member hears
+    /// of it.
+    fn voted(&self, vote: Vote);
+
     /// This node's term in group 0.
     fn node_term(&self) -> u64;
+
+    /// Whether this node's latest vote in group 0 is for `member`.
+    fn backs(&self, member: MemberId) -> bool;
 
     /// Called when `member` needs entries that were purged after a checkpoint.
     fn needs_checkpoint(&self, member: MemberId);

@@ -81,7 +81,7 @@ impl<'a> ReadQuorum<'a> {
             // openraft has to learn of the later vote, or of the lost entries.
             self.replica.send_heartbeats();
         }
-        (!matches!(outcome, Outcome::Refused(_))).then(|| self.count(from, term))
+        answer.confirms_leader().then(|| self.count(from, term))
     }
 
     fn count(&self, member: MemberId, term: u64) {

@@ -54,6 +54,8 @@ impl Replica {
         };
         let checkpoint = (covered, start.members.clone());
         let log = LogStore::new(id, (start.lane, start.reader), start.log, checkpoint, fail);
+        let voter = owner.clone();
+        log.on_vote(move |vote| voter.voted(vote));
         Self {
             id,
             member: start.member,
@@ -169,11 +171,12 @@ impl Replica {
     }
 
     /// The term in which this node follows `leader`, if it does. It has voted in no later one,
-    /// which a member that has lost its disk cannot say.
+    /// nor for a successor in group 0, which a member that has lost its disk cannot say.
     pub fn followed_term(&self, leader: MemberId) -> Option<u64> {
         let ballot = self.ballot();
         let follows = ballot.committed && ballot.leader_id.member == leader;
-        (follows && self.owner.is_whole()).then_some(ballot.leader_id.term)
+        (follows && self.owner.is_whole() && self.owner.backs(leader))
+            .then_some(ballot.leader_id.term)
     }
 
     /// `None` while a group above 0 has not logged a membership. Group 0 always has one.

@@ -32,6 +32,8 @@ pub struct Takeover {
     /// The members that openraft was started with, for want of any in the log.
     assumed: RefCell<Option<Members>>,
     is_restarting: Cell<bool>,
+    /// The latest term in which this node has asked another member to campaign.
+    invited_in: Cell<u64>,
 }
 
 impl Takeover {
@@ -40,6 +42,7 @@ impl Takeover {
             replica: replica.clone(),
             assumed: RefCell::default(),
             is_restarting: Cell::new(false),
+            invited_in: Cell::new(0),
         }
     }
 
@@ -66,7 +69,14 @@ impl Takeover {
         let (mut wait, mut silent) = (timeout, None);
         loop {
             if let Some(term) = self.replica.led_term() {
-                return Ok(term);
+                if term > self.invited_in.get() {
+                    return Ok(term);
+                }
+                // That request may still arrive. Its receiver would win with this node's entries,
+                // and show their commit before this node has settled them.
+                self.resign(term);
+                let has_left = || (replica.led_term() != Some(term)).then_some(());
+                within(timeout, replica.log.changed().until(has_left)).await;
             }
             let limit = ATTEMPTS * patience + allowance;
             let left = || match is_sole {
@@ -196,6 +206,7 @@ impl Takeover {
     /// Has `best` elected, and waits until this log has reached `end`.
     async fn follow_best(&self, reign: u64, members: &Arc<Members>, best: MemberId, end: LogEnd) {
         let (replica, before) = (&self.replica, self.replica.log.last());
+        self.invited_in.update(|term| term.max(end.term));
         let has_caught_up = || {
             let last = replica.log.last();
             (last >= end.last && last != before).then_some(())

@@ -10,7 +10,7 @@ use engine::group::message::{Head, LogMessage, Outcome};
 use engine::group::outgoing::Outgoing;
 use engine::group::raft::Ballot;
 use engine::group::recovered::GroupLog;
-use engine::group::types::{Entry, LogId, Members, Payload, Peer};
+use engine::group::types::{Entry, LogId, Members, Payload, Peer, Vote};
 use engine::group::{Group, Owner, ReadQuorum, Start, Timing};
 use engine::ids::{GroupId, MemberId};
 use futures::FutureExt;
@@ -30,6 +30,12 @@ impl Owner for Witness {
     fn is_whole(&self) -> bool {
         true
     }
+    fn voted(&self, _: Vote) {}
+
+    fn backs(&self, _: MemberId) -> bool {
+        true
+    }
+
     fn node_term(&self) -> u64 {
         0
     }

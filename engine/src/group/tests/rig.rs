@@ -12,7 +12,7 @@ use crate::env::tests::{pass_ms, run};
 use crate::error::Error;
 use crate::group::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use crate::group::message::LogMessage;
-use crate::group::types::{Entry, LogId, Members, Payload, Peer};
+use crate::group::types::{Entry, LogId, Members, Payload, Peer, Vote};
 use crate::group::{Group, GroupError, Owner, Start, Timing};
 use crate::ids::{GroupId, LaneId, MemberId};
 use crate::wal::{Done, FrameReader, WalError};
@@ -139,6 +139,12 @@ impl Owner for Member {
 
     fn is_whole(&self) -> bool {
         !self.has_lost_disk.get()
+    }
+
+    fn voted(&self, _: Vote) {}
+
+    fn backs(&self, _: MemberId) -> bool {
+        true
     }
 
     fn node_term(&self) -> u64 {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::group::Owner;
 use crate::group::message::LogMessage;
-use crate::group::types::LogId;
-use crate::ids::MemberId;
+use crate::group::types::{LogId, Vote};
+use crate::ids::{MemberId, ShardId};
 use crate::node::cores::message::PeerMessage;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::{Applier, Error};
@@ -28,8 +28,18 @@ impl Owner for GroupOwner {
         self.applier.upgrade().inspect(|it| it.passed(at));
     }
 
+    fn voted(&self, vote: Vote) {
+        if self.data.id == ShardId(0) {
+            self.data.context.status.set_vote(vote);
+        }
+    }
+
     fn node_term(&self) -> u64 {
-        self.data.context.status.term()
+        self.data.context.status.vote_term()
+    }
+
+    fn backs(&self, member: MemberId) -> bool {
+        self.data.context.status.voted_for() == member
     }
 
     fn is_whole(&self) -> bool {

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use crate::group::types::Vote;
 use crate::ids::MemberId;
 
 /// Written by core 0, except for the backpressure count.
@@ -13,6 +14,8 @@ pub struct MemberStatus {
     is_recovered: AtomicBool,
     term: AtomicU64,
     leader: AtomicU64,
+    vote_term: AtomicU64,
+    voted_for: AtomicU64,
     leader_changes: AtomicU64,
     fail_over_ms: AtomicU64,
     /// The term in which this node acts as the leader, or 0.
@@ -44,6 +47,22 @@ impl MemberStatus {
     /// Term of group 0.
     pub fn term(&self) -> u64 {
         self.term.load(SeqCst)
+    }
+
+    /// The term of the latest vote in group 0. Unlike [`MemberStatus::term`], it rises before that
+    /// vote is durable, and so before any candidate can count it.
+    pub(crate) fn vote_term(&self) -> u64 {
+        self.vote_term.load(SeqCst)
+    }
+
+    /// The candidate or leader of that vote.
+    pub(crate) fn voted_for(&self) -> MemberId {
+        MemberId(self.voted_for.load(SeqCst))
+    }
+
+    pub(crate) fn set_vote(&self, vote: Vote) {
+        self.vote_term.store(vote.term, SeqCst);
+        self.voted_for.store(vote.member.0, SeqCst);
     }
 
     /// The leader of the current term, if one is known.

@@ -281,7 +281,8 @@ impl Confirmation {
             leader if leader == context.member => {
                 let (position, group) = (self.position_if_leading()?, &shard.group);
                 let gather = |term| ReadQuorum::new(group, term).gather().map(Ok);
-                shard.lead.write(gather).await.ok()?.then_some(position)
+                let has_quorum = shard.lead.write(gather).await.ok()?;
+                (has_quorum && self.backs_itself(shard)).then_some(position)
             }
             leader => {
                 let position = self.ask(leader, shard).await?;
@@ -314,7 +315,13 @@ impl Confirmation {
         let (position, shard) = (self.position_if_leading()?, self.shard(vouch.shard)?);
         let group = &shard.group;
         let quorum = ReadQuorum::new(group, shard.lead.term()?);
-        (quorum.is_made_by(vouch.member, vouch.term)).then_some(position)
+        let has_quorum = quorum.is_made_by(vouch.member, vouch.term);
+        (has_quorum && self.backs_itself(shard)).then_some(position)
+    }
+
+    /// Whether this node's vote in group 0 is still that of the reign in which it leads `shard`.
+    fn backs_itself(&self, shard: &Shard) -> bool {
+        shard.lead.reign() == Some(self.context.status.vote_term())
     }
 
     /// On core 0 it covers all of log 0, and so the membership.
