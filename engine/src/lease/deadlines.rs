@@ -19,9 +19,9 @@ struct Lent {
 }
 
 impl Deadlines {
-    /// Restarts the lease's TTL at `now_ns` and returns it. The caller must have confirmed its
-    /// leadership. `None` if the table has to decide: the lease is not lent, has expired, or would
-    /// end sooner than before.
+    /// Restarts the lease's TTL at `now_ns` and returns it. The caller confirms its leadership
+    /// before it answers. `None` if the table has to decide: the lease is not lent, has expired, or
+    /// would end sooner than before.
     pub fn renew(&self, id: LeaseId, now_ns: u64) -> Option<i64> {
         let mut stripe = self.0.of(id);
         let lent = stripe.get_mut(&id)?;

@@ -208,7 +208,7 @@ impl Table {
         Ok(())
     }
 
-    /// Restarts the lease's TTL at `now_ns`. The caller must have confirmed its leadership.
+    /// Restarts the lease's TTL at `now_ns`. The caller confirms its leadership before it answers.
     pub fn renew(&mut self, id: LeaseId, now_ns: u64) -> Renewal {
         if !self.leader {
             return Renewal::NotLeader;

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use futures::future::try_join;
 
 use crate::error::Error;
 use crate::ids::LeaseId;
@@ -62,8 +63,20 @@ impl Leases {
     pub async fn renew(&self, ids: &[i64], vouch: Option<Vouch>) -> Result<(i64, Vec<i64>), Error> {
         let context = &self.context;
         context.check_running()?;
-        context.status.reign().ok_or(Error::NoLeader)?;
-        let revision = self.shards.confirmation.confirm(vouch).await?.revision;
+        let reign = context.status.reign().ok_or(Error::NoLeader)?;
+        // The deadlines move first, or a lease could run out while its renewal waits for a quorum.
+        let arrived_at = context.order.is_open().then(|| context.order.settled());
+        let confirmed = self.shards.confirmation.confirm(vouch);
+        let (ttls, position) = try_join(self.move_deadlines(ids), confirmed).await?;
+        if context.status.reign() != Some(reign) {
+            // It has confirmed its successor, whose deadlines count.
+            return Err(Error::NoLeader);
+        }
+        Ok((arrived_at.unwrap_or(position.revision), ttls))
+    }
+
+    async fn move_deadlines(&self, ids: &[i64]) -> Result<Vec<i64>, Error> {
+        let context = &self.context;
         let now_ns = context.clock.now_ns();
         let renew_lent = |id: &i64| context.deadlines.renew(LeaseId(*id), now_ns).unwrap_or(0);
         let mut ttls: Vec<i64> = ids.iter().map(renew_lent).collect();
@@ -80,7 +93,7 @@ impl Leases {
                 .await?;
             (open.into_iter().zip(decided)).for_each(|(ttl_s, decided)| *ttl_s = decided);
         }
-        Ok((revision, ttls))
+        Ok(ttls)
     }
 
     /// [`Leases::renew`] for one lease.

@@ -93,7 +93,7 @@ impl Leases {
         Ok(())
     }
 
-    /// Renews leases, once the leader is confirmed. Returns their TTLs, 0 for a missing one.
+    /// Moves the deadlines of leases. Returns their TTLs, 0 for a missing one.
     pub async fn renew(&self, ids: &[i64]) -> Result<Vec<i64>, Error> {
         self.term.context.alarms.check_not_standby()?;
         let mut ttls = try_join_all(ids.iter().map(|id| self.renew_unless_expired(*id))).await?;

@@ -134,3 +134,29 @@ fn renewed_lease_outlives_an_expiry_from_an_earlier_leadership() {
         assert_eq!(cluster.summary.borrow().renewed, 1);
     });
 }
+
+#[test]
+fn renewal_that_arrives_in_time_keeps_its_lease_while_the_quorum_pauses() {
+    scenario(3, |cluster| {
+        let [leader, one, other] = cluster.started();
+        cluster.request(Request::Grant {
+            id: LEASE,
+            ttl_s: 2,
+        });
+        cluster.pass(Duration::from_millis(600)).unwrap();
+        cluster.executor.pause(one.life.get());
+        cluster.executor.pause(other.life.get());
+        let renewal = cluster.begin_call(leader, async |core| core.leases.keep_alive(LEASE).await);
+        cluster.pass(Duration::from_millis(600)).unwrap();
+        assert!(renewal.take().is_none(), "it was answered without a quorum");
+        cluster.executor.resume();
+        assert_eq!(
+            cluster
+                .drive("the renewal", renewal)
+                .unwrap()
+                .unwrap()
+                .ttl_s,
+            2
+        );
+    });
+}
