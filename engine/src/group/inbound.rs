@@ -14,6 +14,7 @@ use super::replica::Replica;
 use super::stall::Standstill;
 use super::storage::MESSAGE_BYTES;
 use super::types::{Entry, LogId};
+use super::vacancy::Vacancy;
 use crate::env::raft_runtime::Instant;
 use crate::env::task::{boxed, spawn, spawn_boxed};
 use crate::error::Error;
@@ -29,6 +30,7 @@ pub struct Inbound {
     replica: Rc<Replica>,
     commits: Rc<Commits>,
     takeover: Rc<Takeover>,
+    pub vacancy: Rc<Vacancy>,
     unapplied_bytes_max: u64,
     /// Requests that openraft has not answered yet.
     pending: Cell<usize>,
@@ -58,6 +60,7 @@ impl Inbound {
             replica: commits.replica.clone(),
             commits: commits.clone(),
             takeover: takeover.clone(),
+            vacancy: Rc::new(Vacancy::new(&commits.replica)),
             unapplied_bytes_max,
             pending: Cell::default(),
             pending_bytes: Cell::default(),
@@ -184,8 +187,11 @@ impl Inbound {
         }
         let now = Instant::current();
         let before = self.heard_at.replace(Some(now));
-        if replica.id.0 == 0 && before.is_none_or(|at| now - at >= replica.timing.election()) {
-            replica.log.changed().notify();
+        if replica.id.0 == 0 {
+            self.vacancy.close();
+            if before.is_none_or(|at| now - at >= replica.timing.election()) {
+                replica.log.changed().notify();
+            }
         }
         true
     }
@@ -335,10 +341,21 @@ impl Inbound {
             leadership_transfer_from,
         };
         let (raft, mut own) = (self.replica.raft(), self.replica.ballot());
+        let vacancy = self.vacancy.clone();
         self.serve(from, async move || {
             let response = match kind {
-                VoteKind::PreVote => raft.pre_vote(request(None)).await.ok()?,
-                VoteKind::Election => raft.vote(request(None)).await.ok()?,
+                VoteKind::PreVote => {
+                    let mut response = raft.pre_vote(request(None)).await.ok()?;
+                    if !response.vote_granted {
+                        response.vote_granted =
+                            vacancy.grants(from, vote.leader_id.term, last).await;
+                    }
+                    response
+                }
+                VoteKind::Election => {
+                    let waived = vacancy.admits(from).then_some(own);
+                    raft.vote(request(waived)).await.ok()?
+                }
                 // openraft waives only the lease of the leader that the request names, and an
                 // earlier request in its queue may bring another.
                 VoteKind::Transfer(_) => loop {

@@ -11,6 +11,7 @@
 //! - Its leader never steps down, so ours votes for nobody in the next term.
 //! - After a failed transfer it takes no more writes in that term, so we send the request.
 //! - A transfer overrides only the lease of the leader that asked, so a voter names its own.
+//! - Its pre-vote always waits for the leader's lease, so `vacancy` holds the early one.
 //! - It gives up no vote, heartbeat or closed stream. The first two time out here, and a stream
 //!   ends with the term or the member's removal.
 //! - Its answer to a heartbeat can wait for the disk, so `inbound` answers at once.
@@ -45,6 +46,7 @@ mod stall;
 mod storage;
 mod takeover;
 pub mod types;
+mod vacancy;
 pub(crate) mod wire;
 
 use std::ops::Deref;

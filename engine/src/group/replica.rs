@@ -156,6 +156,11 @@ impl Replica {
         self.log.is_voting()
     }
 
+    /// Whether this node is a candidate, and a member has refused it its vote.
+    pub fn is_refused(&self) -> bool {
+        self.ballot() == Ballot::new(self.network.refused_in.get(), self.member)
+    }
+
     /// How long this member's last vote took to become durable.
     pub fn vote_time(&self) -> Duration {
         self.log.vote_time()

@@ -199,6 +199,13 @@ impl Link {
         is_alive()
     }
 
+    /// Call it after a failed dial. A connection that the member has opened shows that it lives.
+    pub fn report_if_unreachable(&self) {
+        if self.find(|it| self.counts(it)).is_empty() {
+            self.local.core.cluster.report_unreachable(self.hello.to);
+        }
+    }
+
     /// Retires the link because the member was removed.
     pub fn end(&self) {
         self.is_over.set(true);

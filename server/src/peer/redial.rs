@@ -33,6 +33,9 @@ const PATIENCE_STEP: Duration = Duration::from_secs(1);
 /// Delay between connection attempts.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
 
+/// The first delay after a lasting connection has ended. It doubles up to [`RETRY`].
+const RETRY_MIN: Duration = Duration::from_millis(1);
+
 /// How long rejections must persist to be fatal, since the peer's view may be stale.
 const REFUSED_MAX: Duration = Duration::from_secs(5);
 
@@ -65,18 +68,27 @@ struct Dialer<'a> {
 impl Dialer<'_> {
     async fn redial(&self) -> Infallible {
         let (link, mut last) = (self.link, String::new());
+        let mut pause = RETRY;
         loop {
             let connected = match select(pin!(link.moved.notified()), pin!(self.connect())).await {
                 Either::Left(_) => None,
                 Either::Right((connected, _)) => Some(connected),
             };
             let error = match connected {
-                Some(Err(error)) => error,
+                Some(Err(error)) => {
+                    link.report_if_unreachable();
+                    error
+                }
                 Some(Ok(opened)) => {
                     self.patience.set(PATIENCE_MIN);
                     last.clear();
                     let run = |(it, io, received)| Box::pin(link.run(it, io, received));
-                    select_all(opened.into_iter().map(run)).await.0
+                    let opened_at = Instant::now();
+                    let error = select_all(opened.into_iter().map(run)).await.0;
+                    if opened_at.elapsed() > RETRY {
+                        pause = RETRY_MIN;
+                    }
+                    error
                 }
                 None => {
                     self.patience.set(PATIENCE_MIN);
@@ -97,7 +109,8 @@ impl Dialer<'_> {
             }
             // A caller may have become credible since it connected.
             link.choose();
-            select(pin!(Sleep::new(RETRY)), pin!(link.called.notified())).await;
+            select(pin!(Sleep::new(pause)), pin!(link.called.notified())).await;
+            pause = RETRY.min(2 * pause);
         }
     }
 

@@ -101,6 +101,14 @@ impl Cluster {
         services.catch_up().await
     }
 
+    /// Reports that this core has no connection to `member`, and has just failed to open one. Only
+    /// core 0 acts on it.
+    pub fn report_unreachable(&self, member: MemberId) {
+        if let Some(services) = &self.services {
+            services.leadership.on_unreachable(member);
+        }
+    }
+
     /// The membership in group 0's log. `None` except on core 0.
     pub fn membership(&self) -> Option<Membership> {
         self.services.as_deref().map(|it| it.local.membership())

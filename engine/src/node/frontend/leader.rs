@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::{Either, select, try_join};
 
-use crate::env::task::sleep;
+use crate::env::task::{sleep, within};
 use crate::error::Error;
 use crate::ids::{Epoch, MemberId};
 use crate::node::cluster::reign::Reign;
@@ -175,11 +175,17 @@ impl Leader {
                 }
             }
             let _waiting = Wait::Election.begin();
-            let again = pin!(sleep(interval));
-            interval = LOOK_AGAIN_MAX.min(2 * interval);
-            if let Either::Right(_) = select(again, late.as_mut()).await {
-                return Err(call.timed_out());
-            }
+            let leader = self.context.status.leader();
+            let has_changed = || (self.context.status.leader() != leader).then_some(());
+            let again = Box::pin(within(
+                interval,
+                self.context.leader_changed.until(has_changed),
+            ));
+            interval = match select(again, late.as_mut()).await {
+                Either::Left((Some(()), _)) => LOOK_AGAIN_MIN,
+                Either::Left((None, _)) => LOOK_AGAIN_MAX.min(2 * interval),
+                Either::Right(_) => return Err(call.timed_out()),
+            };
         }
     }
 

@@ -16,7 +16,7 @@ use crate::env::raft_runtime::Instant;
 use crate::env::task::{spawn, within};
 use crate::error::Error;
 use crate::format::superblock;
-use crate::ids::Epoch;
+use crate::ids::{Epoch, MemberId};
 use crate::node::cluster::compaction::Compactions;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cluster::membership::Roster;
@@ -156,6 +156,7 @@ impl Leadership {
         Seen {
             ballot: group.ballot(),
             is_voting: group.is_voting(),
+            is_refused: group.is_refused(),
             heard_at: group.inbound.heard_at(),
         }
     }
@@ -167,13 +168,25 @@ impl Leadership {
         if timer.poll(seen, now, context.entropy.next_u64()) {
             self.silent_since.set(Some(seen.heard_at));
             self.observe();
-            let is_able = context.status.is_recovered() && context.hung_core().is_none();
-            if is_able && !seen.is_voting {
+            if self.can_lead() && !seen.is_voting {
                 group.takeover.stand_for_election();
             }
         }
         let has_changed = || (self.seen() != seen).then_some(());
         within(timer.due - now, group.log().changed().until(has_changed)).await;
+    }
+
+    fn can_lead(&self) -> bool {
+        let context = &self.local.context;
+        context.status.is_recovered() && context.hung_core().is_none()
+    }
+
+    /// Campaigns without waiting for the timer, if `member` is the leader and a quorum has lost it.
+    pub fn on_unreachable(&self, member: MemberId) {
+        let vacancy = &self.local.group.inbound.vacancy;
+        if vacancy.note_unreachable(member) && self.can_lead() {
+            spawn(vacancy.clone().stand());
+        }
     }
 
     /// Brings the node's idea of its leader in line with group 0's.

@@ -12,6 +12,8 @@ pub(super) struct Seen {
     pub ballot: Ballot,
     /// The ballot is not durable yet.
     pub is_voting: bool,
+    /// This member campaigns, and another has refused it.
+    pub is_refused: bool,
     /// The last word from a leader.
     pub heard_at: Option<Instant>,
 }
@@ -22,6 +24,8 @@ pub(super) struct ElectionTimer {
     pub due: Instant,
     /// The timer has waited a little longer after a stall of this core.
     has_waited: bool,
+    /// The longest pause after a split vote. It doubles, since the other voters may just be slow.
+    backoff: Duration,
 }
 
 impl ElectionTimer {
@@ -32,6 +36,7 @@ impl ElectionTimer {
             seen,
             due: now,
             has_waited: false,
+            backoff: timing.heartbeat(),
         }
     }
 
@@ -55,6 +60,13 @@ impl ElectionTimer {
                 .filter(|_| before.map(vote) == Some(vote(seen)));
             self.due = since.unwrap_or(now) + timeout + jitter;
             self.has_waited = false;
+            if seen.ballot.committed {
+                self.backoff = heartbeat;
+            } else if seen.is_refused && self.backoff < timeout {
+                // The pre-vote protects a rival that has won meanwhile.
+                self.due = now + self.backoff * (25 + (random % 76) as u32) / 100;
+                self.backoff *= 2;
+            }
         }
         if now > self.due + heartbeat && !std::mem::replace(&mut self.has_waited, true) {
             // This core was stalled, and heartbeats may be waiting to be read.
@@ -85,6 +97,7 @@ mod tests {
         let seen = Seen {
             ballot: Ballot::new_committed(1, MemberId(7)),
             is_voting: false,
+            is_refused: false,
             heard_at: Some(at(0)),
         };
         let mut timer = ElectionTimer::new(timing, None, at(0));
@@ -108,6 +121,17 @@ mod tests {
         seen.is_voting = false;
         assert!(!timer.poll(seen, at(1700), 0));
         assert_eq!(timer.due, at(2700));
+    }
+
+    #[test]
+    fn a_split_vote_is_repeated_soon_and_then_ever_later() {
+        let (mut timer, mut seen) = following();
+        seen.is_refused = true;
+        for (term, pause_ms) in (2..).zip([25, 50, 100, 200, 1000]) {
+            seen.ballot = Ballot::new(term, MemberId(8));
+            assert!(!timer.poll(seen, at(0), 0));
+            assert_eq!(timer.due, at(pause_ms));
+        }
     }
 
     #[test]
