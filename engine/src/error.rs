@@ -6,12 +6,14 @@ use thiserror::Error;
 pub use auth::AuthError;
 pub use io::IoFailure;
 pub use limit::Limit;
+pub use obstacle::Obstacle;
 
 use crate::limits::RESPONSE_BYTES_MAX;
 
 mod auth;
 mod io;
 mod limit;
+mod obstacle;
 
 /// How a caller should handle an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +107,8 @@ pub enum Error {
     Limit(#[from] Limit),
     #[error("etcdserver: no leader")]
     NoLeader,
+    #[error("this member has fallen behind because {0}: ask another member")]
+    Behind(Obstacle),
     /// The leader changed. A write may or may not have taken effect.
     #[error("etcdserver: leader changed")]
     LeaderChanged,
@@ -219,7 +223,7 @@ impl Error {
                 AuthError::StalePermit | AuthError::OldRevision | AuthError::InvalidToken,
             ) => Class::Retry,
             Self::Auth(_) => Class::Caller,
-            Self::Limit(_) => Class::Retry,
+            Self::Limit(_) | Self::Behind(_) => Class::Retry,
             Self::NoMemory
             | Self::NoMemoryToDelete { .. }
             | Self::NoMemoryToRead

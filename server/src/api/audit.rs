@@ -36,7 +36,7 @@ impl Api {
         let Some(what) = describe(method, message) else {
             return call.await;
         };
-        let login = self.wait_for_user(method, meta).await;
+        let login = self.wait_for_user(meta).await;
         let record = AuditRecord {
             method,
             what,
@@ -54,8 +54,8 @@ impl Api {
     }
 
     /// The leader may know a token whose login this member has yet to apply.
-    async fn wait_for_user(&self, method: Method, meta: &Metadata) -> Result<(), Status> {
-        self.check_leader(method, meta)?;
+    async fn wait_for_user(&self, meta: &Metadata) -> Result<(), Status> {
+        self.check_leader(meta)?;
         // A token that is ignored must not make a call wait for an election.
         if self.is_auth_enabled() || self.core.context().status.leader().is_some() {
             self.wait_for_login(meta).await?;

@@ -152,7 +152,16 @@ impl Api {
             self.check_not_learner()?;
         }
         if !self.is_for_leader(method, &message)? {
-            return boxed(|| self.dispatch(method, message, meta)).await;
+            let mut here = boxed(|| self.dispatch(method, message.clone(), meta));
+            if matches!(method.route(), Route::Local | Route::LeaderUnlessJwt) {
+                return here.await;
+            }
+            let fitness = &self.core.context().fitness;
+            match fitness.while_fit(here.as_mut()).await {
+                Ok(answer) if answer.is_ok() || fitness.is_fit() => return answer,
+                // The leader stands in.
+                _ => {}
+            }
         }
         let message = match method {
             // Fails here, with the error that etcd finds first.
@@ -240,7 +249,7 @@ impl Api {
 
     fn is_for_leader(&self, method: Method, message: &Bytes) -> Result<bool, Status> {
         Ok(match method.route() {
-            Route::Local => false,
+            Route::Local | Route::LocalIfFit => false,
             Route::Leader => true,
             Route::LeaderIfWrites => self.txn_may_write(message)?,
             Route::LeaderUnlessJwt => self.auth.has_simple_tokens,

@@ -13,43 +13,16 @@ use engine::error::Error;
 use futures::future::{Either, select};
 
 use crate::Core;
-use crate::grpc::{Method, Status};
+use crate::grpc::Status;
 
 /// Election timeouts without a leader after which streams end.
 const ELECTIONS_MAX: u32 = 3;
 
-/// What a call needs of the leader.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Need {
-    Responses,
-    /// A member that lacks the memory for them is as stale as one that is cut off.
-    Entries,
-}
-
-impl Need {
-    pub(super) const ALL: [Self; 2] = [Self::Responses, Self::Entries];
-
-    pub(super) fn of(method: Method) -> Self {
-        match method {
-            Method::Watch | Method::ElectionObserve => Self::Entries,
-            _ => Self::Responses,
-        }
-    }
-
-    pub(super) fn is_met(self, core: &Core) -> bool {
-        match core.context().status.leader() {
-            None => false,
-            Some(leader) if self == Self::Responses || leader == core.about().member => true,
-            _ => !core.context().index_memory.is_left_behind(),
-        }
-    }
-}
-
 /// Ends the streams of one core when there is no leader.
 #[derive(Default)]
 pub(super) struct LeaderWatch {
-    /// By [`Need`]. Incremented each time the streams are ended.
-    ends: [Cell<u64>; 2],
+    /// Incremented each time the streams are ended.
+    ends: Cell<u64>,
     ended: Signal,
 }
 
@@ -58,10 +31,9 @@ impl LeaderWatch {
     /// long.
     pub(super) async fn run(
         &self,
-        need: Need,
         stream: Pin<&mut impl Future<Output = Result<(), Status>>>,
     ) -> Result<(), Status> {
-        let ends = &self.ends[need as usize];
+        let ends = &self.ends;
         let before = ends.get();
         let is_ended = || (ends.get() != before).then_some(());
         match select(stream, pin!(self.ended.until(is_ended))).await {
@@ -70,18 +42,20 @@ impl LeaderWatch {
         }
     }
 
-    /// Background task that ends the streams after `ELECTIONS_MAX` election timeouts without what
-    /// they `need`.
-    pub(super) async fn watch(self: Rc<Self>, need: Need, core: Rc<Core>) {
+    /// Background task that ends the streams after `ELECTIONS_MAX` election timeouts without a
+    /// leader.
+    pub(super) async fn watch(self: Rc<Self>, core: Rc<Core>) {
         let context = core.context();
         let changed = &context.leader_changed;
         let patience = ELECTIONS_MAX * Duration::from_millis(context.timing.election_ms);
         loop {
-            changed.until(|| (!need.is_met(&core)).then_some(())).await;
-            let found = Box::pin(changed.until(|| need.is_met(&core).then_some(())));
+            changed
+                .until(|| context.status.leader().is_none().then_some(()))
+                .await;
+            let found = Box::pin(changed.until(|| context.status.leader()));
             let late = Box::pin(sleep(patience));
             if let Either::Right(_) = select(found, late).await {
-                self.ends[need as usize].update(|ends| ends + 1);
+                self.ends.update(|ends| ends + 1);
                 self.ended.notify();
             }
         }

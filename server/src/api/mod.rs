@@ -30,7 +30,7 @@ mod store;
 pub mod waiter;
 mod watch;
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -44,7 +44,6 @@ use prost::Message;
 use proto::etcdserverpb as pb;
 
 use self::forward::proposal_lost;
-use self::leader_watch::Need;
 use crate::Core;
 use crate::auth::Authenticator;
 use crate::grpc::status::UNDECODABLE;
@@ -115,9 +114,7 @@ impl Api {
     pub fn with_links(mut self, links: Rc<dyn Paths>, removal: Arc<removal::Removal>) -> Self {
         self.links = Some(relay::Relay::new(self.core.clone(), links));
         self.removal = removal;
-        for need in Need::ALL {
-            spawn(self.leader_watch.clone().watch(need, self.core.clone()));
-        }
+        spawn(self.leader_watch.clone().watch(self.core.clone()));
         self
     }
 
@@ -230,8 +227,8 @@ impl Api {
             Method::RoleGrantPermission => self.role_grant(message, meta).await,
             Method::RoleRevokePermission => self.role_revoke(message, meta).await,
             Method::MigrationStep => self.migration_step(message, meta).await,
-            Method::HealthCheck => health::check(message),
-            Method::HealthList => Ok(health::list()),
+            Method::HealthCheck => health::check(&self.core, message),
+            Method::HealthList => Ok(health::list(&self.core)),
             Method::KvPut
             | Method::KvTxn
             | Method::KvDeleteRange
@@ -274,11 +271,14 @@ impl Service for Api {
     }
 
     fn needs_confirmation(&self, method: Method, message: &[u8]) -> bool {
-        !self.is_alone() && cost::is_linearizable(method, message) && !self.is_learner()
+        !self.is_alone()
+            && cost::is_linearizable(method, message)
+            && !self.is_learner()
+            && self.core.context().fitness.is_fit()
     }
 
     async fn confirm(&self, meta: &Metadata) -> Result<(), Status> {
-        self.check_leader(Method::KvRange, meta)?;
+        self.check_leader(meta)?;
         self.core.leader.catch_up().await?;
         meta.is_confirmed.set(true);
         Ok(())
@@ -303,7 +303,7 @@ impl Service for Api {
         outbound: Outbound,
         meta: &Metadata,
     ) -> Result<(), Status> {
-        self.check_leader(method, meta)?;
+        self.check_leader(meta)?;
         if self.links.is_some() && method != Method::Snapshot && self.is_learner() {
             return Err(cluster::not_for_learners());
         }
@@ -317,7 +317,7 @@ impl Service for Api {
             }
         });
         match meta.require_leader {
-            true => self.leader_watch.run(Need::of(method), stream).await,
+            true => self.leader_watch.run(stream).await,
             false => stream.await,
         }
     }
@@ -342,7 +342,7 @@ impl Api {
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        self.check_leader(method, meta)?;
+        self.check_leader(meta)?;
         if method == Method::KvRange {
             return self.range(message, meta).await;
         }
@@ -368,10 +368,23 @@ impl Api {
     }
 
     /// Rejects a `hasleader` call if no leader is known.
-    fn check_leader(&self, method: Method, meta: &Metadata) -> Result<(), Status> {
-        match meta.require_leader && !Need::of(method).is_met(&self.core) {
+    fn check_leader(&self, meta: &Metadata) -> Result<(), Status> {
+        match meta.require_leader && self.core.context().status.leader().is_none() {
             true => Err(Error::NoLeader.into()),
             false => Ok(()),
+        }
+    }
+
+    /// Ends a stream of events once this member gets none, so that its client turns to another.
+    async fn while_fit(
+        &self,
+        meta: &Metadata,
+        stream: Pin<&mut impl Future<Output = Result<(), Status>>>,
+    ) -> Result<(), Status> {
+        match self.core.context().fitness.while_fit(stream).await {
+            // A client with one endpoint has to learn that what it has seen is stale.
+            Err(_) if meta.require_leader => Err(Error::NoLeader.into()),
+            ended => ended?,
         }
     }
 
@@ -383,12 +396,21 @@ impl Api {
         meta: &Metadata,
     ) -> Result<(), Status> {
         match method {
-            Method::Watch => self.watch(inbound, outbound, meta).await,
+            Method::Watch => {
+                self.while_fit(meta, boxed(|| self.watch(inbound, outbound, meta)).as_mut())
+                    .await
+            }
             Method::KvRangeStream => self.range_stream(inbound, outbound, meta).await,
             Method::LeaseKeepAlive => keep_alive::serve(self, inbound, outbound, meta).await,
-            Method::ElectionObserve => self.observe(inbound, outbound, meta).await,
+            Method::ElectionObserve => {
+                self.while_fit(
+                    meta,
+                    boxed(|| self.observe(inbound, outbound, meta)).as_mut(),
+                )
+                .await
+            }
             Method::Snapshot => Box::pin(self.snapshot(inbound, outbound, meta)).await,
-            Method::HealthWatch => health::watch(inbound, outbound).await,
+            Method::HealthWatch => health::watch(&self.core, inbound, outbound).await,
             _ => Err(unserved(method)),
         }
     }

@@ -58,10 +58,11 @@ impl Relay {
     }
 
     fn better_core(&self, head: &CallHead, message: &[u8]) -> Option<CoreId> {
-        if !self.calls.is_quiet() || message.len() > RELAYED_BYTES_MAX {
+        let context = self.core.context();
+        if !self.calls.is_quiet() || message.len() > RELAYED_BYTES_MAX || !context.fitness.is_fit()
+        {
             return None;
         }
-        let context = self.core.context();
         let shard = shard_of(scan::first_key(head.method, message)?, context.shards);
         let core = context.layout.owner(shard);
         (core != context.core && cost::of(head.method, message) != Cost::Large).then_some(core)

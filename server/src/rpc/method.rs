@@ -79,8 +79,11 @@ impl Effect {
 pub enum Route {
     /// The one that receives it.
     Local,
+    /// The same, but the leader stands in for a member that has fallen behind. Clients do not
+    /// repeat such a call elsewhere, as they do a range.
+    LocalIfFit,
     Leader,
-    /// The leader, if a branch of the transaction writes.
+    /// The leader, if a branch of the transaction writes. Otherwise as `LocalIfFit`.
     LeaderIfWrites,
     /// The leader issues simple tokens. As in etcd, the receiving member signs JWTs itself.
     LeaderUnlessJwt,
@@ -186,12 +189,12 @@ methods! {
     RoleDelete Unary "etcdserverpb.Auth" "RoleDelete" State Leader Audited;
     RoleGrantPermission Unary "etcdserverpb.Auth" "RoleGrantPermission" State Leader Audited;
     RoleRevokePermission Unary "etcdserverpb.Auth" "RoleRevokePermission" State Leader Audited;
-    ElectionCampaign Unary "v3electionpb.Election" "Campaign" Queue Local Silent;
+    ElectionCampaign Unary "v3electionpb.Election" "Campaign" Queue LocalIfFit Silent;
     ElectionProclaim Unary "v3electionpb.Election" "Proclaim" Queue Local Silent;
-    ElectionLeader Unary "v3electionpb.Election" "Leader" Reads Local Silent;
+    ElectionLeader Unary "v3electionpb.Election" "Leader" Reads LocalIfFit Silent;
     ElectionObserve ServerStream "v3electionpb.Election" "Observe" Reads Local Silent;
     ElectionResign Unary "v3electionpb.Election" "Resign" Queue Local Silent;
-    LockLock Unary "v3lockpb.Lock" "Lock" Queue Local Silent;
+    LockLock Unary "v3lockpb.Lock" "Lock" Queue LocalIfFit Silent;
     LockUnlock Unary "v3lockpb.Lock" "Unlock" Queue Local Silent;
     HealthCheck Unary "grpc.health.v1.Health" "Check" Reads Local Silent;
     HealthWatch ServerStream "grpc.health.v1.Health" "Watch" Reads Local Silent;

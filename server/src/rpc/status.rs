@@ -159,6 +159,7 @@ pub fn code(error: &Error) -> Code {
         | Error::Replaced
         | Error::Removed
         | Error::Unhealthy
+        | Error::Behind(_)
         | Error::Timeout => Code::Unavailable,
         Error::Auth(error) => auth_code(*error),
         Error::Io(_) | Error::Internal(_) | Error::Identity(_) | Error::Outdated(_) => {

@@ -114,6 +114,11 @@ impl Services {
         }
     }
 
+    /// Whether the leader has purged entries that this member lacks.
+    pub fn needs_checkpoint(&self) -> bool {
+        self.fetcher.is_needed()
+    }
+
     /// Fails the requests that wait for the leader, once the node has stopped.
     pub fn stop(&self) {
         self.leadership.reign().inspect(|reign| reign.term.end());
@@ -247,7 +252,9 @@ impl Services {
             }
             PeerMessage::CheckpointBusy => self.fetcher.note_reply(),
             // A member with a new data directory must pass the join check before it copies data.
-            PeerMessage::NeedsCheckpoint if self.joining.may_follow() => self.fetcher.start(from),
+            PeerMessage::NeedsCheckpoint if self.joining.may_follow() => {
+                self.fetcher.on_offer(from)
+            }
             PeerMessage::ReadCheckpoint {
                 token,
                 generation,

@@ -130,7 +130,7 @@ impl Leader {
     }
 
     /// Waits until this node has applied the leader's writes up to `position`. As in etcd, a member
-    /// responds to a write only once its own reads reflect it.
+    /// responds to a write only once its own reads reflect it, unless it has fallen behind.
     pub async fn wait_write_visible(&self, position: Position) {
         let _waiting = Wait::CatchUp.begin();
         // The response is valid either way.

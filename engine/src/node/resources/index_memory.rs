@@ -109,11 +109,6 @@ impl IndexMemory {
         self.is_full() && self.ledger.room() <= kept()
     }
 
-    /// Whether the cluster takes puts that this member, unless it leads, cannot apply.
-    pub fn is_left_behind(&self) -> bool {
-        self.is_exhausted() && !self.refuses_puts()
-    }
-
     /// Whether a start could load indexes of `bytes`, and would be better off for it.
     pub(crate) fn could_load(&self, bytes: u64) -> bool {
         bytes <= self.part(PERCENT_MAX + 5) && !(self.is_exhausted() && bytes >= self.limit())

@@ -68,7 +68,7 @@ impl Applier {
     }
 
     /// Whether committed entries wait for memory.
-    pub(super) fn is_held_back(&self) -> bool {
+    pub fn is_held_back(&self) -> bool {
         self.entries_wait.get()
     }
 

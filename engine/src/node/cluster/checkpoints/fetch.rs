@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 
+use crate::env::raft_runtime::Instant;
 use crate::env::task::{sleep, spawn, within};
 use crate::error::{Class, Error};
 use crate::format::checkpoint::{FileImage, Footer};
@@ -86,6 +87,8 @@ pub(crate) struct Fetcher {
     is_running: Cell<bool>,
     /// The last peer that sent `NeedsCheckpoint`.
     next_source: Cell<Option<MemberId>>,
+    /// When it did. A leader repeats it at each heartbeat.
+    offered_at: Cell<Option<Instant>>,
     /// Consecutive attempts that failed for lack of disk space or memory.
     full_tries: Cell<u32>,
     /// Replies to any request for a part. While they come, the peer is alive and the link moves.
@@ -109,6 +112,7 @@ impl Fetcher {
             requests: requests.clone(),
             is_running: Cell::new(false),
             next_source: Cell::new(None),
+            offered_at: Cell::new(None),
             full_tries: Cell::new(0),
             replies: Cell::new(0),
             inherited: Cell::new(inherited),
@@ -133,6 +137,19 @@ impl Fetcher {
 
     pub fn note_reply(&self) {
         self.replies.update(|count| count + 1);
+    }
+
+    /// Handles `NeedsCheckpoint`.
+    pub fn on_offer(self: &Rc<Self>, from: MemberId) {
+        self.offered_at.set(Some(Instant::current()));
+        self.start(from);
+    }
+
+    pub fn is_needed(&self) -> bool {
+        let timeout = self.local.context.timing.election();
+        self.offered_at
+            .get()
+            .is_some_and(|at| at.elapsed() < timeout)
     }
 
     /// Starts fetching the checkpoint of `from`, whose log no longer has the entries this member

@@ -184,7 +184,8 @@ impl Leadership {
     /// Campaigns without waiting for the timer, if `member` is the leader and a quorum has lost it.
     pub fn on_unreachable(&self, member: MemberId) {
         let vacancy = &self.local.group.inbound.vacancy;
-        if vacancy.note_unreachable(member) && self.can_lead() {
+        let is_fit = self.local.context.fitness.is_fit();
+        if vacancy.note_unreachable(member) && self.can_lead() && is_fit {
             spawn(vacancy.clone().stand());
         }
     }

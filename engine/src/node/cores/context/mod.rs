@@ -3,6 +3,7 @@
 
 pub(crate) mod claims;
 pub mod counts;
+mod fitness;
 pub(crate) mod full_disk;
 pub(crate) mod mailbox;
 mod member_view;
@@ -17,12 +18,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::fitness::Fitness;
 use self::member_view::MemberView;
 use self::settler::Settler;
 use crate::auth::Guard;
 use crate::env::signal::{Notify, Signal};
 use crate::env::{Clock, Disk, Entropy, Mail, Peers};
-use crate::error::{AuthError, Error};
+use crate::error::{AuthError, Error, Obstacle};
 use crate::format::superblock::Superblock;
 use crate::group::Timing;
 use crate::group::types::Members;
@@ -96,6 +98,7 @@ pub struct CoreContext {
     pub member_view: Rc<MemberView>,
     /// Signaled when the leader changes, or begins to assign revisions.
     pub leader_changed: Signal,
+    pub fitness: Fitness,
     /// Notified when one of this core's groups sends or receives a message, except when it answers
     /// a heartbeat.
     pub(crate) group_traffic: Notify,
@@ -165,6 +168,7 @@ impl CoreContext {
             guard: Guard::new(shared.auth.clone()),
             member_view,
             leader_changed: Signal::default(),
+            fitness: Fitness::default(),
             group_traffic: Notify::default(),
             counts,
             steps,
@@ -242,6 +246,26 @@ impl CoreContext {
         match (self.hung_core(), log) {
             (Some(core), _) => Some(format!("core {core} does not respond")),
             (None, log) => log.map(|_| "the disk does not complete writes to the log".to_owned()),
+        }
+    }
+
+    /// Publishes what holds up this core's shards or its log, or another core. A sole member has
+    /// nobody to send its clients to, and one that starts has no clients.
+    pub(crate) fn report_obstacle(&self, obstacle: Option<Obstacle>) {
+        let obstacle = obstacle.filter(|_| !self.is_alone() && self.status.is_ready());
+        if self.vitals.report_obstacle(self.core, obstacle) {
+            Self::on_all_cores(&self.mailbox).notify(|context| context.update_fitness());
+        }
+    }
+
+    fn update_fitness(&self) {
+        let obstacle = self.vitals.obstacle();
+        if !self.fitness.set(obstacle) || self.core != CoreId(0) {
+            return;
+        }
+        match obstacle {
+            Some(cause) => tracing::warn!(%cause, "this member has fallen behind; refusing reads"),
+            None => tracing::info!("this member serves reads again"),
         }
     }
 

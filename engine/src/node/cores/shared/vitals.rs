@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use crate::error::Obstacle;
 use crate::ids::CoreId;
 
 /// How often a core reports.
@@ -19,6 +20,8 @@ struct CoreVitals {
     reported_ns: AtomicU64,
     /// Since when its log has had a write outstanding, and has completed none.
     log_waits_since_ns: AtomicU64,
+    /// The discriminant of what holds up its shards or its log, or [`NEVER`].
+    obstacle: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -29,6 +32,7 @@ impl Vitals {
         let core = |_| CoreVitals {
             reported_ns: AtomicU64::new(NEVER),
             log_waits_since_ns: AtomicU64::new(NEVER),
+            obstacle: AtomicU64::new(NEVER),
         };
         Self((0..cores).map(core).collect())
     }
@@ -40,6 +44,18 @@ impl Vitals {
         let since = &vitals.log_waits_since_ns;
         let earliest = since.load(SeqCst).min(now_ns);
         since.store(if is_log_waiting { earliest } else { NEVER }, SeqCst);
+    }
+
+    /// Returns whether that differs from the core's last report.
+    pub(crate) fn report_obstacle(&self, core: CoreId, obstacle: Option<Obstacle>) -> bool {
+        let code = obstacle.map_or(NEVER, |it| it as u64);
+        self.0[usize::from(core.0)].obstacle.swap(code, SeqCst) != code
+    }
+
+    /// The first in order of those that the cores report.
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        let code = self.0.iter().map(|core| core.obstacle.load(SeqCst)).min()?;
+        Obstacle::ALL.get(code as usize).copied()
     }
 
     /// A core whose report is overdue by more than `limit`.

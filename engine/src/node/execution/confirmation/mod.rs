@@ -58,7 +58,7 @@ impl Confirmation {
     /// acknowledged before the call. Only on core 0 does that include changes of the membership.
     ///
     /// # Errors
-    /// There is no leader, or it did not respond.
+    /// There is no leader, it did not respond, or this member has fallen behind.
     pub async fn revision(self: &Rc<Self>) -> Result<i64, Error> {
         Ok(self.join(Origin::Client).await?.revision)
     }
@@ -149,8 +149,15 @@ impl Confirmation {
     /// Waits until this member has come as far as a leader.
     ///
     /// # Errors
-    /// The node is stopping, or log 0 lags for longer than a request may take.
+    /// The node is stopping or has fallen behind, or log 0 lags for longer than a request may take.
     pub async fn reach(&self, position: Position) -> Result<(), Error> {
+        self.context
+            .fitness
+            .while_fit(pin!(self.wait_applied(position)))
+            .await?
+    }
+
+    async fn wait_applied(&self, position: Position) -> Result<(), Error> {
         let context = &self.context;
         if let Some(group) = self.shard(ShardId(0)).map(|it| &it.group) {
             group.wait_applied(position.index).await;
@@ -236,7 +243,8 @@ impl Confirmation {
             Err(Error::Timeout) => counts::add(&counts.read_indexes_slow, 1),
             Err(_) => counts::add(&counts.read_indexes_failed, 1),
         };
-        let confirm = || self.in_time(self.look_up()).inspect(count);
+        let look_up = async || self.context.fitness.while_fit(pin!(self.look_up())).await?;
+        let confirm = || self.in_time(look_up()).inspect(count);
         self.batches.serve(confirm, || self.has_leader()).await;
     }
 
@@ -286,7 +294,7 @@ impl Confirmation {
             }
             leader => {
                 let position = self.ask(leader, shard).await?;
-                self.reach(position).await.ok().map(|()| position)
+                self.wait_applied(position).await.ok().map(|()| position)
             }
         }
     }
