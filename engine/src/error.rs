@@ -73,6 +73,11 @@ pub enum Error {
          delete keys and compact, or give it more memory"
     )]
     NoMemory,
+    #[error(
+        "etcdserver: mvcc: database space exceeded: the quorum needs a member that is at its \
+         memory limit and cannot catch up; start the members that are down, or give it more memory"
+    )]
+    NoMemoryForQuorum,
     #[error("not enough memory for this delete: compact first, or delete fewer keys at a time")]
     NoMemoryToDelete { bytes: u64 },
     #[error("not enough memory for this range: read it in parts, with a limit")]
@@ -225,6 +230,7 @@ impl Error {
             Self::Auth(_) => Class::Caller,
             Self::Limit(_) | Self::Behind(_) => Class::Retry,
             Self::NoMemory
+            | Self::NoMemoryForQuorum
             | Self::NoMemoryToDelete { .. }
             | Self::NoMemoryToRead
             | Self::NoMemoryForValues

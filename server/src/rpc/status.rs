@@ -144,6 +144,7 @@ pub fn code(error: &Error) -> Code {
         Error::NotEnoughStarted => Code::Unknown,
         Error::NoSpace
         | Error::NoMemory
+        | Error::NoMemoryForQuorum
         | Error::NoMemoryToDelete { .. }
         | Error::NoMemoryFor(_)
         | Error::NoMemoryToRead

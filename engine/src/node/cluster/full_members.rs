@@ -6,6 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use crate::env::raft_runtime::Instant;
 use crate::ids::MemberId;
 use crate::level;
 use crate::node::cluster::leadership::Leadership;
@@ -35,6 +36,8 @@ pub(crate) struct FullMembers {
     leadership: Rc<Leadership>,
     /// The polls for which each report still holds.
     peers: RefCell<BTreeMap<MemberId, u8>>,
+    /// When each follower was last found to need a checkpoint.
+    outrun: RefCell<BTreeMap<MemberId, Instant>>,
     logged: Cell<Fill>,
     leases: Cell<IndexSize>,
     overfull_polls: Cell<u32>,
@@ -46,6 +49,7 @@ impl FullMembers {
             local: local.clone(),
             leadership: leadership.clone(),
             peers: RefCell::default(),
+            outrun: RefCell::default(),
             logged: Cell::new(Fill::Low),
             leases: Cell::default(),
             overfull_polls: Cell::new(0),
@@ -65,13 +69,17 @@ impl FullMembers {
             *polls -= 1;
             *polls > 0
         });
+        let timeout = self.local.context.timing.election();
+        self.outrun
+            .borrow_mut()
+            .retain(|_, at| at.elapsed() < timeout);
         let reign = self.leadership.reign().filter(|_| index.is_overfull());
         self.overfull_polls
             .update(|polls| reign.as_ref().map_or(0, |_| polls + 1));
         self.report();
         // By the second poll, followers that are as full have said so.
         if let Some(reign) = reign.filter(|_| self.overfull_polls.get() % TRANSFER_POLLS == 2)
-            && self.has_quorum_with_room()
+            && !self.quorum_needs(&self.full())
         {
             reign.transfer.leave_full_memory(&self.full());
         }
@@ -100,6 +108,10 @@ impl FullMembers {
         self.decide();
     }
 
+    pub fn on_outrun(&self, member: MemberId) {
+        self.outrun.borrow_mut().insert(member, Instant::current());
+    }
+
     /// The alarms that this member shows. They are in no log, and end by themselves.
     pub fn alarms(&self) -> Alarms {
         let concerns_all = self.local.context.index_memory.refuses_puts();
@@ -114,26 +126,38 @@ impl FullMembers {
         self.peers.borrow().keys().copied().chain(own).collect()
     }
 
-    fn has_quorum_with_room(&self) -> bool {
-        let (full, own) = (self.full(), self.local.about.member);
-        if full.is_empty() {
-            return true;
+    /// Whether the running voters are a quorum only with some of `these`.
+    fn quorum_needs(&self, these: &BTreeSet<MemberId>) -> bool {
+        if these.is_empty() {
+            return false;
         }
-        // Only a leader knows who is down.
-        let up = self
+        let responsive = self
             .leadership
             .reign()
             .map(|_| self.local.responsive_members());
-        let is_up = |id| id == own || up.as_ref().is_none_or(|up| up.contains(&id));
+        let is_up = |id| match &responsive {
+            _ if id == self.local.about.member => true,
+            Some(responsive) => responsive.contains(&id),
+            None => !self.local.context.peers.connected_for(id).is_zero(),
+        };
         let members = self.local.membership().logged;
-        members.has_majority(|id| is_up(id) && !full.contains(&id)) || !members.has_majority(is_up)
+        members.has_majority(is_up) && !members.has_majority(|id| is_up(id) && !these.contains(&id))
     }
 
     fn decide(&self) {
         let context = &self.local.context;
         let has_tried = self.overfull_polls.get() >= TRANSFER_POLLS;
-        let refuses = !context.is_alone() && (has_tried || !self.has_quorum_with_room());
-        if !context.index_memory.set_refuses_puts(refuses) && refuses {
+        let refuses = !context.is_alone() && (has_tried || self.quorum_needs(&self.full()));
+        let mut stranded = self.full();
+        stranded.retain(|id| self.outrun.borrow().contains_key(id));
+        let is_stuck = self.quorum_needs(&stranded);
+        if !context.index_memory.set_refuses_writes(is_stuck) && is_stuck {
+            tracing::error!(
+                remedy = "start the members that are down, or give the full one more memory",
+                "writes are refused: the quorum needs a member that lacks the memory to catch up"
+            );
+        }
+        if !context.index_memory.set_refuses_puts(refuses) && refuses && !is_stuck {
             tracing::warn!(
                 remedy = REMEDY,
                 "puts are refused: too few members have memory"

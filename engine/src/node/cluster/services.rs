@@ -221,6 +221,7 @@ impl Services {
                 }
             }
             NodeEvent::MemoryFull => self.full_members.report(),
+            NodeEvent::Outrun(member) => self.full_members.on_outrun(member),
             NodeEvent::Abdicate => {
                 self.leadership.reign().inspect(|it| it.transfer.abdicate());
             }

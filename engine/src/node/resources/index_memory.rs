@@ -33,6 +33,7 @@ pub struct IndexMemory {
     /// stay resident, but the indexes can use it again.
     ceiling: AtomicU64,
     refuses_puts: AtomicBool,
+    refuses_writes: AtomicBool,
 }
 
 impl IndexMemory {
@@ -43,6 +44,7 @@ impl IndexMemory {
             spare_bytes: 0.into(),
             ceiling: u64::MAX.into(),
             refuses_puts: false.into(),
+            refuses_writes: false.into(),
         }
     }
 
@@ -112,6 +114,16 @@ impl IndexMemory {
     /// Whether a start could load indexes of `bytes`, and would be better off for it.
     pub(crate) fn could_load(&self, bytes: u64) -> bool {
         bytes <= self.part(PERCENT_MAX + 5) && !(self.is_exhausted() && bytes >= self.limit())
+    }
+
+    /// Whether this node leads, and its quorum needs a full member that can take no entries.
+    pub(crate) fn refuses_writes(&self) -> bool {
+        self.refuses_writes.load(Relaxed)
+    }
+
+    /// Returns the former value.
+    pub(crate) fn set_refuses_writes(&self, refuses: bool) -> bool {
+        self.refuses_writes.swap(refuses, Relaxed)
     }
 
     /// Whether the members that have room make no quorum.

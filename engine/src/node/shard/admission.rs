@@ -47,6 +47,7 @@ pub(crate) fn admit_to_index(context: &CoreContext) -> Result<(), Error> {
     let index = &context.index_memory;
     let is_full = index.is_full();
     if index.refuses_puts() || is_full && context.is_alone() {
+        admit_to_quorum(context)?;
         return Err(context.memory.refuse(Error::NoMemory));
     }
     match is_full && index.is_overfull() {
@@ -102,6 +103,14 @@ pub(crate) fn admit_log(shard: &ShardData) -> Result<(), Error> {
     }
     if shard.lane.is_exhausted() {
         return Err(no_room(&shard.context));
+    }
+    admit_to_quorum(&shard.context)
+}
+
+/// Refuses an entry that could not commit.
+fn admit_to_quorum(context: &CoreContext) -> Result<(), Error> {
+    if context.index_memory.refuses_writes() {
+        return Err(context.memory.refuse(Error::NoMemoryForQuorum));
     }
     Ok(())
 }

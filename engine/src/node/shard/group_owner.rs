@@ -8,7 +8,7 @@ use crate::group::Owner;
 use crate::group::message::LogMessage;
 use crate::group::types::{LogId, Vote};
 use crate::ids::{MemberId, ShardId};
-use crate::node::cores::message::PeerMessage;
+use crate::node::cores::message::{NodeEvent, PeerMessage};
 use crate::node::shard::data::ShardData;
 use crate::node::shard::{Applier, Error};
 
@@ -47,6 +47,7 @@ impl Owner for GroupOwner {
     }
 
     fn needs_checkpoint(&self, member: MemberId) {
+        self.data.context.mailbox.report(NodeEvent::Outrun(member));
         let message = PeerMessage::NeedsCheckpoint;
         self.data.context.peers.send(member, message);
     }

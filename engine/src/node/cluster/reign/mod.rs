@@ -130,6 +130,8 @@ impl Reign {
     /// Handles a shard's report that this node holds its writes up.
     pub fn on_stall(&self, shard: ShardId, stall: Stall) {
         let why = match stall {
+            // No successor could commit its fence, and this node still serves reads.
+            Stall::Uncommitted if self.term.context.index_memory.refuses_writes() => return,
             Stall::Uncommitted => format!("cannot commit to the log of shard {shard}"),
             Stall::Unacknowledged if !self.term.has_quorum_of_others() => return,
             Stall::Unacknowledged => format!("no member receives the entries of shard {shard}"),

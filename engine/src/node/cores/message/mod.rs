@@ -197,6 +197,8 @@ pub enum NodeEvent {
     Abdicate,
     /// The indexes have reached their limit.
     MemoryFull,
+    /// A follower needs entries that this node has purged.
+    Outrun(MemberId),
     /// This member has reached its quota, or its disk is full.
     NoSpace,
 }
