@@ -41,6 +41,8 @@ pub struct Pages {
     compacted: Cell<Option<i64>>,
     /// Held while the metrics are compressed, which takes more memory than they do.
     compressing: Mutex<()>,
+    /// This core listens for clients. The metrics port opens earlier.
+    pub(super) is_serving: Cell<bool>,
 }
 
 impl Pages {
@@ -65,6 +67,7 @@ impl Pages {
             stalls: common.stalls.clone(),
             compacted: Cell::new(None),
             compressing: Mutex::new(()),
+            is_serving: Cell::new(false),
         }
     }
 
@@ -118,7 +121,11 @@ impl Pages {
         request.serializable = serializable;
         request.limit = 1;
         let read = self.core.reads.range(&request).await;
-        read.map(drop).map_err(|error| error.to_string())
+        read.map_err(|error| error.to_string())?;
+        if !serializable && !self.is_serving.get() {
+            return Err("the member is starting, and does not listen for clients yet".to_owned());
+        }
+        Ok(())
     }
 
     /// etcd's `/health`: alarms, then a leader, then a read.

@@ -100,6 +100,7 @@ impl Serving {
         let clients = (&common.slots.clients, &idle);
         self.open(common, &places.clients, traffic, &access, clients);
         self.open(common, &places.http, Traffic::Pages, &access, clients);
+        self.pages.is_serving.set(true);
     }
 
     fn open(

@@ -1,9 +1,12 @@
 //! A damaged page is found and repaired, and a member with other data is found by each hash check.
 
+use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 
 use testkit::client::{pb, run};
+use testkit::limit::Deadline;
 use testkit::page::{page, samples};
+use testkit::process::free_port;
 use testkit::target::{Kind, Target};
 use testkit::wait;
 use tests::damage::{files, forge};
@@ -191,4 +194,33 @@ fn the_initial_check_stops_only_a_member_that_differs() {
     targets[0].kill();
     targets[0].restart().unwrap();
     assert_eq!(read(&targets[0]).unwrap(), VALUE);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_member_is_not_ready_during_its_initial_check() {
+    let mut targets = filled(3, &[]);
+    run(async {
+        let client = connect(&targets[0]).await;
+        for number in 0..30 {
+            put(&client, format!("large{number}"), vec![number; 1 << 20]).await;
+        }
+    });
+    let member = &mut targets[2];
+    let clients = member.addr();
+    let metrics = SocketAddr::new(clients.ip(), free_port().unwrap());
+    member.kill();
+    let flag = format!("--listen-metrics-urls=http://{metrics}");
+    member.set_extra(&["--experimental-initial-corrupt-check", &flag]);
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            let deadline = Deadline::start();
+            while !page(metrics, "/readyz").is_ok_and(|(status, _)| status == 200) {
+                deadline.check();
+                std::thread::yield_now();
+            }
+            TcpStream::connect(clients).expect("a ready member listens");
+        });
+        member.restart().unwrap();
+    });
 }
