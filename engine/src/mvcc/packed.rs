@@ -40,6 +40,16 @@ impl From<Version> for Packed {
 }
 
 impl Packed {
+    /// Whether `version` needs a box for good, because its numbers are too large.
+    #[inline]
+    pub fn is_oversized(version: &Version) -> bool {
+        !matches!(version.value, Value::Staged(_)) && inline(version).is_none()
+    }
+
+    pub fn is_boxed(&self) -> bool {
+        matches!(self, Self::Boxed { .. })
+    }
+
     #[inline]
     pub fn main(&self) -> i64 {
         let (Self::Inline { main, .. } | Self::Boxed { main, .. }) = self;

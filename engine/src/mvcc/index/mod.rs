@@ -276,7 +276,11 @@ impl Index {
         // The next delta looks only into subtrees that are newer than the last checkpoint.
         self.tree.update(key, self.saved.upto + 1, |_, entry| {
             entry.has_moved.set(true);
-            entry.version_of_mut(revision).map(|it| it.move_to(slot))
+            if let Some(version) = entry.version_of_mut(revision) {
+                self.sizes.oversized -= u64::from(version.is_boxed());
+                version.move_to(slot);
+                self.sizes.oversized += u64::from(version.is_boxed());
+            }
         });
         former
     }
@@ -341,8 +345,10 @@ impl Index {
         let later = self.sizes.versions - keys;
         // A key's second version takes the first along to the heap, and lists have spare room.
         let versions = (later + later / 8 + later.min(keys)) * size_of::<Packed>() as u64;
+        let boxes = self.sizes.oversized * size_of::<Version>() as u64;
         let lists = self.history.memory_bytes() + self.lifetimes.memory_bytes();
         versions
+            + boxes
             + (self.tree.leaves.memory_bytes() + self.attachments.memory_bytes() + lists) as u64
     }
 

@@ -1,6 +1,7 @@
 //! Running totals of an index's keys and versions.
 
 use crate::format::page;
+use crate::mvcc::packed::Packed;
 use crate::mvcc::version::{Value, Version};
 
 /// The least that etcd stores for a version beside its key and value, which is for a delete: a leaf
@@ -11,6 +12,8 @@ const QUOTA_VERSION_BYTES: usize = 36;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Sizes {
     pub versions: u64,
+    /// See [`Packed::is_oversized`].
+    pub oversized: u64,
     pub key_bytes: u64,
     pub staged_bytes: u64,
     pub record_bytes: u64,
@@ -31,6 +34,7 @@ impl Sizes {
     fn each(&mut self, key_len: usize, version: &Version, count: impl Fn(&mut u64, u64)) {
         let len = version.value_len();
         count(&mut self.versions, 1);
+        count(&mut self.oversized, Packed::is_oversized(version).into());
         // Never more than in etcd, so that its quota is enough.
         count(
             &mut self.quota_bytes,

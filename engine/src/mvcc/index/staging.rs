@@ -43,9 +43,11 @@ impl Index {
         let entry = self.tree.leaves.entries.get_mut(change.id);
         let version = entry.and_then(|entry| entry.version_of_mut(change.revision()));
         let staged = version.filter(|version| version.staged().is_some());
-        let Some(Value::Staged(value)) = staged.map(|version| version.move_to(slot)) else {
+        let moved = staged.map(|version| (version.move_to(slot), version.is_boxed()));
+        let Some((Value::Staged(value), is_boxed)) = moved else {
             return false;
         };
+        self.sizes.oversized += u64::from(is_boxed);
         self.sizes.staged_bytes -= value.len() as u64;
         // Spares `prune_staged` a second search for this version.
         self.staged.pop_front_if(|first| *first == change);

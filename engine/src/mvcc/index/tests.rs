@@ -11,7 +11,7 @@ use world::World;
 
 use super::*;
 use crate::keys::KeyRange;
-use crate::mvcc::{PageSlot, Unsealed};
+use crate::mvcc::{PageId, PageSlot, Unsealed};
 
 /// The first `most` staged versions up to `upto`, fetched in two calls to exercise resuming.
 fn unsealed(index: &Index, upto: i64, most: usize) -> Vec<(Unsealed, Key, Version)> {
@@ -274,4 +274,35 @@ fn count_outlasts_void_writes() {
         index.drop_above(201);
         delete_part(index, 30..100);
     });
+}
+
+/// As after a restore with `--bump-revision`, where keys are a billion revisions old.
+#[test]
+fn version_with_large_numbers_counts_with_its_box() {
+    let bytes_at = |main: i64| {
+        let mut index = Index::new();
+        let version = Version {
+            revision: Revision::new(main, 0),
+            create_revision: 2,
+            version: 200,
+            lease: i64::MAX,
+            value: Value::Staged(vec![0; 200].into()),
+        };
+        index.stage(b"key", version);
+        let page = PageId {
+            file: 200,
+            block: 200,
+        };
+        let slot = PageSlot {
+            page,
+            slot: 0,
+            len: 200,
+        };
+        assert!(index.mark_sealed(unsealed(&index, main, 1)[0].0, slot));
+        index.memory_bytes()
+    };
+    assert_eq!(
+        bytes_at(1_000_000_000),
+        bytes_at(1000) + size_of::<Version>() as u64
+    );
 }
