@@ -12,17 +12,21 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
+use engine::error::Error;
 use engine::memory::Purpose;
 
 use super::limits::{
     FORMER_ESTIMATE_BYTES, LARGE_ESTIMATE_BYTES, LARGE_FIRST_ESTIMATE_BYTES, Limits,
-    PROGRESS_BYTES, VALUE_ESTIMATE_BYTES, VALUES_BYTES,
+    PROGRESS_BYTES, TINY_BYTES_MAX, VALUE_ESTIMATE_BYTES, VALUES_BYTES,
 };
 use super::meter::Meter;
 use super::usage::{Holders, OpenCalls, Rank, Turn, Usage};
 
 /// Minimum interval between scans for stalled clients.
 const LOOK_EVERY_NS: u64 = 100_000_000;
+
+/// A core's unread responses up to this size are never the reason why memory is short.
+const RATIONED_BYTES_MIN: usize = 2 << 20;
 
 /// A connection of the core.
 pub(super) trait BudgetUser: std::fmt::Debug {
@@ -69,6 +73,7 @@ pub struct Shared {
     /// Bytes added to `partial` since the last scan by `mark_many_for_eviction`.
     added: Cell<usize>,
     given_up: Cell<u64>,
+    is_rationing: Cell<bool>,
 }
 
 /// Counts a response outside any gRPC connection as unread until dropped.
@@ -124,10 +129,11 @@ impl Shared {
             looked: Cell::new(0),
             partial: Cell::new(0),
             holders: Holders::default(),
-            calls: OpenCalls::new(limits.core_calls_max),
+            calls: OpenCalls::new(limits.core_calls_max, limits.memory.clone()),
             evicting_bytes: Cell::new(0),
             added: Cell::new(0),
             given_up: Cell::new(0),
+            is_rationing: Cell::new(false),
         })
     }
 
@@ -180,6 +186,21 @@ impl Shared {
     /// bytes. It reports them only at the end of its turn.
     pub(super) fn is_far_over_with(&self, usage: &Usage, unread: usize) -> bool {
         self.is_far_over(self.unread.get() - usage.unread.get() + unread)
+    }
+
+    /// Whether unread responses take much of the little memory that is left. What a connection may
+    /// otherwise always queue does not apply then, since clients choose how many there are.
+    pub(super) fn is_rationing(&self) -> bool {
+        self.is_rationing.get()
+    }
+
+    /// Refuses even a connection's only response, once unread ones have left next to no memory.
+    pub(super) fn check_room(&self, bytes: usize) -> Result<(), Error> {
+        let memory = &self.limits.memory;
+        if self.is_rationing() && bytes > TINY_BYTES_MAX && memory.room() < memory.limit() / 16 {
+            return Err(memory.refuse(Error::NoMemoryFor("more unread responses")));
+        }
+        Ok(())
     }
 
     fn is_far_over(&self, unread: usize) -> bool {
@@ -290,7 +311,11 @@ impl Shared {
     /// budget.
     pub(crate) fn clear(&self, now_ns: u64) {
         let unread = self.unread.get();
-        let is_far_over = self.is_far_over(unread);
+        let memory = &self.limits.memory;
+        let is_rationing = unread > RATIONED_BYTES_MIN
+            && memory.room() < (memory.limit() / 4).min(2 * unread as u64);
+        self.is_rationing.set(is_rationing);
+        let is_far_over = is_rationing || self.is_far_over(unread);
         let looked = self.looked.get();
         if !(self.is_contended() || is_far_over) || now_ns.saturating_sub(looked) < LOOK_EVERY_NS {
             return;

@@ -215,6 +215,9 @@ async fn answer<S: Service, T: Time>(
             "grpc: request was executed, but its response was dropped: too many unread responses";
         return Err(Status::new(Code::ResourceExhausted, text));
     }
+    if wanted.is_read && !matches!(room, Reservation::Large(_)) {
+        link.shared.check_room(reply.len())?;
+    }
     Ok((reply, room))
 }
 

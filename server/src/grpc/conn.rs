@@ -380,7 +380,10 @@ where
             next = next.min(end);
         }
         let link = &self.context.link;
-        if link.usage.turn.get().is_some() || !link.throttled.is_empty() {
+        if link.usage.turn.get().is_some()
+            || !link.throttled.is_empty()
+            || !link.rationed.is_empty()
+        {
             next = next.min(now.saturating_add(ns(ROOM_EVERY)));
         }
         if let Some(deadline) = self.context.deadlines.next() {

@@ -34,6 +34,10 @@ const CORE_PARTIAL_BYTES: usize = 16 << 20;
 /// its size.
 pub const LARGE_BYTES: usize = 32 << 20;
 
+/// A message up to this size, such as a lease's renewal, takes less memory than its call. It waits
+/// for nothing but its own stream.
+pub const TINY_BYTES_MAX: usize = 1 << 10;
+
 /// A response up to this size is small. It waits for no larger one.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
 
@@ -96,7 +100,8 @@ pub struct Limits {
     /// Maximum concurrent calls, as advertised to the peer.
     pub streams_max: u32,
     /// What a connection may queue whatever the core's budget: this much each of small responses,
-    /// medium responses and messages of streams. One response may overshoot it.
+    /// medium responses and messages of streams. One response may overshoot it. It does not apply
+    /// while unread responses use up the memory.
     pub queued_bytes_max: usize,
     /// Time allowed for the client's preface and SETTINGS to arrive.
     pub handshake_timeout: Duration,

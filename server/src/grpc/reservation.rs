@@ -10,6 +10,8 @@
 //! | medium | the connection has few medium ones queued, or a large one could start |
 //! | large | it gets a permit: the core is within its budget, and the connection within half |
 //!
+//! While unread responses use up the memory, a connection's calls also wait until it has none.
+//!
 //! The request tells only how large a response may be. If one of that size would have to wait, the
 //! service measures it, and the call waits with the class that it really has.
 //!
@@ -199,7 +201,9 @@ impl ReservationRequest<'_> {
 
     fn has_room(&self) -> bool {
         let values = &self.link.shared.values;
-        self.link.small.has_room() && (!self.counts_for_all() || values.has_room())
+        !self.link.is_rationed()
+            && self.link.small.has_room()
+            && (!self.counts_for_all() || values.has_room())
     }
 
     fn poll_room(&self, cx: &mut Context<'_>) -> Poll<()> {
@@ -208,7 +212,11 @@ impl ReservationRequest<'_> {
 
     fn poll_meter(&self, meter: &Meter, cx: &mut Context<'_>) -> Poll<()> {
         let (values, name) = (&self.link.shared.values, name(self.link, self.id));
-        if meter.poll_room(self.id.into(), cx).is_pending() {
+        let ration = self
+            .link
+            .rationed
+            .poll(self.id, !self.link.is_rationed(), cx);
+        if ration.is_pending() || meter.poll_room(self.id.into(), cx).is_pending() {
             values.wake_next();
             return Poll::Pending;
         }
@@ -261,9 +269,12 @@ impl ReservationRequest<'_> {
 
     /// Whether a write's response of `bytes` must be dropped. A write cannot be repeated, so this
     /// is the last resort: the response exceeds its reservation, there is no room for its class,
-    /// and the core is far over its budget.
+    /// and the core is far over its budget. Or the memory is all but gone.
     pub fn overflows(&self, room: &Reservation, bytes: usize) -> bool {
         let link = self.link;
+        if !self.is_read && link.shared.check_room(bytes).is_err() {
+            return true;
+        }
         matches!(room, Reservation::Value(value) if !value.is_read && bytes > value.bytes)
             && !link.is_small(self.id, bytes)
             && !link.medium.has_room()
@@ -286,6 +297,7 @@ impl Drop for QueueTicket<'_> {
         link.small.forget((*id).into());
         link.medium.forget((*id).into());
         link.windowless.forget(*id);
+        link.rationed.forget(*id);
         link.shared.values.forget(name(link, *id));
     }
 }

@@ -8,17 +8,13 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 
-use super::limits::{SMALL_BYTES_MAX, STREAM_QUEUED_BYTES};
+use super::limits::{SMALL_BYTES_MAX, STREAM_QUEUED_BYTES, TINY_BYTES_MAX};
 use super::message::Reply;
 use super::meter::Meter;
 use super::reservation::{Cost, Reservation, ReservationRequest};
 use super::status::{Code, Status};
 pub use super::transport::Gone;
 use super::transport::Transport;
-
-/// A message up to this size, such as a lease's renewal, takes less memory than its call. It waits
-/// for nothing but its own stream.
-const TINY_BYTES_MAX: usize = 1 << 10;
 
 #[derive(Debug)]
 pub struct Inbound {
@@ -137,13 +133,14 @@ impl Outbound {
     }
 
     /// [`Outbound::room`] for hand-written futures. A stream waits for others only if they have
-    /// filled their class on this connection and the core is far over its budget.
+    /// filled their class on this connection and the core is far over its budget, or rations
+    /// memory.
     pub fn poll_room(&self, cx: &mut Context<'_>) -> Poll<()> {
         let Sending {
             link, id, meter, ..
         } = &*self.0;
         ready!(meter.poll_room((*id).into(), cx));
-        let is_throttled = meter.is_parent_full() && link.is_throttling();
+        let is_throttled = meter.is_parent_full() && link.is_throttling() || link.is_rationed();
         link.throttled.poll(*id, !is_throttled, cx)
     }
 

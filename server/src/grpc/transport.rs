@@ -11,7 +11,7 @@ use http2::{Code as H2Code, Connection, Encoded, Pieces, Role};
 use super::budgets::{BudgetUser, Shared};
 use super::fairness::Turn;
 use super::http_request::is_hop_by_hop;
-use super::limits::{Limits, SMALL_BYTES_MAX};
+use super::limits::{Limits, SMALL_BYTES_MAX, TINY_BYTES_MAX};
 use super::message::{self, Decoder, Reply};
 use super::metadata::is_grpc_refusal;
 use super::meter::{Meter, Parked};
@@ -43,6 +43,8 @@ pub(super) struct Transport {
     pub windowless: Parked,
     /// Streams that wait because the core is far over its budget.
     pub throttled: Parked,
+    /// Unary calls that wait while the connection is rationed.
+    pub rationed: Parked,
     pub held: Held,
     /// The core's shared budgets, and this connection's usage of them.
     pub shared: Rc<Shared>,
@@ -127,6 +129,7 @@ impl Transport {
             streamed: Meter::new(limits.queued_bytes_max, None),
             windowless: Parked::default(),
             throttled: Parked::default(),
+            rationed: Parked::default(),
             held: Held {
                 bytes: Cell::new(0),
                 evictions: Cell::new(0),
@@ -167,13 +170,24 @@ impl Transport {
         self.shared.is_far_over_with(&self.usage, self.unread())
     }
 
+    /// Whether the client has to read what is queued before it gets more.
+    pub fn is_rationed(&self) -> bool {
+        self.shared.is_rationing() && self.unread() > TINY_BYTES_MAX
+    }
+
     /// Wakes the parked calls that may go on.
     pub fn unpark(&self) {
         if !self.windowless.is_empty() && self.h2.borrow().has_initial_window() {
             self.windowless.wake_all();
         }
+        if !self.rationed.is_empty() && !self.is_rationed() {
+            self.rationed.wake_all();
+        }
         let has_room = || self.streamed.has_room() && self.large.has_room();
-        if !self.throttled.is_empty() && (has_room() || !self.is_throttling()) {
+        if !self.throttled.is_empty()
+            && (has_room() || !self.is_throttling())
+            && !self.is_rationed()
+        {
             self.throttled.wake_all();
         }
     }

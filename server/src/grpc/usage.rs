@@ -4,11 +4,14 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Waker;
 
 use runtime::seam::ns;
 
 use super::limits::GIVE_UP_AFTER;
+
+use engine::memory::Ledger;
 
 /// Whether a client that has made no progress since `since_ns` counts as stalled.
 pub(super) fn has_stalled(since_ns: u64, now_ns: u64) -> bool {
@@ -129,12 +132,20 @@ impl Holders {
 /// clients cannot lock out light ones.
 const OWN_CALLS: usize = 100;
 
+/// Beyond this many, a core's calls may not hold more memory than they leave, except for one on
+/// each connection.
+const ASSURED_CALLS: usize = 256;
+
+/// About what a waiting call takes.
+const CALL_BYTES: u64 = 4 << 10;
+
 /// Limits the open calls across a core's connections. An idle call uses about 6 KiB, and a client
 /// can open tens of thousands per connection.
 #[derive(Debug)]
 pub(super) struct OpenCalls {
     open: Rc<Cell<usize>>,
     max: usize,
+    memory: Arc<Ledger>,
 }
 
 #[derive(Debug)]
@@ -144,17 +155,21 @@ pub(super) struct OpenCall {
 }
 
 impl OpenCalls {
-    pub fn new(max: usize) -> Self {
+    pub fn new(max: usize, memory: Arc<Ledger>) -> Self {
         Self {
             open: Rc::default(),
             max,
+            memory,
         }
     }
 
     /// Acquires a slot for a new call. `connection` is its connection's open call counter. Returns
     /// `None` if the call must be refused.
     pub fn take(&self, connection: &Rc<Cell<usize>>) -> Option<OpenCall> {
-        if self.open.get() >= self.max && connection.get() >= OWN_CALLS {
+        let open = self.open.get();
+        let lacks_memory = open >= ASSURED_CALLS && open as u64 * CALL_BYTES > self.memory.room();
+        if open >= self.max && connection.get() >= OWN_CALLS || lacks_memory && connection.get() > 0
+        {
             return None;
         }
         self.open.set(self.open.get() + 1);
@@ -179,7 +194,7 @@ mod tests {
 
     #[test]
     fn call_limit_spares_connections_with_few_calls() {
-        let calls = OpenCalls::new(1000);
+        let calls = OpenCalls::new(1000, Arc::default());
         let [greedy, modest] = [(); 2].map(|()| Rc::new(Cell::new(0)));
         let mut held: Vec<_> = (0..2000).map_while(|_| calls.take(&greedy)).collect();
         assert_eq!(held.len(), 1000);

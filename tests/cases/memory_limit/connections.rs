@@ -1,9 +1,10 @@
 //! More connections than the memory holds are refused, and those that are open go on.
 
-use testkit::client::{Client, run};
+use testkit::client::{Client, frame, pb, run};
+use testkit::raw::Raw;
 
 use super::cluster::Cluster;
-use super::keys::{LARGE, WIDE};
+use super::keys::{Keys, LARGE, WIDE};
 use super::streams::Watcher;
 use super::{SMALL_MIB, steps};
 
@@ -38,4 +39,51 @@ fn connections_beyond_the_memory_are_refused() {
         drop(watchers);
         steps::until_writable(&cluster).await;
     });
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn connections_that_read_no_small_responses_kill_no_member() {
+    ask_without_reading(60_000, 20);
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn connections_that_read_no_large_value_kill_no_member() {
+    ask_without_reading(1_000_000, 1);
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn connections_with_many_waiting_calls_kill_no_member() {
+    ask_without_reading(60_000, 300);
+}
+
+fn ask_without_reading(value_bytes: usize, calls: usize) {
+    let cluster = Cluster::start(&[SMALL_MIB]);
+    let keys = Keys::new(b'a', 10, value_bytes);
+    run(steps::write(&cluster, keys, 0..1));
+    let get = pb::RangeRequest {
+        key: keys.key(0),
+        ..Default::default()
+    };
+    let ask = || {
+        let mut connection = Raw::connect(cluster.members[0].addr, &[])?;
+        for _ in 0..calls {
+            connection.call("/etcdserverpb.KV/Range", &frame(&get), true)?;
+        }
+        // The member has seen the calls then, and gets no window for their responses.
+        connection.ping([1; 8])?;
+        connection.read_to_pong([1; 8], false).map(|_| connection)
+    };
+    let paused: Vec<Raw> = (0..400).filter_map(|_| ask().ok()).collect();
+    cluster.assert_alive("the calls");
+    assert!(paused.len() > 200, "{cluster}");
+    run(async {
+        let wait = cluster.wait_for("a get of another client");
+        while steps::range(&cluster, get.clone()).await.is_err() {
+            wait.pause().await;
+        }
+    });
+    cluster.assert_alive("the pause");
 }
