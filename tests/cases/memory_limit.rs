@@ -16,6 +16,7 @@ mod replay;
 mod restore;
 mod steps;
 pub(crate) mod streams;
+mod tmpfs;
 mod unequal;
 
 /// The least memory that a member supports, and so the cheapest to fill.

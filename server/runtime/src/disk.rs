@@ -36,6 +36,8 @@ mod durable;
 mod file;
 mod free_space;
 
+pub use free_space::size_in_memory;
+
 /// Maximum size of one write to a file that is synced later: pages, checkpoints, new log segments.
 /// Devices serve requests in arrival order, so this bounds the delay of a latency-critical WAL
 /// write queued behind one.
@@ -49,8 +51,8 @@ pub struct DirectDisk {
     mount: Option<(&'static str, Arc<PathBuf>)>,
     /// Selects the durable write method at run time. `None` always uses `O_DSYNC`.
     is_adaptive: bool,
-    /// Cap on the free space reported for a memory-backed file system.
-    memory_bytes_max: u64,
+    /// What the files may take now on a memory-backed file system.
+    memory_bytes_max: fn() -> u64,
     /// Maximum size of one write to a file that is synced later.
     background_write_bytes: usize,
     copies_on_write: bool,
@@ -88,7 +90,7 @@ impl DirectDisk {
             root: Arc::new(root),
             mount: None,
             is_adaptive: false,
-            memory_bytes_max: u64::MAX,
+            memory_bytes_max: || u64::MAX,
             background_write_bytes: BACKGROUND_WRITE_BYTES,
             copies_on_write: false,
         })
@@ -101,10 +103,10 @@ impl DirectDisk {
         self
     }
 
-    /// Caps the reported free space at `bytes` on a memory-backed file system such as tmpfs, whose
+    /// Reports only what the files leave of `bytes` as free on a file system such as tmpfs, whose
     /// size does not reflect this process's memory limit.
     #[must_use]
-    pub fn with_memory_limit(mut self, bytes: u64) -> Self {
+    pub fn with_memory_limit(mut self, bytes: fn() -> u64) -> Self {
         self.memory_bytes_max = bytes;
         self
     }
@@ -320,8 +322,18 @@ impl DiskBackend for DirectDisk {
     fn free_bytes(&self, dir: &str) -> IoFuture<u64> {
         let root = self.base(dir).to_path_buf();
         let most = self.memory_bytes_max;
+        let roots = [
+            Some(self.root.clone()),
+            self.mount.clone().map(|(_, root)| root),
+        ];
         Box::pin(blocking(dir.to_string(), move || {
-            free_space::free_bytes(&root, most)
+            free_space::free_bytes(&root, || {
+                let in_memory = roots
+                    .iter()
+                    .flatten()
+                    .filter(|it| size_in_memory(it).is_some());
+                most().saturating_sub(in_memory.map(|it| free_space::used_bytes(it)).sum())
+            })
         }))
     }
 

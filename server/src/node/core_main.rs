@@ -51,9 +51,6 @@ const DRAIN_MAX: Duration = Duration::from_secs(7);
 /// Retry interval for binding the peer port on a node that started alone.
 const LISTEN_AGAIN: Duration = Duration::from_secs(1);
 
-/// On a memory-backed file system such as tmpfs, at most 1/N of the usable memory counts as free.
-const MEMORY_PARTS: u64 = 4;
-
 pub(super) struct Input {
     /// Incoming peer connections.
     pub accepted: flume::Receiver<Accepted>,
@@ -137,7 +134,7 @@ async fn open_disk(config: &Config, tuning: &Profile) -> Result<Disk, BootError>
             let dir = dir.display().to_string();
             BootError::Fault(Fault::io(&dir, "open the data directory", &error))
         })?;
-    let disk = disk.with_memory_limit(crate::sizing::memory::usable() / MEMORY_PARTS);
+    let disk = disk.with_memory_limit(crate::sizing::memory::for_files);
     Ok(match tuning.wal.durable_writes {
         DurableWrites::Auto => disk.with_adaptive_sync().shared(),
         DurableWrites::Dsync | DurableWrites::WriteSync => disk.shared(),

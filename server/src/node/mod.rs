@@ -60,6 +60,8 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     config.notes.iter().for_each(|it| tracing::warn!("{it}"));
     config.flags.runtime.check().map_err(Exit::BadConfig)?;
     check_volume(&mut config, &signals)?;
+    sizing::memory::share_with_store(&config.data_dir, config.wal_dir.as_deref());
+    memory::tune_allocator(sizing::memory::usable());
     let mut locks = Locks::take(&config.data_dir, config.wal_dir.as_deref())?;
     discover(&mut config, &signals)?;
     // Detect configuration errors before modifying any data.

@@ -1,16 +1,68 @@
 //! Determines the usable memory from physical RAM and cgroup limits.
 
 use std::fs;
+use std::io;
 use std::path::Path;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use runtime::disk::size_in_memory;
 
 const GROUPS: &str = "/sys/fs/cgroup";
 
+/// The size of the memory-backed file system that this process fills, or 0.
+static FILE_SYSTEM_BYTES: AtomicU64 = AtomicU64::new(0);
+
+/// The memory for everything but files.
 pub fn usable() -> u64 {
-    try_usable().unwrap_or_else(machine)
+    try_usable().unwrap_or_else(|| without_files(machine()))
 }
 
 /// `None` if the cgroups cannot be read, as when descriptors have run out.
 pub fn try_usable() -> Option<u64> {
+    total().map(without_files)
+}
+
+/// What files on tmpfs may take. The kernel charges them to the process that writes them.
+pub fn for_files() -> u64 {
+    total().unwrap_or_else(machine) / 2
+}
+
+/// From now on leaves memory to the files in `dir` and `wal`, if they are on tmpfs.
+pub fn share_with_store(dir: &Path, wal: Option<&Path>) {
+    let sizes = [dir].into_iter().chain(wal).filter_map(size_in_memory);
+    FILE_SYSTEM_BYTES.store(sizes.fold(0, u64::saturating_add), Relaxed);
+}
+
+/// How large a file may grow before it takes too much of the memory.
+#[derive(Clone, Copy)]
+pub struct FileLimit(u64);
+
+impl FileLimit {
+    /// For a file at or in `path`.
+    pub fn at(path: &Path) -> Self {
+        Self(size_in_memory(path).map_or(u64::MAX, |_| for_files()))
+    }
+
+    /// # Errors
+    /// `StorageFull` if a file of `bytes` is too large.
+    pub fn check(self, bytes: u64) -> io::Result<()> {
+        if bytes <= self.0 {
+            return Ok(());
+        }
+        let text = format!(
+            "this file system is in memory, of which files may take {} MiB; use a disk",
+            self.0 >> 20
+        );
+        Err(io::Error::new(io::ErrorKind::StorageFull, text))
+    }
+}
+
+fn without_files(total: u64) -> u64 {
+    total - FILE_SYSTEM_BYTES.load(Relaxed).min(total / 2)
+}
+
+fn total() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
     Some(machine().min(limit(&groups, Path::new(GROUPS))))
 }

@@ -86,12 +86,17 @@ pub fn write(
     } = start;
     let failed = |error: std::io::Error| Exit::of_io(&dir.display().to_string(), &error);
     let executor = Executor::new(Duration::ZERO).map_err(failed)?;
+    sizing::memory::share_with_store(dir, wal);
     let memory = sizing::memory::usable();
     let (out, batches) =
         flume::bounded(BATCHES_AHEAD.min(memory as usize / AHEAD_PARTS / BATCH_BYTES));
     let open = async {
         let disk = DirectDisk::open_with(dir, store_dir::wal_mount(wal)).await;
-        let disk = disk.map_err(failed)?.shared().with_large_writes();
+        let disk = disk
+            .map_err(failed)?
+            .with_memory_limit(sizing::memory::for_files)
+            .shared()
+            .with_large_writes();
         let restore = Restore::open(disk, superblock).await;
         let restore = restore.map_err(|error| boot_exit(file, &error))?;
         Ok::<_, Exit>(restore.with_members(members).with_memory(memory))

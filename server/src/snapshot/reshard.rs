@@ -141,7 +141,7 @@ impl Reshard<'_> {
 
     async fn open(&self, store: &Path, wal: Option<&Path>) -> Result<Disk, Exit> {
         let disk = DirectDisk::open_with(store, store_dir::wal_mount(wal)).await;
-        disk.map(DirectDisk::shared)
+        disk.map(|disk| disk.with_memory_limit(sizing::memory::for_files).shared())
             .map_err(|error| self.failed(&error))
     }
 

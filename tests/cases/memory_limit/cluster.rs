@@ -49,7 +49,7 @@ impl Cluster {
         Self::prepare_as(limits_mib, shards, flags, &Launch::default())
     }
 
-    fn prepare_as(limits_mib: &[u64], shards: u16, flags: &[&str], launch: &Launch) -> Self {
+    pub fn prepare_as(limits_mib: &[u64], shards: u16, flags: &[&str], launch: &Launch) -> Self {
         let (kind, flags) = (Kind::Stoa(shards), [&FLAGS[..], flags].concat());
         let mut targets =
             Target::prepare_cluster_as(&kind, limits_mib.len(), &flags, launch).unwrap();

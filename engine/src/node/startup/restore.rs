@@ -31,6 +31,7 @@ use crate::node::cluster::markers::{self, RESTORING};
 use crate::node::cores::context::state::NodeState;
 use crate::node::cores::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE, ALARM_STANDBY};
 use crate::node::options::WAL_DIR;
+use crate::node::resources::space::check_room_for_pages;
 use crate::node::startup::{self, BootError, stored_index};
 use crate::request::route::shard_of;
 use crate::wal::{Lane, LaneOptions};
@@ -202,6 +203,8 @@ impl Restore {
     }
 
     async fn seal(&mut self) -> Result<(), BootError> {
+        // On tmpfs no write would fail before the memory is gone.
+        check_room_for_pages(&self.disk, self.pending_bytes as u64).await?;
         self.pending_bytes = 0;
         for parts in self.shards.chunks_mut(SEALS_MAX) {
             let sealed = join_all(parts.iter_mut().map(Part::seal)).await;

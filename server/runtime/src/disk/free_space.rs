@@ -10,6 +10,7 @@ use std::{fs, io};
 
 /// Magic numbers of `statfs`.
 const TMPFS: u32 = 0x0102_1994;
+const RAMFS: u32 = 0x8584_58f6;
 const XFS: u32 = 0x5846_5342;
 const BTRFS: u32 = 0x9123_683e;
 
@@ -30,13 +31,36 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Bytes available to this process in `dir`, and at most `memory_bytes_max` on tmpfs.
-pub(super) fn free_bytes(dir: &Path, memory_bytes_max: u64) -> io::Result<u64> {
-    let Some(free) = available(dir)? else {
-        return Ok(memory_bytes_max);
+/// The size of the file system of `path`, if that keeps its files in memory. `path` need not exist.
+pub fn size_in_memory(path: &Path) -> Option<u64> {
+    let path = std::path::absolute(path).ok()?;
+    let stat = path
+        .ancestors()
+        .find_map(|it| rustix::fs::statfs(it).ok())?;
+    let bytes = stat.f_blocks.saturating_mul(stat.f_bsize as u64);
+    let size = if bytes == 0 { u64::MAX } else { bytes };
+    matches!(stat.f_type as u32, TMPFS | RAMFS).then_some(size)
+}
+
+/// What the files below `dir` take. One that is removed meanwhile does not count.
+pub(super) fn used_bytes(dir: &Path) -> u64 {
+    let of = |entry: fs::DirEntry| match entry.metadata() {
+        Ok(about) if about.is_dir() => used_bytes(&entry.path()),
+        about => about.map_or(0, |about| about.blocks() * 512),
     };
+    fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(of)
+        .sum()
+}
+
+/// Bytes available to this process in `dir`, and at most `memory_left` if its files are in memory.
+pub(super) fn free_bytes(dir: &Path, memory_left: impl Fn() -> u64) -> io::Result<u64> {
+    let free = available(dir)?.unwrap_or(u64::MAX);
     match rustix::fs::statfs(dir)?.f_type as u32 {
-        TMPFS => Ok(free.min(memory_bytes_max)),
+        TMPFS | RAMFS => Ok(free.min(memory_left())),
         XFS | BTRFS => {
             let dir_file = fs::File::open(dir)?;
             // Held during the sync, so that other cores wait for its effect.

@@ -147,7 +147,8 @@ fn tmpfs_free_space_respects_memory_limit() {
     run(async {
         let disk = DirectDisk::open(root.path()).await.unwrap();
         assert!(disk.free_bytes("").await.unwrap() > 4096);
-        let disk = disk.with_memory_limit(4096);
+        let disk = disk.with_memory_limit(|| 8192);
+        std::fs::write(root.path().join("file"), [1; 4096]).unwrap();
         assert_eq!(disk.free_bytes("").await.unwrap(), 4096);
     });
 }

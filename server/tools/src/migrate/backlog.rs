@@ -10,6 +10,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::WatchResponse;
 use rustix::fs::{FallocateFlags, fallocate};
+use server::sizing::memory::FileLimit;
 
 use crate::remote::Revision;
 
@@ -22,6 +23,7 @@ const HEADER_BYTES: u64 = 16;
 pub struct Backlog {
     /// It has no name, so that no copy of the data outlives the process.
     file: File,
+    limit: FileLimit,
     read: Cell<u64>,
     written: Cell<u64>,
 }
@@ -31,6 +33,7 @@ impl Backlog {
         let (file, read, written) = (tempfile::tempfile_in(dir)?, Cell::new(0), Cell::new(0));
         Ok(Self {
             file,
+            limit: FileLimit::at(dir),
             read,
             written,
         })
@@ -44,6 +47,8 @@ impl Backlog {
             out.extend((message.encoded_len() as u64).to_le_bytes());
             message.encode(&mut out)?;
         }
+        self.limit
+            .check(self.written.get() - self.read.get() + out.len() as u64)?;
         self.file.write_all_at(&out, self.written.get())?;
         self.written.update(|at| at + out.len() as u64);
         Ok(())

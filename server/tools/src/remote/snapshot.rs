@@ -10,6 +10,7 @@ use proto::etcdserverpb as pb;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use server::net::outgoing::within;
 use server::rpc::method::Method;
+use server::sizing::memory::FileLimit;
 use server::whole_file;
 
 use super::cluster::{Remote, long_call, start};
@@ -72,6 +73,7 @@ pub async fn download(
     let mut body = body.map_err(lost)?;
     // The last bytes are the hash of those before them.
     let (mut hash, mut tail) = (Context::new(&SHA256), Vec::new());
+    let limit = FileLimit::at(path);
     let (mut bytes, mut synced) = (0, 0);
     while let Some(part) = within(
         SILENT_MAX,
@@ -80,6 +82,9 @@ pub async fn download(
     .await
     .map_err(lost)?
     {
+        limit
+            .check(part.remaining_bytes.saturating_add(bytes))
+            .map_err(failed)?;
         file.write_all(&part.blob).map_err(failed)?;
         tail.extend_from_slice(&part.blob);
         hash.update(
