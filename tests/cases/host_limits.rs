@@ -244,3 +244,12 @@ fn idle_node_rarely_wakes() {
     assert!(rate > 0.0, "no wake-up was counted");
     assert!(rate <= WAKES_MAX, "it wakes {rate:.0} times a second");
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn server_gets_no_huge_pages_whatever_the_hosts_setting() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let status = format!("/proc/{}/status", target.process().pid());
+    let status = std::fs::read_to_string(status).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
+}

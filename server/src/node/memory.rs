@@ -62,6 +62,12 @@ fn collect(is_urgent: bool) {
     unsafe { libmimalloc_sys::mi_collect(is_urgent) };
 }
 
+/// Where the host's setting is `always`, a heap gets huge pages unasked, and doubles in size.
+pub fn refuse_huge_pages() {
+    // A sandbox may forbid it, and the ledger then counts what they cost.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}
+
 /// Sets how long freed memory is kept, for a process that has `limit` bytes.
 pub fn tune_allocator(limit: u64) {
     let keep_ms = KEEP_FREED_MS[usize::from(limit < LITTLE_BYTES)];
