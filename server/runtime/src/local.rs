@@ -69,16 +69,16 @@ impl Remote {
     }
 
     /// Wakes the executor if it is parked. Publish the work before calling this.
-    fn wake(&self) {
+    fn wake(self: &Arc<Self>) {
         if self.bell.claim_wakeup() {
             self.unpark();
         }
     }
 
-    fn unpark(&self) {
+    fn unpark(self: &Arc<Self>) {
         let sent = CURRENT.try_with(|current| match (&*current.borrow(), self.ring) {
             (Some(local), Some(address)) if local.driver.message(address) => {
-                local.request_driver_poll();
+                local.note_messaged(self);
                 true
             }
             _ => false,
@@ -116,6 +116,8 @@ pub(super) struct Local {
     /// Wakers of all unfinished tasks, so that shutdown can drop them.
     tasks: RefCell<Slab<Waker>>,
     gate: Arc<Remote>,
+    /// The executors that this one has ever woken through their rings.
+    messaged: RefCell<Vec<Arc<Remote>>>,
     /// Forces a driver poll after the current turn.
     look: Cell<bool>,
     helper: Helper,
@@ -151,6 +153,22 @@ impl Local {
     /// Requests a driver poll after the current turn, even if tasks are runnable.
     pub(super) fn request_driver_poll(&self) {
         self.look.set(true);
+    }
+
+    fn note_messaged(&self, other: &Arc<Remote>) {
+        self.request_driver_poll();
+        let mut messaged = self.messaged.borrow_mut();
+        if !messaged.iter().any(|it| Arc::ptr_eq(it, other)) {
+            messaged.push(other.clone());
+        }
+    }
+
+    /// Takes the driver's completions. A wake-up is claimed only once, so a failed one is repeated.
+    fn reap(&self) {
+        self.driver.reap();
+        if self.driver.take_lost_message() {
+            self.messaged.borrow().iter().for_each(|it| it.bell.ring());
+        }
     }
 
     /// The thread for blocking calls.
@@ -192,6 +210,11 @@ impl Local {
             if main_waker.woken.swap(false, SeqCst)
                 && let Poll::Ready(result) = main.as_mut().poll(&mut cx)
             {
+                if self.look.take() {
+                    // A wake-up for another executor may still be queued.
+                    self.driver.submit();
+                    self.reap();
+                }
                 return result;
             }
             self.turn();
@@ -206,12 +229,12 @@ impl Local {
             }
             turns = 0;
             self.look.set(false);
-            if idle() && self.gate.woken.is_empty() {
+            if idle() && self.gate.woken.is_empty() && self.lulled.borrow().is_empty() {
                 self.park(&mut bell, main_waker);
             } else if self.driver.has_work() {
                 self.driver.submit();
             }
-            self.driver.reap();
+            self.reap();
             self.timers.fire();
         }
     }
@@ -341,6 +364,7 @@ impl Executor {
             timers: TimerQueue::default(),
             ready: RefCell::default(),
             lulled: RefCell::default(),
+            messaged: RefCell::default(),
             tasks: RefCell::default(),
             gate: Arc::new(gate),
             look: Cell::new(false),

@@ -103,6 +103,11 @@ impl Driver {
         }
     }
 
+    /// Whether a [`Driver::message`] has failed since the last call.
+    pub(super) fn take_lost_message(&self) -> bool {
+        matches!(&self.backend, Backend::Uring(uring) if uring.has_lost_message.take())
+    }
+
     /// Starts an operation and keeps `hold` alive until it completes.
     ///
     /// # Safety

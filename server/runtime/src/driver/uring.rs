@@ -1,7 +1,7 @@
 //! The io_uring backend. One system call submits all operations queued during an executor turn and
 //! fetches all completions.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -25,6 +25,9 @@ const MESSAGE: u64 = u64::MAX;
 /// The user data of completions that are ignored.
 const IGNORED: u64 = u64::MAX - 1;
 
+/// The user data of a wake-up that could not be sent.
+const LOST_MESSAGE: u64 = u64::MAX - 2;
+
 /// A ring, usable only by the thread that created it.
 pub(super) struct Uring {
     ring: RefCell<IoUring>,
@@ -32,6 +35,7 @@ pub(super) struct Uring {
     set_aside: RefCell<VecDeque<cqueue::Entry>>,
     /// Whether the kernel supports waking other rings with `MSG_RING`.
     messages: bool,
+    pub(super) has_lost_message: Cell<bool>,
 }
 
 impl Uring {
@@ -55,6 +59,7 @@ impl Uring {
             ring: RefCell::new(ring),
             set_aside: RefCell::default(),
             messages,
+            has_lost_message: Cell::new(false),
         })
     }
 
@@ -75,7 +80,7 @@ impl Uring {
     /// Queues a wake-up for the ring at `address`, sent with the next submission.
     pub(super) fn message(&self, address: RawFd) {
         let entry = opcode::MsgRingData::new(Fd(address), 0, MESSAGE, None).build();
-        self.push(entry.flags(Flags::SKIP_SUCCESS).user_data(IGNORED));
+        self.push(entry.flags(Flags::SKIP_SUCCESS).user_data(LOST_MESSAGE));
     }
 
     fn push(&self, entry: Entry) {
@@ -132,9 +137,10 @@ impl Uring {
         loop {
             let older = self.set_aside.borrow_mut().pop_front();
             let completion = older.or_else(|| self.ring.borrow_mut().completion().next())?;
-            let data = completion.user_data();
-            if data != MESSAGE && data != IGNORED {
-                return Some((data as usize, completion.result()));
+            match completion.user_data() {
+                MESSAGE | IGNORED => {}
+                LOST_MESSAGE => self.has_lost_message.set(true),
+                key => return Some((key as usize, completion.result())),
             }
         }
     }

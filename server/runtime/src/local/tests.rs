@@ -202,3 +202,40 @@ fn operations_beyond_ring_capacity_complete() {
         });
     }
 }
+
+/// Only a lost wake-up takes this long.
+const NEVER: Duration = Duration::from_secs(20);
+
+#[test]
+fn lull_that_is_awaited_during_a_lull_comes() {
+    for executor in executors() {
+        let mut lulls = 0..10;
+        let all = std::future::poll_fn(move |cx| {
+            wake_at_lull(cx.waker().clone());
+            lulls.next().map_or(Poll::Ready(()), |_| Poll::Pending)
+        });
+        let ended = executor.block_on(async { crate::timer::within(NEVER, spawn(all)).await });
+        assert!(ended.is_some());
+    }
+}
+
+#[test]
+fn wake_up_arrives_although_its_ring_message_fails() {
+    for executor in executors() {
+        let bell = Doorbell::new().unwrap();
+        bell.prepare_park();
+        let sleeper = Arc::new(Remote {
+            woken: SegQueue::new(),
+            closed: AtomicBool::new(false),
+            // This is no ring.
+            ring: Some(bell.fd().as_raw_fd()),
+            bell,
+        });
+        executor.block_on(async { sleeper.wake() });
+        // Its own ring keeps the read from blocking.
+        sleeper.bell.ring();
+        let mut rings = [0; 8];
+        rustix::io::read(sleeper.bell.fd(), &mut rings).unwrap();
+        assert_eq!(u64::from_ne_bytes(rings), 2);
+    }
+}
