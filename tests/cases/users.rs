@@ -7,6 +7,7 @@ mod credentials;
 mod floods;
 mod forwarded;
 mod keys;
+mod precedence;
 
 use std::path::Path;
 use std::time::{Duration, Instant};

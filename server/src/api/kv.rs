@@ -36,7 +36,7 @@ impl Api {
         let request = convert::put(decode(message)?);
         if is_large {
             check::put(&request)?;
-            return Err(Error::RequestTooLarge.into());
+            return Err(self.refuse_large(meta).await.into());
         }
         let reply = self.store(meta).await?.put(request).await?;
         Ok(wire::put(self.header(reply.revision), &reply))
@@ -47,7 +47,7 @@ impl Api {
         let request = convert::delete(decode(message)?);
         if is_large {
             check::delete(&request)?;
-            return Err(Error::RequestTooLarge.into());
+            return Err(self.refuse_large(meta).await.into());
         }
         let reply = self.store(meta).await?.delete(request).await?;
         Ok(wire::delete(self.header(reply.revision), &reply))
@@ -57,7 +57,7 @@ impl Api {
         let is_large = self.is_large(&message);
         let request = convert::txn(decode(message)?);
         let mut plan = match self.core.writes.plan(request, self.limits.txn_ops) {
-            Ok(plan) if is_large && plan.may_write => Err(Error::RequestTooLarge),
+            Ok(plan) if is_large && plan.may_write => Err(self.refuse_large(meta).await),
             Ok(plan) => Ok(plan),
             // Only the leader can raise the quota's alarm.
             Err(invalid) if is_large || !self.core.context().order.is_open() => Err(invalid.error),
@@ -130,6 +130,14 @@ impl Api {
             Ok(())
         };
         parts(request, self.limits.bytes, fetch, send).await
+    }
+
+    /// The error for a write that [`Api::is_large`]. As in etcd, that of the token comes first.
+    async fn refuse_large(&self, meta: &Metadata) -> Error {
+        self.store(meta)
+            .await
+            .err()
+            .unwrap_or(Error::RequestTooLarge)
     }
 
     /// Whether a write exceeds `--max-request-bytes`. etcd validates the request first, and does

@@ -217,6 +217,9 @@ impl Store {
     }
 
     async fn check_txn(&self, plan: &TxnPlan) -> Result<Permit, Error> {
+        if plan.may_write {
+            self.core.writes.check_txn(plan).await?;
+        }
         let may_be_old = !plan.may_write && !plan.is_linearizable;
         let permit = self
             .authorize_read(may_be_old, |permit| check_txn(permit, plan))

@@ -75,7 +75,25 @@ impl Writes {
     pub async fn check_put(&self, request: &PutRequest) -> Result<(), Error> {
         quota::check(&self.shards, check::put_cost(request)).await?;
         check::put(request)?;
-        self.context.alarms.check_writable()
+        self.check_alarms(true)
+    }
+
+    /// The same for a transaction that may write.
+    ///
+    /// # Errors
+    /// See [`Writes::run`].
+    pub async fn check_txn(&self, plan: &TxnPlan) -> Result<(), Error> {
+        quota::check(&self.shards, plan.quota_bytes).await?;
+        // As in etcd, reject even if the branch that would run has no put.
+        self.check_alarms(plan.quota_bytes > 0)
+    }
+
+    fn check_alarms(&self, has_puts: bool) -> Result<(), Error> {
+        self.context.alarms.check_writable()?;
+        if has_puts && self.context.alarms.no_space() {
+            return Err(Error::NoSpace);
+        }
+        Ok(())
     }
 
     /// Sets a key.
@@ -131,12 +149,7 @@ impl Writes {
         if !plan.may_write {
             return Box::pin(self.reads.read_txn(plan.clone())).await;
         }
-        quota::check(&self.shards, plan.quota_bytes).await?;
-        self.context.alarms.check_writable()?;
-        // As in etcd, reject even if the branch that would run has no put.
-        if plan.quota_bytes > 0 && self.context.alarms.no_space() {
-            return Err(Error::NoSpace);
-        }
+        self.check_txn(plan).await?;
         self.change(plan, stamp, true).await
     }
 
