@@ -296,7 +296,7 @@ fn backlog_of_etcd_need_not_fit_in_memory() {
 /// others are of development builds.
 #[test]
 fn kept_backups_are_restored_and_continued() {
-    for name in ["format1", "a4a6e5cd", "0.2.0", "7d54fb7b"] {
+    for name in ["format1", "a4a6e5cd", "0.2.0", "7d54fb7b", "18bbda9a"] {
         let mut source = Target::prepare(Kind::Stoa(2), &[]).unwrap();
         let mut backup = Backup::prepare(source.endpoint());
         std::fs::create_dir(&backup.dir).unwrap();

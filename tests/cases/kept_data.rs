@@ -18,7 +18,9 @@ mod interrupted;
 mod refused;
 
 /// The archives of one member that have an `expected.json`.
-const SINGLE: [&str; 14] = [
+const SINGLE: [&str; 16] = [
+    "18bbda9a-deltas",
+    "18bbda9a-torn",
     "7d54fb7b-deltas",
     "7d54fb7b-torn",
     "format1-restored",
@@ -35,7 +37,8 @@ const SINGLE: [&str; 14] = [
     "format4-deltas",
 ];
 
-const CLUSTERS: [&str; 4] = [
+const CLUSTERS: [&str; 5] = [
+    "18bbda9a-cluster",
     "7d54fb7b-cluster",
     "format2-cluster",
     "format3-cluster",
@@ -96,6 +99,12 @@ fn format_4_store_opens() {
 #[test]
 fn stores_of_0_2_open() {
     let names = SINGLE.iter().filter(|name| name.starts_with("7d54fb7b"));
+    names.for_each(|name| opens_whole(name));
+}
+
+#[test]
+fn stores_of_0_3_open() {
+    let names = SINGLE.iter().filter(|name| name.starts_with("18bbda9a"));
     names.for_each(|name| opens_whole(name));
 }
 
