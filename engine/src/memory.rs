@@ -30,7 +30,7 @@ const NEGLIGIBLE_BYTES: u64 = 16 << 10;
 /// With little memory, a busy member measures it this often.
 const MEASURE_INTERVAL_NS: u64 = 10_000_000;
 
-/// The process's memory. The simulator has none.
+/// The process's memory.
 pub trait Heap: Debug + Send + Sync {
     /// Bytes that are allocated and not freed. Cheap enough for every request.
     fn allocated(&self) -> u64;
@@ -102,7 +102,7 @@ impl Ledger {
 
     /// The part of the limit that the ledger hands out.
     pub fn usable(&self) -> u64 {
-        (self.limit() / 16 * 15).saturating_sub(HEADROOM_BYTES)
+        (self.limit() / 16 * 15).saturating_sub(HEADROOM_BYTES.min(self.limit() / 4))
     }
 
     pub fn allocated(&self) -> u64 {

@@ -2,21 +2,13 @@
 
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::future::join;
-use h2::client::{ResponseFuture, SendRequest};
 use prost::Message;
 use server::rpc::{Kind, Method};
-use testkit::call::{framed, request};
 use testkit::client::pb;
-use tests::sim::tasks::{sleep, spawn};
-use tokio::io::DuplexStream;
-
-use crate::network::now;
-
-pub fn path(method: Method) -> String {
-    format!("/{}/{}", method.service(), method.name())
-}
+use tests::sim::grpc::{Channel, Responses};
+use tests::sim::tasks::{now, sleep, spawn};
 
 /// A message, and when to send it.
 pub type Request = (Duration, Bytes);
@@ -29,21 +21,16 @@ pub struct Answer {
 
 #[derive(Clone)]
 pub struct Client {
-    connection: SendRequest<Bytes>,
+    channel: Channel,
     pub token: Option<String>,
     /// The events after which a watcher counts as answered.
     pub events: usize,
 }
 
 impl Client {
-    pub async fn new(pipe: DuplexStream) -> Self {
-        let mut builder = h2::client::Builder::new();
-        // By default it takes a thousand small responses at once for a flood.
-        builder.data_frame_budget(1 << 30);
-        let (connection, driver) = builder.handshake(pipe).await.unwrap();
-        drop(spawn(driver));
+    pub fn new(channel: Channel) -> Self {
         Self {
-            connection,
+            channel,
             token: None,
             events: 0,
         }
@@ -66,15 +53,13 @@ impl Client {
     pub async fn call(self, method: Method, requests: Vec<Request>) -> Vec<Answer> {
         sleep(requests[0].0.saturating_sub(now())).await;
         let token = self.token.as_deref().map(|token| ("token", token));
-        let head = request("stoa", &path(method), token.as_slice()).body(());
-        let mut connection = self.connection.ready().await.unwrap();
-        let (response, mut body) = connection.send_request(head.unwrap(), false).unwrap();
+        let (mut body, response) = self.channel.open(method, token.as_slice()).await.unwrap();
         let is_bidi = method.kind() == Kind::Bidi;
         let sending = async {
             for together in requests.chunk_by(|one, next| one.0 == next.0) {
                 sleep(together[0].0.saturating_sub(now())).await;
-                let frames = Vec::from_iter(together.iter().map(|it| framed(&it.1)));
-                body.send_data(frames.concat().into(), !is_bidi).unwrap();
+                let messages = Vec::from_iter(together.iter().map(|it| &it.1));
+                body.send(&messages, !is_bidi);
             }
         };
         let is_endless = is_bidi || matches!(method, Method::ElectionObserve | Method::HealthWatch);
@@ -112,25 +97,11 @@ impl Client {
 
 /// Passes on the messages of a response, until it ends or no more are wanted.
 async fn receive(
-    response: ResponseFuture,
+    mut response: Responses,
     mut wants_more: impl FnMut(Bytes) -> bool,
 ) -> Result<(), String> {
-    let (head, mut body) = response.await.unwrap().into_parts();
-    let mut received = BytesMut::new();
-    while let Some(chunk) = body.data().await.transpose().unwrap() {
-        body.flow_control().release_capacity(chunk.len()).unwrap();
-        received.extend_from_slice(&chunk);
-        while let Some(end) = received.get(1..5).map(|mut len| 5 + len.get_u32() as usize)
-            && end <= received.len()
-        {
-            if !wants_more(received.split_to(end).freeze().slice(5..)) {
-                return Ok(());
-            }
-        }
-    }
-    let trailers = body.trailers().await.unwrap().unwrap_or(head.headers);
-    match trailers["grpc-status"] == "0" {
-        true => Ok(()),
-        false => Err(trailers["grpc-message"].to_str().unwrap().to_owned()),
-    }
+    while let Some(message) = response.next().await.map_err(|it| it.message)?
+        && wants_more(message)
+    {}
+    Ok(())
 }

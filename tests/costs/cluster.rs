@@ -2,36 +2,31 @@
 //! consists of round trips and timers alone.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use engine::env::MemoryDisk;
 use engine::env::memory::OpKind;
-use engine::env::task::now_ns;
 use engine::format::identity::Identity;
 use engine::group::types::Peer;
 use engine::ids::MemberId;
 use engine::limits;
 use engine::node::startup::NodeOptions;
-use runtime::seam::Time;
-use server::api::{Api, forwarded};
-use server::auth::{Authenticator, Passwords};
-use server::grpc::context::Node;
-use server::grpc::{Limits, conn};
-use server::net::drain::Drain;
-use tests::sim::clock::SimClock;
+use engine::request::ChangeMembers;
+use testkit::random::Random;
+use tests::sim::boot::boot;
 use tests::sim::executor::Executor;
-use tests::sim::network::OUTSIDE;
-use tests::sim::node::{self, RESERVE_BYTES, Shape};
-use tests::sim::tasks::{Sleep, sleep, spawn_in};
+use tests::sim::grpc::{Channel, Dial};
+use tests::sim::member::{Member, Server};
+use tests::sim::network::{Network, OUTSIDE};
+use tests::sim::node::{self, RESERVE_BYTES, Shape, SimCore};
+use tests::sim::tasks::{now, sleep, spawn_in};
 
 use crate::client::Client;
-use crate::network::{End, Links, Network, PIPE_BYTES, now};
 use crate::work;
 
 const FOUNDERS: [u64; 3] = [1, 2, 3];
+const LEARNER: u64 = 4;
 
 /// The server's defaults, but for small files.
 const SHAPE: Shape = Shape {
@@ -52,21 +47,6 @@ const SHAPE: Shape = Shape {
 /// The virtual time after which a task counts as hung.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-#[derive(Clone)]
-struct SimTime;
-
-impl Time for SimTime {
-    type Sleep = Sleep;
-
-    fn now_ns(&self) -> u64 {
-        now_ns()
-    }
-
-    fn sleep(&self, duration: Duration) -> Sleep {
-        sleep(duration)
-    }
-}
-
 /// Sums over all members, but for `turn`.
 #[derive(Clone, Copy)]
 pub struct Counts {
@@ -81,34 +61,32 @@ pub struct Counts {
     pub turn: u64,
 }
 
-struct Core {
-    end: End,
-    node: Rc<Node<Api, SimTime>>,
-}
-
 pub struct Cluster {
-    /// By ID, which is also the life of a member's tasks.
-    members: BTreeMap<u64, Vec<Core>>,
-    disks: Vec<MemoryDisk>,
+    /// A member's ID is also the life of its tasks.
+    network: Rc<Network>,
     caches_pages: bool,
-    network: Network,
     work: Cell<u64>,
     turn: Cell<u64>,
     executor: Executor,
 }
 
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.network.members.iter().for_each(Member::forget_process);
+    }
+}
+
 impl Cluster {
     /// Three voters that serve.
     pub fn new(round_trip: Duration, caches_pages: bool) -> Self {
-        let messages = Rc::default();
-        let mut cluster = Self {
-            members: BTreeMap::new(),
-            disks: Vec::new(),
+        let members = (1..=LEARNER).map(|id| Member::new(MemberId(id), MemoryDisk::new(1)));
+        let network = Network::new(members.collect(), Random(1));
+        network.round_trip.set(round_trip);
+        network.has_jitter.set(false);
+        network.is_framed.set(true);
+        let cluster = Self {
+            network,
             caches_pages,
-            network: Network {
-                round_trip,
-                messages,
-            },
             work: Cell::new(0),
             turn: Cell::new(0),
             executor: Executor::new(1),
@@ -117,28 +95,76 @@ impl Cluster {
         cluster
     }
 
-    /// Starts members, and waits until they serve.
-    pub fn start(&mut self, ids: &[u64]) {
+    /// Adds and starts a learner, and returns its ID.
+    pub fn add_learner(&self) -> u64 {
+        let change = ChangeMembers::Add {
+            member: MemberId(LEARNER),
+            peer_urls: options(LEARNER, true).peer.peer_urls,
+            is_learner: true,
+        };
+        let core = self.core_0(self.leader());
+        self.run_in(self.leader(), async move {
+            core.cluster.change_members(change).await.unwrap()
+        });
+        self.start(&[LEARNER]);
+        LEARNER
+    }
+
+    /// Starts members, and waits until they serve and have all their connections.
+    fn start(&self, ids: &[u64]) {
         for id in ids {
-            let disk = MemoryDisk::new(1);
-            self.disks.push(disk.clone());
-            let cores = self.run_in(*id, boot(options(*id, self.caches_pages), disk));
-            for (one, other) in self.members.values().flat_map(|it| it.iter().zip(&cores)) {
-                self.network.connect(&one.end, &other.end);
-            }
-            self.members.insert(*id, cores);
+            self.member(*id).life.set(*id);
+            let network = self.network.clone();
+            let options = options(*id, self.caches_pages);
+            self.run_in(*id, async move {
+                boot(&network, options, limits::UNSETTLED_MAX, 0)
+                    .await
+                    .unwrap()
+            });
         }
         for id in ids {
-            let core = self.members[id][0].end.core.clone();
+            let core = self.core_0(*id);
             self.run_in(*id, async move { core.cluster.catch_up().await.unwrap() });
+            self.member(*id).serves.set(true);
+        }
+        for server in self.servers() {
+            for other in self
+                .network
+                .members
+                .iter()
+                .filter(|it| it.id != server.core.about().member)
+            {
+                server.paths.path(other.id, false);
+                server.paths.path(other.id, true);
+            }
         }
         self.settle();
     }
 
+    fn member(&self, id: u64) -> &Member {
+        self.network.member(MemberId(id)).unwrap()
+    }
+
+    fn core_0(&self, id: u64) -> SimCore {
+        self.member(id).servers.borrow()[0].core.clone()
+    }
+
+    fn servers(&self) -> impl Iterator<Item = Rc<Server>> {
+        self.network
+            .members
+            .iter()
+            .flat_map(|it| it.servers.borrow().clone())
+    }
+
+    fn disks(&self) -> impl Iterator<Item = MemoryDisk> {
+        self.network
+            .members
+            .iter()
+            .map(|it| it.disk.borrow().clone())
+    }
+
     pub fn leader(&self) -> u64 {
-        self.members[&FOUNDERS[0]][0]
-            .end
-            .core
+        self.core_0(FOUNDERS[0])
             .context()
             .status
             .leader()
@@ -154,13 +180,11 @@ impl Cluster {
     }
 
     pub fn connect(&self, member: u64, core: usize) -> Client {
-        let (here, there) = tokio::io::duplex(PIPE_BYTES);
-        let node = self.members[&member][core].node.clone();
-        drop(spawn_in(
-            member,
-            conn::serve(node, &[], there, None.into(), Drain::new(), None),
-        ));
-        self.run(Client::new(here))
+        let dial = Dial {
+            core,
+            ..Dial::default()
+        };
+        Client::new(Channel::connect(self.member(member), dial).unwrap())
     }
 
     /// Runs the cluster until a task of the clients ends.
@@ -182,7 +206,7 @@ impl Cluster {
                 return output;
             }
             work::take();
-            if !self.executor.run_ready(ended) && !self.disks.iter().any(MemoryDisk::step) {
+            if !self.executor.run_ready(ended) && !self.disks().any(|it| it.step()) {
                 assert!(self.executor.jump() && now() < deadline, "a call hangs");
             }
         }
@@ -190,9 +214,9 @@ impl Cluster {
 
     /// Whether the members stay silent for the next round trip.
     fn is_silent(&self) -> bool {
-        let before = self.network.messages.get();
-        self.run(sleep(self.network.round_trip));
-        self.network.messages.get() == before
+        let before = self.network.frames.get();
+        self.run(sleep(self.network.round_trip.get()));
+        self.network.frames.get() == before
     }
 
     /// Waits until nothing is on its way.
@@ -216,13 +240,11 @@ impl Cluster {
 
     /// The counts since the last call.
     pub fn take_counts(&self) -> Counts {
-        let cores = self.members.values().flatten();
-        let transfers = self.disks.iter().flat_map(MemoryDisk::take_transfers);
+        let cores = self.servers();
+        let transfers = self.disks().flat_map(|it| it.take_transfers());
         Counts {
-            messages: self.network.messages.take(),
-            mail: cores
-                .map(|it| it.end.core.context().counts.mail.take())
-                .sum(),
+            messages: self.network.frames.take(),
+            mail: cores.map(|it| it.core.context().counts.mail.take()).sum(),
             reads: transfers.filter(|it| it.kind == OpKind::Read).count() as u64,
             work: self.work.take(),
             turn: self.turn.take(),
@@ -252,30 +274,4 @@ fn options(id: u64, caches_pages: bool) -> NodeOptions {
     options.page_cache_bytes *= u64::from(caches_pages);
     options.watch = engine::watch::Settings::default();
     options
-}
-
-async fn boot(options: NodeOptions, disk: MemoryDisk) -> Vec<Core> {
-    let links: Vec<Rc<Links>> = (0..SHAPE.cores).map(|_| Rc::default()).collect();
-    let clock = SimClock::default();
-    let started = node::start(disk, options, limits::UNSETTLED_MAX, &clock, |core| {
-        links[usize::from(core.0)].clone()
-    });
-    let auth = Arc::new(Authenticator {
-        jwt: None,
-        has_simple_tokens: true,
-        passwords: Passwords::new(4).inline(),
-    });
-    let cores = started.await.unwrap().into_iter().zip(links);
-    let cores = cores.map(|(core, links)| {
-        let bytes_max = limits::REQUEST_BYTES_DEFAULT;
-        let api = Api::new(core.clone(), bytes_max, auth.clone());
-        let api = api.with_links(links.clone(), Arc::default());
-        let limits = Limits::default().shared_by(SHAPE.cores.into(), Default::default());
-        let calls = forwarded::server(core.clone(), bytes_max, auth.clone());
-        Core {
-            node: Node::new(api, SimTime, limits),
-            end: End { core, links, calls },
-        }
-    });
-    cores.collect()
 }

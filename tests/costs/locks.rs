@@ -9,11 +9,10 @@ use futures::future::{Either, join3, select};
 use prost::Message;
 use server::rpc::Method;
 use testkit::client::pb;
-use tests::sim::tasks::sleep;
+use tests::sim::tasks::{now, sleep};
 
 use crate::client::Client;
 use crate::cluster::Cluster;
-use crate::network::now;
 
 const ROUND_TRIP_MS: u64 = 4;
 

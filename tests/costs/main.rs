@@ -9,7 +9,6 @@ mod client;
 mod cluster;
 mod locks;
 mod measure;
-mod network;
 mod row;
 mod rules;
 mod table;

@@ -10,10 +10,11 @@ use server::rpc::Method;
 use testkit::client::pb;
 use testkit::random::mix;
 use tests::differ::text;
+use tests::sim::grpc::path;
+use tests::sim::tasks::now;
 
-use crate::client::{Answer, Client, Request, path};
+use crate::client::{Answer, Client, Request};
 use crate::cluster::{Cluster, Counts};
-use crate::network::now;
 use crate::row::{Flag, Row, Rows, Template, Values};
 
 #[derive(Clone, Copy, PartialEq)]
@@ -69,7 +70,7 @@ pub struct Cost {
 }
 
 pub fn measure(rows: &Rows, row: &Row, load: Load) -> Cost {
-    let mut cluster = Cluster::new(load.round_trip(), !row.flags.contains(&Flag::Uncached));
+    let cluster = Cluster::new(load.round_trip(), !row.flags.contains(&Flag::Uncached));
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let member = if load.is_at_follower {
         follower
@@ -89,7 +90,7 @@ pub fn measure(rows: &Rows, row: &Row, load: Load) -> Cost {
         prepare(&cluster, &mut clients[0], step, load.calls, &mut values);
     }
     if row.flags.contains(&Flag::StartsMember) {
-        cluster.start(&[values.member]);
+        values.member = cluster.add_learner();
     }
     let with_n = |text: &String| text.replace("$n", &load.n.to_string());
     clients[0].events = row

@@ -8,8 +8,7 @@ use prost_reflect::DynamicMessage;
 use serde::Deserialize;
 use server::rpc::Method;
 use tests::differ::text;
-
-use crate::client::path;
+use tests::sim::grpc::path;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -2,8 +2,6 @@
 //! load of `clients`, it deletes and compacts, and its clients contend for leases, so that many
 //! requests are refused.
 
-mod wire;
-
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,6 +19,7 @@ use testkit::random::{Random, mix};
 use crate::history::all_keys;
 use crate::sim::invariants::linearizability::not_older;
 use crate::sim::model::{Model, Reply};
+use crate::sim::wire;
 use crate::sim::workload::{REFUSALS, Request, Workload, key};
 
 const CLIENTS: u64 = 18;

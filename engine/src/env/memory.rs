@@ -235,6 +235,20 @@ impl MemoryDisk {
         world.capacity = Some(world.used().saturating_add(bytes));
     }
 
+    /// Lets files take `bytes` in all.
+    pub fn set_capacity(&self, bytes: u64) {
+        self.world.borrow_mut().capacity = Some(bytes);
+    }
+
+    /// The path of every file, and what it takes in whole blocks.
+    pub fn sizes(&self) -> Vec<(String, u64)> {
+        let mut files = Vec::new();
+        self.world.borrow().tree.each(&mut |path, content| {
+            files.push((path.to_owned(), in_blocks(content.live())));
+        });
+        files
+    }
+
     /// Fails the next `kind` operation on a path with the prefix `path`. A failed write may be
     /// partly applied. After a failed sync, the file's volatile data can never be made durable.
     pub fn fail_next(&self, path: &str, kind: OpKind) {
@@ -303,6 +317,10 @@ impl MemoryDisk {
         });
         files
     }
+}
+
+fn in_blocks(content: &[u8]) -> u64 {
+    content.len().next_multiple_of(super::ALIGN_BYTES) as u64
 }
 
 impl Op {
@@ -464,7 +482,7 @@ impl World {
     fn used(&self) -> u64 {
         let mut used = 0;
         self.tree
-            .each(&mut |_, content| used += content.live().len() as u64);
+            .each(&mut |_, content| used += in_blocks(content.live()));
         used
     }
 

@@ -1,6 +1,11 @@
 //! Simulated clusters under faults. More seeds: `STOA_CLUSTER_SEEDS=1000..2000`.
 
 use tests::sim::cluster::{ClusterPlan, ClusterSummary, run, summarize};
+use tests::sim::coverage::Coverage;
+use tests::sim::heap::Metered;
+
+#[global_allocator]
+static ALLOCATOR: Metered = Metered;
 
 /// The seeds from `STOA_CLUSTER_SEEDS`, or a small default range.
 fn seeds() -> std::ops::Range<u64> {
@@ -31,6 +36,8 @@ fn cluster_invariants_hold_under_faults() {
         .collect();
     let sum = |of: fn(&ClusterSummary) -> u64| runs.iter().map(of).sum::<u64>();
     println!("{}", summarize(&runs));
+    let coverage = Vec::from_iter(runs.iter().map(|run| run.coverage));
+    assert_eq!(Coverage::unanswered(&coverage), []);
     assert!(sum(|run| run.crashes) > 0, "too few crashes");
     assert!(sum(|run| run.multi_part) > 0, "no multi-part revision");
     assert!(sum(|run| run.compared) > count, "too few hash checks");

@@ -1,21 +1,24 @@
 //! The clients of one life. Each sends its workload's requests sequentially and records the
 //! responses in the model; watchers record their events. `world` starts them on the cores.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
 use engine::error::{Class, Error};
 use engine::event::Event;
 use engine::keys::KeyRange;
-use engine::request::{RangeRequest, RevokeLease};
+use engine::request::RangeRequest;
 use engine::watch::{CreateRequest, Kind};
+use server::rpc::Method;
 use testkit::random::Random;
 
+use crate::sim::coverage::{Coverage, Rare};
 use crate::sim::invariants::linearizability::not_older;
 use crate::sim::model::{Model, Reply, Watched};
 use crate::sim::node::SimCore;
-use crate::sim::workload::{KEYS, REFUSALS, Request, Workload, directory, key};
+use crate::sim::store::Store;
+use crate::sim::workload::{KEYS, Request, Workload, directory, key};
 use crate::sim::{executor, tasks};
 
 /// A shared handle to the model and the first failure.
@@ -23,6 +26,7 @@ use crate::sim::{executor, tasks};
 pub struct Recorder {
     model: Rc<RefCell<Model>>,
     failure: Rc<RefCell<Option<String>>>,
+    coverage: Rc<Cell<Coverage>>,
     is_of_cluster: bool,
 }
 
@@ -31,6 +35,7 @@ impl Recorder {
         Self {
             model: Rc::new(RefCell::new(Model::new())),
             failure: Rc::default(),
+            coverage: Rc::default(),
             is_of_cluster: false,
         }
     }
@@ -64,6 +69,20 @@ impl Recorder {
         self.failure.take();
     }
 
+    pub fn reach_if(&self, is_reached: bool, state: Rare) {
+        if is_reached {
+            self.coverage.update(|it| it.with_state(state));
+        }
+    }
+
+    pub fn note_answered(&self, method: Method) {
+        self.coverage.update(|it| it.with_method(method));
+    }
+
+    pub fn coverage(&self) -> Coverage {
+        self.coverage.get()
+    }
+
     /// The first recorded failure.
     pub fn failure(&self) -> Option<String> {
         self.failure.borrow().clone()
@@ -94,28 +113,24 @@ pub async fn run_client(
 /// Sends a request to core `at` and records the outcome. Returns the revision of a successful
 /// change.
 pub async fn ask(cores: &[SimCore], at: usize, request: Request, book: &Recorder) -> Option<i64> {
-    attempt(cores, at, request, book).await.ok().flatten()
+    attempt(&cores[at], request, book).await.ok().flatten()
 }
 
-/// As [`ask`], with the error of a change that failed.
+/// As [`ask`], with the error of a request that failed.
 pub async fn attempt(
-    cores: &[SimCore],
-    at: usize,
+    store: &impl Store,
     request: Request,
     book: &Recorder,
 ) -> Result<Option<i64>, Error> {
-    let core = &cores[at];
     if let Request::Range(range) = request {
-        read(core, range, book).await;
-        return Ok(None);
+        return read(store, range, book).await.map(|_| None);
     }
     if let Request::Compact { share, physical } = request {
-        compact(core, share, physical, book).await;
-        return Ok(None);
+        return compact(store, share, physical, book).await.map(|()| None);
     }
     let number = book.with(|model| model.begin(&request));
     let seen = book.with(|model| model.promise());
-    let done = confirmed(core, change(cores, at, request, number, book)).await;
+    let done = change(store, request, number, book).await;
     let answered = done.clone();
     let checked = match done {
         Ok(revision) => not_older(revision, seen),
@@ -131,35 +146,24 @@ pub async fn attempt(
     answered
 }
 
-/// Runs a change, and confirms a refusal as the server does.
-async fn confirmed<T>(
-    core: &SimCore,
-    change: impl Future<Output = Result<T, Error>>,
-) -> Result<T, Error> {
-    let rests_on_state = |error: &Error| REFUSALS.contains(error);
-    core.leader.decide(change, rests_on_state).await
-}
-
 /// Sends a change and returns the response's revision, if it has one.
 async fn change(
-    cores: &[SimCore],
-    at: usize,
+    store: &impl Store,
     request: Request,
     number: u64,
     book: &Recorder,
 ) -> Result<Option<i64>, Error> {
-    let core = &cores[at];
     let sent_ns = executor::current().now_ns();
     match request {
         Request::Put(put) => {
-            let reply = core.writes.put(&put).await?;
+            let reply = store.put(&put).await?;
             let revision = reply.revision;
             book.check(book.with(|model| model.changed(number, revision, Reply::Put(reply))));
             Ok(Some(revision))
         }
         Request::Delete(delete) => {
             let range = delete.range.clone();
-            let reply = core.writes.delete(delete).await?;
+            let reply = store.delete(delete).await?;
             let revision = reply.revision;
             if reply.deleted == 0 {
                 book.with(|model| model.deleted_nothing(number, revision, range));
@@ -171,25 +175,25 @@ async fn change(
             Ok(Some(revision))
         }
         Request::Txn(txn) | Request::ReadTxn(txn) => {
-            let reply = core.writes.txn(txn).await?;
+            let reply = store.txn(txn).await?;
             let revision = reply.revision;
             book.check(book.with(|model| model.ran(number, reply)));
             Ok(Some(revision))
         }
         Request::Grant { id, ttl_s } => {
-            let lease = core.leases.grant(id, ttl_s).await?;
-            book.check(book.with(|model| model.granted(number, lease.id)));
+            let lease = store.grant(id, ttl_s).await?;
+            book.check(book.with(|model| model.granted(number, id)));
             book.with(|model| model.extended(id, lease.ttl_s, lease.revision, sent_ns));
             Ok(None)
         }
         Request::Revoke(id) => {
-            let revision = core.leases.revoke(RevokeLease::by_node(id)).await?;
+            let revision = store.revoke(id).await?;
             book.with(|model| model.revoked(number, id, revision));
             Ok(Some(revision))
         }
         Request::KeepAlive(id) => {
             let term = book.with(|model| model.longest_term(id));
-            let lease = core.leases.keep_alive(id).await?;
+            let lease = store.keep_alive(id).await?;
             if lease.ttl_s <= 0 {
                 let now_ns = executor::current().now_ns();
                 book.check(book.with(|model| model.check_gone(id, term, now_ns)));
@@ -199,12 +203,12 @@ async fn change(
             Ok(None)
         }
         Request::Checkpoint => {
-            let done = cores[0].maintenance.checkpoint_now().await;
+            let done = store.checkpoint().await;
             book.with(|model| model.refused(number));
             done.map(|()| None)
         }
         Request::Defragment => {
-            let done = core.maintenance.defragment().await;
+            let done = store.defragment().await;
             book.with(|model| model.refused(number));
             done.map(|()| None)
         }
@@ -212,56 +216,58 @@ async fn change(
     }
 }
 
-async fn read(core: &SimCore, mut range: RangeRequest, book: &Recorder) {
+async fn read(store: &impl Store, mut range: RangeRequest, book: &Recorder) -> Result<i64, Error> {
     range.revision = book.with(|model| model.revision_to_read(range.revision));
-    get(core, range, book).await;
+    get(store, range, book).await
 }
 
 /// Sends a read as it is, and records the outcome. Returns the revision of its response.
-pub async fn get(core: &SimCore, range: RangeRequest, book: &Recorder) -> Option<i64> {
-    let member = core.about().member;
+pub async fn get(store: &impl Store, range: RangeRequest, book: &Recorder) -> Result<i64, Error> {
+    let member = store.member();
     // A lagging node may serve a stale serializable read.
     let is_local = range.serializable && book.is_of_cluster();
     let shown = book.with(|model| model.shown_before(member, is_local));
     let number = book.with(|model| model.begin(&Request::Range(range.clone())));
-    let answer = core.reads.range(&range).await;
+    let answer = store.range(&range).await;
     let revision = answer.as_ref().map(|reply| reply.revision);
     book.check(shown.check(range.revision, revision));
     book.check(book.with(|model| model.check_readable(number, &range, &answer)));
+    let outcome = revision.map_err(Error::clone);
     match answer {
         Ok(reply) => {
             let revision = reply.revision;
             book.with(|model| model.member_showed(member, revision));
             book.with(|model| model.read(number, range, reply));
-            return Some(revision);
         }
         Err(Error::Compacted | Error::FutureRevision) => book.with(|model| model.refused(number)),
-        Err(error) if is_of_leadership(&error) && book.is_of_cluster() => {
+        Err(error) if is_transient(&error) && book.is_of_cluster() => {
             book.with(|model| model.refused(number));
         }
         Err(error) => book.check(Err(format!("a read failed: {error}: {range:?}"))),
     }
-    None
+    outcome
 }
 
-async fn compact(core: &SimCore, share: u64, physical: bool, book: &Recorder) {
+async fn compact(
+    store: &impl Store,
+    share: u64,
+    physical: bool,
+    book: &Recorder,
+) -> Result<(), Error> {
     let (number, at) = book.with(|model| model.begin_compaction(share, physical));
-    let outcome = confirmed(core, core.maintenance.compact(at, physical)).await;
+    let outcome = store.compact(at, physical).await;
     book.check(book.with(|model| model.end_compaction(number, at, outcome.as_ref().map(|_| ()))));
-    match outcome {
+    match outcome.clone() {
         Ok(_) | Err(Error::Compacted) => {}
-        Err(error) if is_of_leadership(&error) && book.is_of_cluster() => {}
-        // On a full disk it may or may not have been logged.
-        Err(Error::NoSpace) if book.is_of_cluster() => {}
+        Err(error) if is_transient(&error) && book.is_of_cluster() => {}
         Err(error) => book.check(Err(format!("a compaction at {at} failed: {error}"))),
     }
+    outcome
 }
 
-fn is_of_leadership(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::NoLeader | Error::LeaderChanged | Error::Timeout
-    )
+/// Whether a fault or a limit can cause it.
+pub fn is_transient(error: &Error) -> bool {
+    matches!(error.class(), Class::Retry | Class::Unknown)
 }
 
 /// The observer: watches all keys forever, starting after the last revision in the model.
@@ -293,23 +299,9 @@ pub async fn observe(core: SimCore, book: Recorder) {
 /// Watches a random range from a random revision for a while, then passes the events to the model.
 pub async fn watch_some(core: SimCore, mut random: Random, book: Recorder) {
     let stream = core.watches.open(0);
-    let (oldest, newest) = book.with(|model| (model.compaction().1.max(1), model.promise()));
-    let start = random.between(oldest as u64, newest.max(oldest) as u64 + 2) as i64;
-    let range = match random.below(4) {
-        0 => KeyRange::From("\0".into()),
-        1 => KeyRange::One(key(random.below(KEYS))),
-        2 => directory(random.below(KEYS)),
-        _ => KeyRange::Span(key(4), key(16)),
-    };
-    let mut request = CreateRequest::new(range.clone(), start);
-    request.prev_kv = random.one_in(2);
-    let mut watched = Watched {
-        range,
-        start,
-        prev_kv: request.prev_kv,
-        events: Vec::new(),
-        through: start - 1,
-    };
+    let mut watched = any_watch(&mut random, &book);
+    let mut request = CreateRequest::new(watched.range.clone(), watched.start);
+    request.prev_kv = watched.prev_kv;
     if let Err(error) = stream.create(&request).await {
         return book.check(Err(format!("a watcher was refused: {error}")));
     }
@@ -346,9 +338,28 @@ fn note_shown(core: &SimCore, events: &[Event], book: &Recorder) {
     }
 }
 
-fn take_events(watched: &mut Watched, events: &[Event]) {
+pub fn take_events(watched: &mut Watched, events: &[Event]) {
     watched.events.extend(events.iter().cloned());
     if let Some(last) = events.last() {
         watched.through = watched.through.max(last.revision.main);
+    }
+}
+
+/// A watch of a random range from a random revision, which has seen nothing yet.
+pub fn any_watch(random: &mut Random, book: &Recorder) -> Watched {
+    let (oldest, newest) = book.with(|model| (model.compaction().1.max(1), model.promise()));
+    let start = random.between(oldest as u64, newest.max(oldest) as u64 + 2) as i64;
+    let range = match random.below(4) {
+        0 => KeyRange::From("\0".into()),
+        1 => KeyRange::One(key(random.below(KEYS))),
+        2 => directory(random.below(KEYS)),
+        _ => KeyRange::Span(key(4), key(16)),
+    };
+    Watched {
+        range,
+        start,
+        prev_kv: random.one_in(2),
+        events: Vec::new(),
+        through: start - 1,
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use engine::env::task::Executor;
 use engine::env::{Clock, Entropy};
+use runtime::seam::Time;
 
 use crate::sim::executor;
 use crate::sim::tasks;
@@ -44,5 +45,21 @@ pub struct SimEntropy;
 impl Entropy for SimEntropy {
     fn next_u64(&self) -> u64 {
         executor::current().entropy()
+    }
+}
+
+/// The server's timers.
+#[derive(Clone, Copy)]
+pub struct SimTime;
+
+impl Time for SimTime {
+    type Sleep = tasks::Sleep;
+
+    fn now_ns(&self) -> u64 {
+        executor::current().now_ns()
+    }
+
+    fn sleep(&self, duration: Duration) -> tasks::Sleep {
+        tasks::sleep(duration)
     }
 }

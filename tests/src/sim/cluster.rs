@@ -10,28 +10,32 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::env::MemoryDisk;
-use engine::error::Error;
+use engine::error::{Error, Obstacle};
 use engine::group::types::Members;
 use engine::ids::MemberId;
 use engine::keys::KeyRange;
 use engine::level;
 use engine::node::options::Checks;
 use engine::request::{ChangeMembers, RangeRequest};
+use futures::future::RemoteHandle;
 use testkit::random::Random;
 
-use crate::sim::audit;
 use crate::sim::client::Recorder;
-use crate::sim::clock::SimClock;
+use crate::sim::clients::users;
+use crate::sim::coverage::Rare;
 use crate::sim::executor::Executor;
 use crate::sim::invariants::healing::Deadline;
 use crate::sim::invariants::log_matching::Logs;
 use crate::sim::invariants::one_leader::Leaders;
 use crate::sim::invariants::voters;
-use crate::sim::network::{Member, Network, OUTSIDE};
+use crate::sim::member::Member;
+use crate::sim::network::{Network, OUTSIDE};
 use crate::sim::node::{RESERVE_BYTES, Shape, SimCore};
 use crate::sim::stream::Stream;
 use crate::sim::tasks::{self, JoinHandle, spawn_in};
+use crate::sim::{audit, heap};
 
+mod age;
 mod backlog;
 mod expiries;
 mod forced;
@@ -45,16 +49,18 @@ mod minorities;
 mod plan;
 mod progress;
 mod releases;
+mod remedies;
 mod requests;
 #[cfg(test)]
 mod scenarios;
 mod settings;
+mod shortages;
 mod stalls;
 mod summary;
-mod through;
+mod takeovers;
 mod trials;
 
-pub use plan::{ClusterPlan, Trial};
+pub use plan::{ClusterPlan, Shortage, Trial};
 use settings::Settings;
 pub use summary::{ClusterSummary, summarize};
 
@@ -87,12 +93,16 @@ struct Cluster {
     /// The next member to start does so with `--force-new-cluster`.
     forces: Cell<bool>,
     lives: Cell<u64>,
+    /// What earlier runs on this thread have left of their members.
+    heap_before: i64,
     fate: RefCell<Random>,
     clocks: RefCell<Random>,
     summary: RefCell<ClusterSummary>,
     leaders: RefCell<Leaders>,
     logs: RefCell<Logs>,
     bursts: Rc<load::Bursts>,
+    /// Dropping it ends the watch of all keys.
+    observer: RefCell<Option<RemoteHandle<()>>>,
     /// Requests outside the clients' workloads that may not have ended yet.
     requests: RefCell<Vec<JoinHandle<()>>>,
     /// The membership change in flight, if any.
@@ -108,10 +118,7 @@ struct Cluster {
 impl Drop for Cluster {
     /// Breaks the reference cycle from nodes through peers and the network back to nodes.
     fn drop(&mut self) {
-        for member in &self.net.members {
-            let cores = member.cores.take();
-            drop(cores);
-        }
+        self.net.members.iter().for_each(Member::forget_process);
     }
 }
 
@@ -134,6 +141,7 @@ pub fn run(plan: &ClusterPlan) -> Result<ClusterSummary, String> {
     let mut summary = *cluster.summary.borrow();
     summary.trace = cluster.executor.trace();
     summary.leaders += cluster.leaders.borrow().epochs();
+    summary.coverage = cluster.book.coverage();
     summary.requests = cluster.book.with(|model| model.requests());
     summary.answers = cluster.book.with(|model| model.answers());
     summary.revision = cluster.book.with(|model| model.shown_through());
@@ -152,26 +160,10 @@ impl Cluster {
         };
         let member = |id: u64| Member {
             is_member: Cell::new(id < 11 + plan.nodes),
-            joins: Cell::new(false),
-            named: RefCell::default(),
             level: Cell::new(level),
-            is_outdated: Cell::new(false),
-            id: MemberId(id),
             // Every other member has one lane, which its cores share.
             executors: Cell::new((2, 1 + ((plan.seed + id) % 2) as u16)),
-            inboxes: Default::default(),
-            disk: RefCell::new(MemoryDisk::new(disks.bits())),
-            clock: SimClock::default(),
-            is_rotten: Cell::new(false),
-            is_wiped: Cell::new(false),
-            disk_hangs: Cell::new(false),
-            sync_time: Cell::default(),
-            disk_fails: Cell::new(false),
-            has_failed: Cell::new(false),
-            needs_power_cycle: Cell::new(false),
-            life: Cell::new(0),
-            cores: RefCell::default(),
-            serves: Cell::new(false),
+            ..Member::new(MemberId(id), MemoryDisk::new(disks.bits()))
         };
         let shape = Shape {
             shards: Some(1 + fate.below(4) as u16),
@@ -187,27 +179,16 @@ impl Cluster {
             load_max: None,
             page_cache_bytes: 3 << 20,
         };
-        let book = Recorder::of_cluster();
+        let members = (11..11 + plan.nodes + SPARES).map(member).collect();
+        let net = Network::new(members, Stream::Network.of(plan.seed));
+        net.loss.set([20, 200, 2000][fate.below(3) as usize]);
+        net.bytes_per_s
+            .set((plan.seed % 11 == 5).then_some(SLOW_LINK_BYTES_PER_S));
         Self {
             executor,
-            net: Rc::new(Network {
-                members: (11..11 + plan.nodes + SPARES).map(member).collect(),
-                random: RefCell::new(Stream::Network.of(plan.seed)),
-                cut: RefCell::default(),
-                starved: RefCell::default(),
-                stalled: RefCell::default(),
-                round_trip: Cell::default(),
-                drops: RefCell::default(),
-                keeps_order: Cell::new(false),
-                is_traced: std::env::var_os("STOA_SIM_MESSAGES").is_some(),
-                loss: Cell::new([20, 200, 2000][fate.below(3) as usize]),
-                last: RefCell::default(),
-                bytes_per_s: Cell::new((plan.seed % 11 == 5).then_some(SLOW_LINK_BYTES_PER_S)),
-                busy_until: RefCell::default(),
-                votes: RefCell::default(),
-                book: book.clone(),
-            }),
-            book,
+            book: net.book.clone(),
+            net,
+            observer: RefCell::default(),
             shape,
             settings: Cell::default(),
             kept_log_bytes: Cell::new([1 << 10, 1 << 30][fate.below(2) as usize]),
@@ -216,6 +197,7 @@ impl Cluster {
             checks: Cell::default(),
             checkpoints_leases: Cell::new(false),
             lives: Cell::new(OUTSIDE),
+            heap_before: heap::members_bytes(),
             fate: RefCell::new(fate),
             clocks: RefCell::new(Stream::Clocks.of(plan.seed)),
             summary: RefCell::default(),
@@ -244,7 +226,7 @@ impl Cluster {
             // Or most faults would be over before the cluster has begun.
             self.await_members()?;
         }
-        let clients = self.start_load(plan);
+        let mut clients = self.start_load(plan);
         for round in 0.. {
             // Some rounds only end earlier faults.
             if round >= plan.faults && self.summary.borrow().faults() >= FAULTS_MIN {
@@ -253,7 +235,9 @@ impl Cluster {
             self.pass_up_to(2500)?;
             self.end_change();
             self.lead_up_to_fault(plan)?;
-            if plan.hosts_fail && self.fate.borrow_mut().one_in(2) {
+            if plan.strikes_takeovers && self.fate.borrow_mut().one_in(2) {
+                takeovers::strike(self)?;
+            } else if plan.hosts_fail && self.fate.borrow_mut().one_in(2) {
                 self.fail_host();
             } else {
                 self.fault(plan);
@@ -280,11 +264,26 @@ impl Cluster {
                 self.jump_clock();
             }
         }
+        if let Some(shortage) = plan.shortage {
+            shortages::exhaust_and_end(self, shortage, &mut clients)?;
+        }
         self.heal_and_settle(clients)?;
+        if plan.disks_fill || plan.shortage.is_some() {
+            remedies::disarm(self)?;
+        }
         if let Some(trial) = plan.trial {
             self.run_trial(trial, plan)?;
         }
         self.audit(plan.seed)?;
+        if plan.grows_old {
+            age::grow_old(self, plan)?;
+        }
+        if plan.has_users {
+            let mut client = self.balancer(0, plan.seed);
+            let disabled = spawn_in(OUTSIDE, async move { users::disable(&mut client).await });
+            self.drive("the users", disabled)?;
+        }
+        age::check_rest(self)?;
         if plan.ends_forced {
             self.force_any_survivor(plan.seed)?;
         }
@@ -305,7 +304,7 @@ impl Cluster {
     /// Waits until all members serve, and returns the leader.
     fn await_members(&self) -> Result<&Member, String> {
         self.drive_until("every member serves", || {
-            let all_serve = self.members().all(|it| it.serves.get());
+            let all_serve = self.members().all(|it| it.serves.get() && it.is_fit());
             all_serve.then(|| self.sole_leader())?
         })
     }
@@ -322,6 +321,7 @@ impl Cluster {
         if self.net.choose(true).is_none() && !self.fate.borrow_mut().one_in(3) {
             self.net.cut.borrow_mut().clear();
             self.net.starved.take();
+            self.net.refused.take();
             self.start_all();
             self.pass_up_to(3500)?;
         }
@@ -449,7 +449,12 @@ impl Cluster {
 
     /// Checks the leaders, voters, terms and logs, and records the levels that the cluster had.
     fn observe_nodes(&self) {
+        self.book.reach_if(
+            self.members().filter(|it| it.leads()).count() > 1,
+            Rare::TwoLeaders,
+        );
         for member in &self.net.members {
+            note_rare_states(member, &self.book);
             if let Some(cores) = &*member.cores.borrow()
                 && cores[0].context().order.is_open()
             {
@@ -502,6 +507,7 @@ impl Cluster {
         let random = Stream::Audit(member.id.0).of(seed);
         let book = self.book.clone();
         let auditing = spawn_in(member.life.get(), async move {
+            cores[0].context().fitness.wait_for_change(false).await;
             // After a linearizable read the node has caught up with the leader.
             let request = RangeRequest::all(KeyRange::One("k00".into()));
             let read = cores[0].reads.range(&request).await;
@@ -519,6 +525,37 @@ impl Cluster {
     }
 }
 
+fn note_rare_states(member: &Member, book: &Recorder) {
+    let Some(cores) = &*member.cores.borrow() else {
+        return;
+    };
+    for obstacle in cores
+        .iter()
+        .filter_map(|it| it.context().fitness.obstacle())
+    {
+        member.unfit_at.set(tasks::now());
+        let state = match obstacle {
+            Obstacle::FullMemory => Rare::BehindForMemory,
+            Obstacle::FullDisk => Rare::BehindForSpace,
+            Obstacle::PurgedLog => Rare::BehindForLog,
+            Obstacle::HungDisk => Rare::HungDisk,
+            Obstacle::HungCore => Rare::HungCore,
+        };
+        book.reach_if(true, state);
+    }
+    let context = cores[0].context();
+    let takes_over = context.status.reign().is_some() && !context.order.is_open();
+    book.reach_if(
+        takes_over && logged_members(cores).voters.len() > 1,
+        Rare::JointTakeover,
+    );
+    book.reach_if(
+        cores[0].owned().any(|it| it.group.is_refused()),
+        Rare::RefusedCandidate,
+    );
+    book.reach_if(context.space.is_reserve_released(), Rare::ReserveReleased);
+}
+
 /// The newest membership in a node's log.
 fn logged_members(cores: &[SimCore]) -> Arc<Members> {
     cores[0].cluster.membership().expect("it is core 0").logged
@@ -534,7 +571,8 @@ fn describe(member: &Member) -> String {
     let groups = cores.iter().flat_map(|core| core.owned());
     let groups: Vec<String> = groups.map(|shard| shard.describe()).collect();
     format!(
-        "node {}: term {}, leader {}, settled {} of {}, {}, caught up: {}; {:?}; {}",
+        "node {}: term {}, leader {}, settled {} of {}, {}, caught up: {}, {:?}, index {} of {}, \
+         disk {}; {:?}; {}",
         member.id,
         status.term(),
         status.leader().unwrap_or_default(),
@@ -542,6 +580,14 @@ fn describe(member: &Member) -> String {
         order.last(),
         if order.is_open() { "open" } else { "closed" },
         status.is_recovered(),
+        cores[0].context().fitness.obstacle(),
+        cores[0].context().index_memory.bytes(),
+        cores[0].context().index_memory.limit(),
+        if cores[0].context().space.is_full() {
+            "full"
+        } else {
+            "not full"
+        },
         cores[0].cluster.membership(),
         groups.join("; ")
     )

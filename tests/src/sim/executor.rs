@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use testkit::random::{Random, mix};
 
+use crate::sim::heap;
 use crate::sim::stream::Stream;
 
 /// Initial virtual time; large enough that subtracting from it does not underflow.
@@ -345,10 +346,12 @@ impl Inner {
         waker.queued.store(false, Ordering::Relaxed);
         let outer = (self.life.replace(life), self.core.replace(core));
         let waker = Waker::from(waker);
+        heap::charge_members(life != 0);
         let done = job
             .as_mut()
             .poll(&mut Context::from_waker(&waker))
             .is_ready();
+        heap::charge_members(false);
         let ended = {
             let mut tasks = self.tasks.borrow_mut();
             match &mut tasks[id as usize] {

@@ -12,22 +12,39 @@
 //! - `audit`: compares a recovered node with the model.
 //! - `faults`: the classes of syncs that can be disabled.
 //! - `world`, `run`: the lives, crashes and audits of one run.
-//! - `cluster`, `network`: several nodes, their network and their faults.
+//! - `member`, `boot`, `links`, `network`, `pipe`: members with their API, and their network.
+//! - `grpc`, `session`, `balancer`, `wire`: a client of those members that behaves like etcd's.
+//! - `store`: what a workload calls, be that such a client or the engine.
+//! - `clients`: what a cluster's clients do, one kind in each file.
+//! - `cluster`: a cluster's limits and faults. `coverage` names what they should reach.
+//! - `heap`: the memory that members hold.
 
 pub mod audit;
+pub mod balancer;
+pub mod boot;
 pub mod cancel;
 pub mod client;
+mod clients;
 pub mod clock;
 pub mod cluster;
+pub mod coverage;
 pub mod exec;
 pub mod executor;
 pub mod faults;
+pub mod grpc;
+pub mod heap;
 pub mod invariants;
+pub mod links;
+pub mod member;
 pub mod model;
 pub mod network;
 pub mod node;
+mod pipe;
 pub mod run;
+pub mod session;
+pub mod store;
 pub mod stream;
 pub mod tasks;
+pub mod wire;
 pub mod workload;
 pub mod world;

@@ -101,6 +101,16 @@ pub(super) struct Term {
     pub(super) until_ns: u64,
 }
 
+/// A client's time as the holder of a lock, or as the winner of an election.
+#[derive(Debug)]
+pub(super) struct Hold {
+    pub(super) name: &'static str,
+    pub(super) lease: i64,
+    pub(super) won_at: i64,
+    /// The highest revision that had been shown when the client began to give it up.
+    pub(super) released_at: Option<i64>,
+}
+
 /// What one watcher saw.
 #[derive(Debug)]
 pub struct Watched {
@@ -134,6 +144,9 @@ pub struct Model {
     pub(super) refusals: Vec<Refusal>,
     pub(super) looks: Vec<(i64, ReadResult)>,
     pub(super) watched: Vec<Watched>,
+    /// The keys with which clients have asked for a lock or campaigned, and their leases.
+    pub(super) queued: BTreeMap<Bytes, i64>,
+    pub(super) holds: Vec<Hold>,
     pub(super) leases: BTreeMap<i64, Lease>,
     /// The highest revision in any answer or watch response.
     pub(super) promise: i64,

@@ -1,15 +1,13 @@
-//! The members of a simulated cluster and their network, which delays, drops, duplicates, stalls
-//! and partitions.
+//! The network of a simulated cluster, which delays, drops, duplicates, stalls and partitions.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::{Poll, Waker};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use engine::env::{MemoryDisk, Peers};
 use engine::error::Error;
 use engine::group::message::LogMessage;
 use engine::ids::{CoreId, MemberId, ShardId};
@@ -17,27 +15,16 @@ use engine::node::cores::message::{PeerMessage, peer_wire};
 use testkit::random::Random;
 
 use crate::sim::client::Recorder;
-use crate::sim::clock::SimClock;
 use crate::sim::executor;
 use crate::sim::invariants::votes::Votes;
+use crate::sim::member::Member;
 use crate::sim::node::SimCore;
 
 /// The life of tasks outside any node: clients and the network.
 pub const OUTSIDE: u64 = 0;
 
-/// The most cores that a member has.
-pub const CORES_MAX: usize = 3;
-
 /// A link with more than this queued is congested, as in the server.
 const CONGESTED_BYTES: u64 = 1 << 20;
-
-/// Messages on their way to a member. They may outlive the process that they were meant for.
-#[derive(Default)]
-pub struct Inbox {
-    /// Arrival time in nanoseconds, sender and message, ordered by arrival.
-    messages: VecDeque<(u64, MemberId, PeerMessage)>,
-    receiver: Option<Waker>,
-}
 
 /// Selects messages by their receiver and contents.
 pub type Filter = Box<dyn Fn(MemberId, &PeerMessage) -> bool>;
@@ -65,76 +52,17 @@ impl Connection {
 /// A message in a stalled connection, after its sender and its receiver.
 type Held = (MemberId, MemberId, PeerMessage);
 
-pub struct Member {
-    pub id: MemberId,
-    /// The number of cores at its next start, and of those that write a log.
-    pub executors: Cell<(u16, u16)>,
-    /// By the sender's core.
-    pub inboxes: [RefCell<Inbox>; CORES_MAX],
-    pub disk: RefCell<MemoryDisk>,
-    pub clock: SimClock,
-    /// The member lost its disk and has not caught up since.
-    pub is_wiped: Cell<bool>,
-    /// A bit was flipped on this disk, so the member may refuse to start.
-    pub is_rotten: Cell<bool>,
-    /// Whether the simulated operator considers it a member.
-    pub is_member: Cell<bool>,
-    /// Starts by joining an existing cluster, because it was added later or lost its disk.
-    pub joins: Cell<bool>,
-    /// The member list returned when it was added.
-    pub named: RefCell<Option<Vec<MemberId>>>,
-    /// The level of its release, and whether that was found to be too old.
-    pub level: Cell<u16>,
-    pub is_outdated: Cell<bool>,
-    /// The disk completes no operations.
-    pub disk_hangs: Cell<bool>,
-    /// The least and the most time that a sync takes.
-    pub sync_time: Cell<(Duration, Duration)>,
-    /// A disk failure is armed or has occurred; and whether it prevented startup.
-    pub disk_fails: Cell<bool>,
-    pub has_failed: Cell<bool>,
-    /// A sync may have failed, so every exit is a power cut: no server can detect data that is
-    /// still readable after its fsync failed.
-    pub needs_power_cycle: Cell<bool>,
-    /// The current life; 0 if not running.
-    pub life: Cell<u64>,
-    pub cores: RefCell<Option<Rc<Vec<SimCore>>>>,
-    /// The member has caught up since its last start.
-    pub serves: Cell<bool>,
-}
-
-impl Member {
-    /// The number of cores that run.
-    pub fn core_count(&self) -> usize {
-        self.cores.borrow().as_ref().map_or(0, |cores| cores.len())
-    }
-
-    /// Whether it serves and assigns revisions.
-    pub fn leads(&self) -> bool {
-        let cores = self.cores.borrow();
-        self.serves.get()
-            && cores
-                .as_ref()
-                .is_some_and(|it| it[0].context().order.is_open())
-    }
-
-    /// Whether any core has stopped. Called at every step.
-    pub fn has_stopped(&self) -> bool {
-        let cores = self.cores.borrow();
-        let mut cores = cores.iter().flat_map(|cores| cores.iter());
-        cores.any(|core| core.context().check_running().is_err())
-    }
-
-    /// The errors of all stopped cores; any of them may have hit the cause first.
-    pub fn stopped(&self) -> Vec<Error> {
-        let cores = self.cores.borrow();
-        let cores = cores.iter().flat_map(|cores| cores.iter());
-        cores.filter_map(|core| core.context().stopped()).collect()
-    }
-}
-
 pub struct Network {
     pub members: Vec<Member>,
+    /// The engine's messages share the server's connections with forwarded calls. Otherwise each
+    /// travels alone, and may be lost, repeated or overtaken.
+    pub is_framed: Cell<bool>,
+    /// Frames that have arrived on those connections.
+    pub frames: Cell<u64>,
+    /// Without it, everything takes exactly half a round trip.
+    pub has_jitter: Cell<bool>,
+    /// Connections that were reset, and cannot be opened again.
+    pub refused: RefCell<BTreeSet<Connection>>,
     pub random: RefCell<Random>,
     /// Partitioned links, as (from, to).
     pub cut: RefCell<BTreeSet<(MemberId, MemberId)>>,
@@ -172,39 +100,69 @@ pub fn is_replication(message: &LogMessage) -> bool {
     )
 }
 
-/// One core's transport to the other members.
-pub struct SimPeers {
-    pub from: MemberId,
-    pub core: CoreId,
-    pub net: Rc<Network>,
-}
+impl Network {
+    /// A network without faults.
+    pub fn new(members: Vec<Member>, random: Random) -> Rc<Self> {
+        Rc::new(Self {
+            members,
+            random: RefCell::new(random),
+            has_jitter: Cell::new(true),
+            is_traced: std::env::var_os("STOA_SIM_MESSAGES").is_some(),
+            loss: Cell::new(u64::MAX),
+            book: Recorder::of_cluster(),
+            is_framed: Cell::default(),
+            frames: Cell::default(),
+            round_trip: Cell::default(),
+            keeps_order: Cell::default(),
+            bytes_per_s: Cell::default(),
+            refused: RefCell::default(),
+            cut: RefCell::default(),
+            starved: RefCell::default(),
+            stalled: RefCell::default(),
+            drops: RefCell::default(),
+            last: RefCell::default(),
+            busy_until: RefCell::default(),
+            votes: RefCell::default(),
+        })
+    }
 
-impl Peers<PeerMessage> for SimPeers {
-    fn send(&self, to: MemberId, message: PeerMessage) {
-        let kept = self.net.votes.borrow_mut().sent(self.from, to, &message);
-        self.net.book.check(kept);
-        let connection = Connection::new(self.from, to, self.core, message.is_urgent());
-        match self.net.stalled.borrow_mut().get_mut(&connection) {
-            Some(held) => held.push((self.from, to, message)),
-            None => self.net.transmit(self.from, self.core, to, message),
+    pub fn member(&self, id: MemberId) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    /// Sends a message that travels alone.
+    pub fn send(&self, from: MemberId, core: CoreId, to: MemberId, message: PeerMessage) {
+        let connection = Connection::new(from, to, core, message.is_urgent());
+        match self.stalled.borrow_mut().get_mut(&connection) {
+            _ if self.refused.borrow().contains(&connection) => {}
+            Some(held) => held.push((from, to, message)),
+            None => self.transmit(from, core, to, message),
         }
     }
 
-    fn is_congested(&self, to: MemberId) -> bool {
-        let Some(bytes_per_s) = self.net.bytes_per_s.get() else {
+    pub fn is_congested(&self, from: MemberId, to: MemberId) -> bool {
+        let Some(bytes_per_s) = self.bytes_per_s.get() else {
             return false;
         };
-        let until = self.net.busy_until.borrow().get(&(self.from, to)).copied();
+        let until = self.busy_until.borrow().get(&(from, to)).copied();
         let queued_ns = until
             .unwrap_or(0)
             .saturating_sub(executor::current().now_ns());
         queued_ns / 1_000_000 * bytes_per_s / 1000 > CONGESTED_BYTES
     }
-}
 
-impl Network {
+    /// Whether `to` is down, or refuses connections from that core of `from`.
+    pub fn refuses(&self, from: MemberId, core: CoreId, to: MemberId) -> bool {
+        self.running(to).is_none()
+            || self
+                .refused
+                .borrow()
+                .contains(&Connection::new(from, to, core, false))
+    }
+
     /// Ends all stalls. What waits is delivered late, or else lost as by a reconnect.
     pub fn resume_connections(&self, delivers: bool) {
+        self.refused.take();
         for (connection, held) in self.stalled.take().into_iter().filter(|_| delivers) {
             for (from, to, message) in held {
                 self.transmit(from, connection.core, to, message);
@@ -226,7 +184,7 @@ impl Network {
             let ms = executor::current().now_ns() / 1_000_000;
             eprintln!("{ms} ms: {from} to {to}: {message:?}");
         }
-        let Some(member) = self.members.iter().find(|member| member.id == to) else {
+        let Some(member) = self.member(to) else {
             return;
         };
         let mut inbox = member.inboxes[usize::from(core.0)].borrow_mut();
@@ -255,7 +213,7 @@ impl Network {
     }
 
     /// Whether a fault keeps `message` from its receiver.
-    fn blocks(&self, from: MemberId, to: MemberId, message: &PeerMessage) -> bool {
+    pub fn blocks(&self, from: MemberId, to: MemberId, message: &PeerMessage) -> bool {
         let is_starved = |shard| self.starved.borrow().contains(&(to, shard));
         let drops = self.drops.borrow();
         self.cut.borrow().contains(&(from, to))
@@ -267,6 +225,9 @@ impl Network {
     /// Picks the next message's latency. Most messages stay in order, as on one connection; a few
     /// may overtake, as after a reconnect.
     pub fn delay(&self, from: MemberId, to: MemberId) -> Duration {
+        if !self.has_jitter.get() {
+            return self.round_trip.get() / 2;
+        }
         let mut random = self.random.borrow_mut();
         let most = if random.one_in(100) { 60_000 } else { 800 };
         let now = executor::current().now_ns();
@@ -285,7 +246,7 @@ impl Network {
     /// forever. Those that arrived while it was down are lost.
     pub async fn receive(self: Rc<Self>, cores: Rc<Vec<SimCore>>, at: usize) {
         let id = cores[0].about().member;
-        let member = self.members.iter().find(|member| member.id == id);
+        let member = self.member(id);
         let inbox = &member.expect("it is a member").inboxes[at];
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
         let has_arrived = |time: u64| time <= executor::current().now_ns();
@@ -300,7 +261,12 @@ impl Network {
                 .messages
                 .pop_front_if(|it| has_arrived(it.0));
             if let Some((_, from, message)) = next {
-                self.deliver(from, &cores, at, &message);
+                self.deliver(
+                    from,
+                    &cores,
+                    at,
+                    peer_wire::encode(&message).concat().into(),
+                );
             }
             if inbox
                 .borrow()
@@ -315,7 +281,8 @@ impl Network {
         .await
     }
 
-    fn deliver(&self, from: MemberId, cores: &[SimCore], at: usize, message: &PeerMessage) {
+    /// Passes an encoded message to core `at` of a member, if that knows the sender.
+    pub fn deliver(&self, from: MemberId, cores: &[SimCore], at: usize, bytes: Bytes) {
         let known = cores[0].context().members();
         if known.removed.contains(&from) {
             return self.reject_removed(from);
@@ -323,7 +290,6 @@ impl Network {
         if !known.peers.contains_key(&from) {
             return self.introduce(from, &cores[0]);
         }
-        let bytes = peer_wire::encode(message).concat().into();
         let message = peer_wire::decode(bytes).expect("what was encoded is read back");
         cores[at % cores.len()].receive_peer(from, message);
     }
@@ -343,13 +309,13 @@ impl Network {
         }
     }
 
-    fn running(&self, id: MemberId) -> Option<Rc<Vec<SimCore>>> {
-        let member = self.members.iter().find(|member| member.id == id)?;
+    pub fn running(&self, id: MemberId) -> Option<Rc<Vec<SimCore>>> {
+        let member = self.member(id)?;
         member.cores.borrow().clone()
     }
 
     pub fn serving(&self, id: MemberId) -> Option<Rc<Vec<SimCore>>> {
-        let member = self.members.iter().find(|member| member.id == id)?;
+        let member = self.member(id)?;
         member
             .cores
             .borrow()

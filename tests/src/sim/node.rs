@@ -12,7 +12,6 @@ use engine::format::identity::Identity;
 use engine::group::Timing;
 use engine::group::types::Peer;
 use engine::ids::CoreId;
-use engine::limits::UNSETTLED_MAX;
 use engine::node::cores::message::{Message, PeerMessage};
 use engine::node::cores::shared::Shared;
 use engine::node::frontend::Core;
@@ -177,24 +176,23 @@ pub fn options(shape: &Shape) -> NodeOptions {
 /// Boots a single-member node the way the server does.
 pub async fn boot(disk: MemoryDisk, shape: Shape) -> Result<Vec<SimCore>, BootError> {
     let (options, clock) = (options(&shape), SimClock::default());
-    let cores = start(disk, options, UNSETTLED_MAX, &clock, |_| Rc::new(NoPeers)).await?;
+    let shared = Shared::new(options.cores, 0, Default::default());
+    let cores = start(disk, options, shared, &clock, |_| Rc::new(NoPeers)).await?;
     cores[0].cluster.catch_up().await?;
     Ok(cores)
 }
 
-/// Starts a node's cores, with room for `window` unsettled revisions. `peers` creates each core's
-/// transport to the other members.
+/// Starts a node's cores. `peers` creates each core's transport to the other members.
 pub async fn start(
     disk: MemoryDisk,
     options: NodeOptions,
-    window: u64,
+    shared: Shared,
     clock: &SimClock,
     peers: impl Fn(CoreId) -> Rc<dyn Peers<PeerMessage>>,
 ) -> Result<Vec<SimCore>, BootError> {
     let options = Rc::new(options);
     let cores = options.cores;
     let image = startup::read_node(&disk, &options).await?;
-    let shared = Shared::with_window(cores, 0, Default::default(), window);
     let row = || (0..cores).map(|_| Queue::default()).collect();
     let bags: Queues = Rc::new((0..cores).map(|_| row()).collect());
     let preparing: Vec<_> = image

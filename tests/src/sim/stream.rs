@@ -26,8 +26,8 @@ pub enum Stream {
     Settings,
     /// An audit's sample points.
     Audit(u64),
-    /// Which requests a client gives up, and when.
-    Cancel(u64),
+    /// A client's endpoints, deadlines and retries.
+    Calls(u64),
 }
 
 impl Stream {
@@ -44,7 +44,7 @@ impl Stream {
             Stream::Clocks => (8, 0, 0),
             Stream::Plan => (9, 0, 0),
             Stream::Settings => (10, 0, 0),
-            Stream::Cancel(client) => (11, client, 0),
+            Stream::Calls(client) => (11, client, 0),
         };
         let mut state = mix(seed ^ mix(kind));
         state = mix(state ^ mix(a + 1));

@@ -204,6 +204,11 @@ impl Wake for Woken {
     }
 }
 
+/// The virtual time.
+pub fn now() -> Duration {
+    Duration::from_nanos(executor::current().now_ns())
+}
+
 /// Sleeps for `duration` of virtual time.
 pub fn sleep(duration: Duration) -> Sleep {
     Sleep::until(executor::current().now_ns().saturating_add(nanos(duration)))

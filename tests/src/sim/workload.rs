@@ -55,6 +55,23 @@ pub enum Request {
 }
 
 impl Request {
+    /// A bit for its kind, or 0 for a put.
+    fn kind_bit(&self) -> u16 {
+        match self {
+            Self::Put(_) => 0,
+            Self::Delete(_) => 1,
+            Self::Txn(_) => 1 << 1,
+            Self::Range(_) => 1 << 2,
+            Self::ReadTxn(_) => 1 << 3,
+            Self::Grant { .. } => 1 << 4,
+            Self::Revoke(_) => 1 << 5,
+            Self::KeepAlive(_) => 1 << 6,
+            Self::Compact { .. } => 1 << 7,
+            Self::Checkpoint => 1 << 8,
+            Self::Defragment => 1 << 9,
+        }
+    }
+
     /// Whether any member runs it by itself. The others are for the leader.
     pub fn is_local(&self) -> bool {
         matches!(
@@ -161,6 +178,16 @@ impl Workload {
             },
             94..98 => Request::Checkpoint,
             _ => Request::Defragment,
+        }
+    }
+
+    /// As [`Workload::draw`], but each bit of `kinds` rules out a kind of request other than puts.
+    pub fn draw_except(&mut self, kinds: u16) -> Request {
+        loop {
+            let request = self.draw();
+            if request.kind_bit() & kinds == 0 {
+                return request;
+            }
         }
     }
 

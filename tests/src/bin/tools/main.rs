@@ -14,10 +14,10 @@ use futures::future::try_join_all;
 use testkit::client::{Client, Status, pb, put_op, txn};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::target::Target;
+use tests::sim::heap::Metered;
 
-/// Makes simulated clusters about 10% faster.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Metered = Metered;
 
 type Failure = Box<dyn std::error::Error>;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use engine::ids::ShardId;
 
 use super::Cluster;
-use crate::sim::network::Member;
+use crate::sim::member::Member;
 
 /// Entries that commit together.
 const ENTRIES: u32 = 24;

@@ -7,7 +7,7 @@ use engine::request::PutRequest;
 
 use super::Cluster;
 use super::requests::first_in;
-use crate::sim::network::Member;
+use crate::sim::member::Member;
 use crate::sim::workload::Request;
 
 /// No workload has an ID this low.

@@ -8,7 +8,7 @@ use engine::request::{PutRequest, RangeRequest};
 
 use super::{Cluster, load, requests};
 use crate::sim::exec;
-use crate::sim::network::Member;
+use crate::sim::member::Member;
 use crate::sim::node::SimCore;
 use crate::sim::tasks::spawn_in;
 

@@ -8,7 +8,9 @@ use engine::node::cores::message::PeerMessage;
 
 use super::Cluster;
 use super::settings::SMALL_QUEUE_BYTES;
-use crate::sim::network::{CORES_MAX, Connection, Member};
+use crate::sim::links;
+use crate::sim::member::{CORES_MAX, Member};
+use crate::sim::network::Connection;
 use crate::sim::tasks::{self, spawn_on};
 
 /// Heartbeats that the server's backup thread sends for a leader whose core 0 is stuck.
@@ -23,7 +25,7 @@ impl Cluster {
         let leader = self.sole_leader();
         let leader = leader.filter(|_| self.fate.borrow_mut().one_in(2));
         let member = leader.unwrap_or_else(|| self.any_member());
-        let kind = self.fate.borrow_mut().below(4);
+        let kind = self.fate.borrow_mut().below(5);
         match (kind, self.any_other(member)) {
             (0, _) => {
                 self.hang_disk(member);
@@ -31,6 +33,7 @@ impl Cluster {
             }
             (1, _) => self.stop_core(member, self.any_core(member)),
             (2, Some(other)) => self.stall_any_connection(member, other),
+            (3, Some(other)) => self.refuse_connections(member, other, self.any_core(other)),
             _ => {}
         }
         Ok(())
@@ -102,6 +105,15 @@ impl Cluster {
         self.summary.borrow_mut().hangs += 1;
         let connection = Connection::new(one.id, other.id, CoreId(core as u16), is_urgent);
         self.net.stalled.borrow_mut().entry(connection).or_default();
+    }
+
+    /// Resets the connections between `core` of two members, which then cannot open new ones.
+    pub(super) fn refuse_connections(&self, one: &Member, other: &Member, core: usize) {
+        let both =
+            [false, true].map(|it| Connection::new(one.id, other.id, CoreId(core as u16), it));
+        self.net.refused.borrow_mut().extend(both);
+        links::redial(&self.net, one.id, other.id);
+        links::redial(&self.net, other.id, one.id);
     }
 
     pub(super) fn any_core(&self, member: &Member) -> usize {

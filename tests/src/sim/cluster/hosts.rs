@@ -7,7 +7,7 @@ use engine::env::memory::OpKind;
 use engine::error::Error;
 
 use super::Cluster;
-use crate::sim::network::{CORES_MAX, Member};
+use crate::sim::member::{CORES_MAX, Member};
 
 /// Disk operations that may fail.
 const FAILURES: [(&str, OpKind); 10] = [

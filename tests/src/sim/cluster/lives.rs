@@ -2,19 +2,20 @@
 
 use std::rc::Rc;
 
-use engine::env::{MemoryDisk, Peers};
+use engine::env::MemoryDisk;
 use engine::error::Error;
 use engine::format::identity::Identity;
 use engine::group::types::{Peer, majority};
 use engine::ids::{MemberId, ShardId};
-use engine::node::cores::message::PeerMessage;
 use engine::node::startup::BootError;
 
 use super::settings::delay_syncs;
 use super::{Cluster, ClusterPlan, logged_members};
-use crate::sim::network::{CORES_MAX, Member, SimPeers};
+use crate::sim::boot::boot;
+use crate::sim::links;
+use crate::sim::member::Member;
 use crate::sim::node::{self, SimCore};
-use crate::sim::tasks::{spawn_in, spawn_on};
+use crate::sim::tasks::spawn_in;
 
 impl Cluster {
     pub(super) fn start_all(&self) {
@@ -42,8 +43,10 @@ impl Cluster {
             ..named(id)
         };
         options.learners.extend(member.joins.get().then_some(id));
-        let (disk, book) = (member.disk.borrow().clone(), self.book.clone());
-        let clock = member.clock.clone();
+        let book = self.book.clone();
+        if let Some(bytes) = member.volume_bytes.get() {
+            member.disk.borrow().set_capacity(bytes);
+        }
         options.joins_existing = member.joins.get();
         options.is_reduced = self.forces.take();
         options.limits.kept_log_bytes = self.kept_log_bytes.get();
@@ -53,17 +56,16 @@ impl Cluster {
         settings.apply(&mut options);
         delay_syncs(member);
         drop(spawn_in(life, async move {
-            let peers = |core| -> Rc<dyn Peers<PeerMessage>> {
-                let (from, net) = (id, net.clone());
-                Rc::new(SimPeers { from, core, net })
-            };
-            let started = node::start(disk, options, settings.window, &clock, peers).await;
-            let member = net.members.iter().find(|member| member.id == id);
-            let member = member.expect("it is a member");
+            let started = boot(&net, options, settings.window, settings.quota_bytes).await;
+            let member = net.member(id).expect("it is a member");
             let cores = match started {
-                Ok(cores) => Rc::new(cores),
-                // Exit code 20; the operator makes room and starts it again.
-                Err(error) if error.to_string().contains("space") => {
+                Ok(cores) => cores,
+                // The operator makes room and starts it again.
+                Err(error)
+                    if ["space", "memory"]
+                        .iter()
+                        .any(|it| error.to_string().contains(it)) =>
+                {
                     return member.has_failed.set(true);
                 }
                 Err(BootError::Outdated(_)) => return member.is_outdated.set(true),
@@ -74,11 +76,6 @@ impl Cluster {
                     return book.check(Err(format!("node {id} did not start: {error}")));
                 }
             };
-            *member.cores.borrow_mut() = Some(cores.clone());
-            for at in 0..CORES_MAX {
-                let receive = net.clone().receive(cores.clone(), at);
-                drop(spawn_on(life, at % cores.len(), receive));
-            }
             match cores[0].cluster.catch_up().await {
                 Ok(()) => {
                     member.serves.set(true);
@@ -100,8 +97,12 @@ impl Cluster {
     pub(super) fn end(&self, member: &Member, power: bool) {
         self.executor.kill(member.life.replace(0));
         self.collect_counts(member);
-        member.cores.borrow_mut().take();
-        member.serves.set(false);
+        member.forget_process();
+        if !power {
+            // Its host closes the connections.
+            self.members()
+                .for_each(|other| links::redial(&self.net, other.id, member.id));
+        }
         let disk = member.disk.borrow();
         if power || member.needs_power_cycle.get() {
             disk.crash();
@@ -169,6 +170,9 @@ impl Cluster {
         let one = members.iter().find(leads).unwrap_or(one);
         let other = &members[fate.below(members.len() as u64) as usize];
         match fate.below(14) {
+            0..4 if !plan.crashes => self.start_all(),
+            4..7 if !plan.partitions => self.start_all(),
+            10..13 if !plan.loses_disks => self.start_all(),
             kind @ 10..13 if (kind == 10 || plan.reconfigures) && self.can_lose(one) => {
                 if one.life.get() != 0 {
                     self.crash(one, true);

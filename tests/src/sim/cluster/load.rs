@@ -6,11 +6,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use engine::env::signal::Signal;
-use testkit::random::Random;
+use futures::FutureExt;
 
-use super::{Cluster, ClusterPlan, through};
+use super::{Cluster, ClusterPlan, shortages};
+use crate::sim::balancer::Balancer;
 use crate::sim::cancel;
 use crate::sim::client::{self, Recorder};
+use crate::sim::clients::{keys, locks, operator, users, watches};
 use crate::sim::network::{Network, OUTSIDE};
 use crate::sim::stream::Stream;
 use crate::sim::tasks::{self, JoinHandle, spawn_in, spawn_on};
@@ -19,14 +21,25 @@ use crate::sim::workload::Workload;
 /// Stretches a client's pauses so that its requests last about as long as the faults.
 const STEADY_STRETCH: u64 = 16;
 
-/// A client gives up one of so many requests.
-const CANCEL_ONE_IN: u64 = 12;
+/// Clients that contend for each lock.
+const CONTENDERS: u64 = 2;
+
+/// The numbers of the other clients begin here, after those with a workload.
+const OTHERS: u64 = 100;
 
 /// Counts the bursts of requests that have begun, one before each fault.
 #[derive(Default)]
 pub(super) struct Bursts {
     begun: Cell<u64>,
     changed: Signal,
+}
+
+impl Bursts {
+    async fn wait_for(&self, burst: u64) {
+        self.changed
+            .until(|| (self.begun.get() >= burst).then_some(()))
+            .await;
+    }
 }
 
 /// When a client sends its requests.
@@ -39,10 +52,9 @@ pub(super) enum Pace {
 
 impl Cluster {
     pub(super) fn start_observer(&self) {
-        drop(spawn_in(
-            OUTSIDE,
-            observe(self.net.clone(), self.book.clone()),
-        ));
+        let (task, observer) = observe(self.net.clone(), self.book.clone()).remote_handle();
+        drop(spawn_in(OUTSIDE, task));
+        self.observer.replace(Some(observer));
     }
 
     /// Starts the observer and the clients. Returns the clients.
@@ -52,7 +64,61 @@ impl Cluster {
             0 => self.start_client(client, Pace::Steady, plan),
             _ => self.start_client(client, Pace::Bursts(self.bursts.clone()), plan),
         };
-        (0..plan.clients).map(start).collect()
+        let mut clients = Vec::from_iter((0..plan.clients).map(start));
+        clients
+            .push(self.in_each_burst(OTHERS, plan, async |client, _| watches::watch(client).await));
+        if plan.has_users {
+            clients.push(self.in_each_burst(OTHERS + 1, plan, users::administer));
+        }
+        if plan.has_operator {
+            clients.push(self.in_each_burst(OTHERS + 2, plan, async |client, _| {
+                for _ in 0..3 {
+                    operator::call_any(client).await;
+                }
+            }));
+        }
+        if let Some(shortage) = plan.shortage {
+            clients.push(
+                self.in_each_burst(OTHERS + 3, plan, async move |client, _| {
+                    shortages::hoard(client, shortage).await
+                }),
+            );
+        }
+        for number in (0..CONTENDERS).filter(|_| plan.has_locks) {
+            clients.push(self.in_each_burst(
+                OTHERS + 4 + number,
+                plan,
+                async move |client, round| locks::contend(client, number, round).await,
+            ));
+        }
+        clients
+    }
+
+    pub(super) fn balancer(&self, number: u64, seed: u64) -> Balancer {
+        Balancer::new(
+            &self.net,
+            Stream::Calls(number).of(seed),
+            self.election_timeout(),
+        )
+    }
+
+    /// Starts a client that plays a `round` before each fault.
+    fn in_each_burst(
+        &self,
+        number: u64,
+        plan: &ClusterPlan,
+        round: impl AsyncFn(&mut Balancer, u64) + 'static,
+    ) -> JoinHandle<()> {
+        let mut client = self.balancer(number, plan.seed);
+        let bursts = self.bursts.clone();
+        let rounds = 1..=plan.faults;
+        spawn_in(OUTSIDE, async move {
+            for burst in rounds {
+                bursts.wait_for(burst).await;
+                client.pause(20).await;
+                round(&mut client, burst).await;
+            }
+        })
     }
 
     pub(super) fn start_client(
@@ -61,24 +127,22 @@ impl Cluster {
         pace: Pace,
         plan: &ClusterPlan,
     ) -> JoinHandle<()> {
-        let (net, book) = (self.net.clone(), self.book.clone());
         let work = workload(client, plan.seed);
-        let cancels = Stream::Cancel(client).of(plan.seed);
-        spawn_in(OUTSIDE, run_client(net, work, cancels, pace, book, *plan))
+
+        spawn_in(
+            OUTSIDE,
+            run_client(self.balancer(client, plan.seed), work, pace, *plan),
+        )
     }
 
-    /// Releases the next burst of requests. Starts a watcher on a random node, and a call that is
-    /// given up.
+    /// Releases the next burst of requests. Starts a call that is dropped at a random await.
     pub(super) fn begin_burst(&self, seed: u64) {
         let burst = self.bursts.begun.get() + 1;
         self.bursts.begun.set(burst);
         self.bursts.changed.notify();
         if let Some((life, cores)) = self.net.choose(false) {
             let at = burst as usize % cores.len();
-            let random = Stream::Workload(2, burst).of(seed);
-            let watching = client::watch_some(cores[at].clone(), random, self.book.clone());
-            drop(spawn_on(life, at, watching));
-            let (at, random) = ((at + 1) % cores.len(), Stream::Workload(3, burst).of(seed));
+            let random = Stream::Workload(3, burst).of(seed);
             drop(spawn_on(
                 life,
                 at,
@@ -93,66 +157,42 @@ pub(super) fn workload(client: u64, seed: u64) -> Workload {
     Workload::new(random, client, 0, Vec::new(), 300)
 }
 
-/// Runs the observer, moving it to another node when its node dies.
+/// Runs the observer, moving it to another node when its node dies or falls behind.
 async fn observe(net: Rc<Network>, book: Recorder) {
     loop {
-        match net.choose(false) {
-            Some((life, cores)) => {
-                let at = cores.len() - 1;
-                let observing = client::observe(cores[at].clone(), book.clone());
-                if spawn_on(life, at, observing).await.is_ok() {
-                    return;
-                }
+        if let Some((life, cores)) = net.choose(false) {
+            let at = cores.len() - 1;
+            let book = book.clone();
+            let (task, _ends_with_this) = async move {
+                let observing = pin!(client::observe(cores[at].clone(), book));
+                drop(cores[at].context().fitness.while_fit(observing).await);
             }
-            None => tasks::sleep(Duration::from_millis(10)).await,
+            .remote_handle();
+            let _ = spawn_on(life, at, task).await;
         }
+        tasks::sleep(Duration::from_millis(10)).await;
     }
 }
 
-async fn run_client(
-    net: Rc<Network>,
-    mut work: Workload,
-    mut cancels: Random,
-    pace: Pace,
-    book: Recorder,
-    plan: ClusterPlan,
-) {
+async fn run_client(mut client: Balancer, mut work: Workload, pace: Pace, plan: ClusterPlan) {
     for sent in 0..plan.requests {
         let mut pause_ns = work.pause_ns();
         match &pace {
             Pace::Steady => pause_ns *= STEADY_STRETCH,
             Pace::Bursts(bursts) => {
-                let burst = ((sent + 1) * plan.faults).div_ceil(plan.requests);
-                let has_begun = || (bursts.begun.get() >= burst).then_some(());
-                bursts.changed.until(has_begun).await;
+                bursts
+                    .wait_for(((sent + 1) * plan.faults).div_ceil(plan.requests))
+                    .await
             }
         }
         tasks::sleep(Duration::from_nanos(pause_ns)).await;
-        work.share_lease(&book.with(|model| model.leases()));
-        let request = work.draw();
-        let is_read = request.is_local();
-        let steps = cancels.one_in(CANCEL_ONE_IN).then(|| cancels.between(1, 6));
-        if plan.asks_any && !is_read && steps.is_none() {
-            through::send_via_any(&net, request, &book).await;
-            continue;
-        }
-        let (life, cores) = loop {
-            match net.choose(!is_read) {
-                Some(found) => break found,
-                None => tasks::sleep(Duration::from_millis(10)).await,
-            }
-        };
-        let at = net.random.borrow_mut().below(cores.len() as u64) as usize;
-        let book = book.clone();
-        // If the node crashes meanwhile, the outcome is unknown.
-        let asked = spawn_on(life, at, async move {
-            let call = client::ask(&cores, at, request, &book);
-            match steps {
-                Some(steps) => cancel::after(steps, call).await.flatten(),
-                None => call.await,
-            }
-        });
-        let _ = pin!(asked).await;
+        work.share_lease(&client.net.book.with(|model| model.leases()));
+        keys::send(
+            &mut client,
+            work.draw_except(plan.requests_off),
+            plan.asks_any,
+        )
+        .await;
     }
 }
 

@@ -9,7 +9,8 @@ use engine::ids::MemberId;
 use engine::request::ChangeMembers;
 
 use super::{Cluster, logged_members};
-use crate::sim::network::{Member, OUTSIDE};
+use crate::sim::member::Member;
+use crate::sim::network::OUTSIDE;
 use crate::sim::node::SimCore;
 use crate::sim::tasks::{JoinHandle, spawn_in};
 

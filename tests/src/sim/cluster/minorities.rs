@@ -2,7 +2,7 @@
 //! member's word must confirm no read and no renewal.
 
 use super::{Cluster, logged_members};
-use crate::sim::network::Member;
+use crate::sim::member::Member;
 use crate::sim::tasks::spawn_on;
 
 impl Cluster {
@@ -40,12 +40,17 @@ impl Cluster {
         self.net.cut.replace(links.collect());
         let mut calls = Vec::new();
         for (at, core) in asking.iter().cloned().enumerate() {
+            // A learner reads for no client, but confirms the leader for other calls.
+            let reader = core.clone();
+            let read = spawn_on(asker.life.get(), at, async move {
+                reader.leader.catch_up().await
+            });
             let vouch = async move { core.leader.vouch(pair[0]).await };
             let (vouch, target) = (spawn_on(asker.life.get(), at, vouch), leading[0].clone());
             let renewal = async move { target.leases.renew(&[-1], vouch.await.ok()?).await.ok() };
             let renewal = spawn_on(leader.life.get(), 0, renewal);
             calls.push(self.track(async move { matches!(renewal.await, Ok(Some(_))) }));
-            calls.push(self.send_get(asker, at, false));
+            calls.push(self.track(async move { read.await == Ok(Ok(())) }));
         }
         self.pass(self.election_timeout() / 3)?;
         self.net.cut.take();

@@ -33,6 +33,14 @@ pub enum Trial {
     Backlog,
 }
 
+/// What the members have too little of, until a client has used it up and an operator steps in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shortage {
+    Memory,
+    Volume,
+    Quota,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub struct ClusterPlan {
     pub seed: u64,
@@ -71,6 +79,23 @@ pub struct ClusterPlan {
     pub has_small_limits: bool,
     /// Hang single disks, cores and connections among the other faults.
     pub parts_hang: bool,
+    /// Depose leaders, and strike a core or its connections while the successor takes over.
+    pub strikes_takeovers: bool,
+    /// Of these two, at least one is on.
+    pub crashes: bool,
+    pub partitions: bool,
+    pub loses_disks: bool,
+    /// See [`Network::is_framed`](crate::sim::network::Network::is_framed).
+    pub is_framed: bool,
+    /// See [`Workload::draw_except`](crate::sim::workload::Workload::draw_except).
+    pub requests_off: u16,
+    /// Further clients.
+    pub has_locks: bool,
+    pub has_users: bool,
+    pub has_operator: bool,
+    pub shortage: Option<Shortage>,
+    /// After the audit, run a light load through many checkpoints and compactions.
+    pub grows_old: bool,
     pub trial: Option<Trial>,
     /// Finally kill all members, and force one to form a new cluster.
     pub ends_forced: bool,
@@ -89,10 +114,29 @@ impl ClusterPlan {
             _ => None,
         };
         let ends_forced = random.one_in(8);
-        // A full disk can leave an alarm, under which no write succeeds.
         let disks_fill = matches!(seed % 17, 3 | 4 | 7);
-        let (trial, ends_forced) = (trial.filter(|_| !disks_fill), ends_forced && !disks_fill);
+        let shortage = match random.below(16) {
+            _ if is_slow || disks_fill => None,
+            0 | 1 => Some(Shortage::Memory),
+            2 => Some(Shortage::Volume),
+            3 => Some(Shortage::Quota),
+            _ => None,
+        };
+        let crashes = !random.one_in(5);
+        // In half of the runs, each kind is off with a chance of a quarter.
+        let requests_off = (random.bits() & random.bits()) * random.below(2);
         Self {
+            strikes_takeovers: random.one_in(3),
+            crashes,
+            partitions: !crashes || !random.one_in(4),
+            loses_disks: !random.one_in(4),
+            is_framed: random.one_in(4),
+            requests_off: requests_off as u16,
+            has_locks: random.one_in(2),
+            has_users: random.one_in(4),
+            has_operator: random.one_in(2),
+            shortage,
+            grows_old: random.one_in(32) && !is_slow,
             seed,
             nodes: match seed % 23 {
                 0..4 => 1,
@@ -107,8 +151,7 @@ impl ClusterPlan {
             hosts_fail: seed % 5 == 2,
             releases: seed % 3 == 1,
             clocks_jump: matches!(seed % 11, 1 | 3 | 6 | 8),
-            // Multiples of 6 alone would never meet five nodes or a second release.
-            asks_any: seed.is_multiple_of(6) || seed.is_multiple_of(13),
+            asks_any: random.one_in(2),
             logs_lag: seed % 29 % 3 == 1,
             resizes: seed % 31 % 3 == 1,
             disks_fill,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Cluster;
 use super::requests::Success;
-use crate::sim::network::Member;
+use crate::sim::member::Member;
 
 /// Election timeouts within which the others serve if a disk or a connection hangs.
 pub(super) const HANG_TIMEOUTS: u32 = 5;
@@ -29,7 +29,7 @@ enum Goal {
 }
 
 impl Cluster {
-    /// Fails unless all members but `faulty` serve within `timeouts` election timeouts.
+    /// Fails unless all voters but `faulty` serve within `timeouts` election timeouts.
     pub(super) fn check_progress(
         &self,
         faulty: Option<&Member>,
@@ -37,7 +37,11 @@ impl Cluster {
     ) -> Result<(), String> {
         let is_healthy = |it: &&Member| faulty.is_none_or(|faulty| faulty.id != it.id);
         let mut open: Vec<(&Member, Goal, Vec<Success>)> = Vec::new();
-        for member in self.members().filter(is_healthy) {
+        for member in self
+            .members()
+            .filter(is_healthy)
+            .filter(|it| !it.is_learner())
+        {
             let writes = (0..self.shards()).map(|shard| Goal::Write { shard });
             let reads = (0..member.core_count()).map(|core| Goal::Read { core });
             open.extend(writes.chain(reads).map(|goal| (member, goal, Vec::new())));

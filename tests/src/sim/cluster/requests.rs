@@ -2,16 +2,26 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
 
+use engine::error::Error;
 use engine::keys::KeyRange;
 use engine::request::route::shard_of;
 use engine::request::{PutRequest, RangeRequest};
 
-use super::{Cluster, through};
+use super::Cluster;
 use crate::sim::client;
-use crate::sim::network::{Member, OUTSIDE};
-use crate::sim::tasks::{spawn_in, spawn_on};
+use crate::sim::member::Member;
+use crate::sim::network::OUTSIDE;
+use crate::sim::session::Session;
+use crate::sim::tasks::spawn_in;
 use crate::sim::workload::Request;
+
+/// The deadline in election timeouts. A member gives a call up long before.
+const DEADLINE_TIMEOUTS: u32 = 120;
+
+/// The revision of a change that has one.
+type Outcome = Result<Option<i64>, Error>;
 
 /// Becomes true when its request has succeeded.
 pub(super) type Success = Rc<Cell<bool>>;
@@ -32,30 +42,51 @@ impl Cluster {
         })
     }
 
-    /// Sends a change to a random core of `member`, which passes it to the leader.
+    /// Connects to core `at` of `member`, if it serves and has that core.
+    pub(super) fn connect(&self, member: &Member, at: usize) -> Option<Session> {
+        Session::of_operator(
+            &self.net,
+            member,
+            at,
+            DEADLINE_TIMEOUTS * self.election_timeout(),
+        )
+    }
+
+    /// Sends a request to a random core of `member`.
     pub(super) fn send(&self, member: &Member, request: Request) -> Success {
-        let Some(cores) = self.net.serving(member.id) else {
+        self.send_to(member, self.any_core(member), request)
+    }
+
+    fn send_to(&self, member: &Member, at: usize, request: Request) -> Success {
+        let Some(session) = self.connect(member, at) else {
             return Success::default();
         };
-        let at = self.fate.borrow_mut().index(cores.len());
-        let node = (member.life.get(), cores);
-        let sent = through::send_via(&self.net, node, at, request, &self.book);
-        self.track(async move { matches!(sent.await, Ok(Ok(_))) })
+        let book = self.book.clone();
+        self.track(async move { client::attempt(&session, request, &book).await.is_ok() })
+    }
+
+    /// Sends a request to a random core of `member`, and waits up to `deadline` for its outcome.
+    pub(super) fn outcome_of(
+        &self,
+        member: &Member,
+        request: Request,
+        deadline: Duration,
+    ) -> Result<Outcome, String> {
+        let Some(mut session) = self.connect(member, self.any_core(member)) else {
+            return Ok(Err(Error::Stopped));
+        };
+        session.deadline = deadline;
+        let book = self.book.clone();
+        let sent = async move { client::attempt(&session, request, &book).await };
+        self.drive("a request", spawn_in(OUTSIDE, sent))
     }
 
     /// Sends a read of one key to core `at` of `member`, if it has that core.
     pub(super) fn send_get(&self, member: &Member, at: usize, serializable: bool) -> Success {
-        let cores = self.net.serving(member.id);
-        let Some(core) = cores.and_then(|cores| cores.get(at).cloned()) else {
-            return Success::default();
-        };
         let key = key_in(at as u16 % self.shards(), self.shards());
         let mut range = RangeRequest::all(KeyRange::One(key.into()));
         range.serializable = serializable;
-        let book = self.book.clone();
-        let read = async move { client::get(&core, range, &book).await };
-        let sent = spawn_on(member.life.get(), at, read);
-        self.track(async move { matches!(sent.await, Ok(Some(_))) })
+        self.send_to(member, at, Request::Range(range))
     }
 
     /// Waits until all these requests have ended, one way or another.

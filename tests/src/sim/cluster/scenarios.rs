@@ -15,12 +15,13 @@ use crate::sim::workload::Request;
 
 mod accounts;
 mod age;
-mod allocations;
 mod bad_sectors;
+mod behind;
 mod bounds;
 mod cancelled;
 mod checkpoints;
 mod damage;
+mod fail_over;
 mod forced;
 mod hangs;
 mod lease_checkpoints;

@@ -8,8 +8,8 @@ use engine::group::Timing;
 use engine::limits;
 use engine::node::startup::NodeOptions;
 
-use super::{Cluster, ClusterPlan, Trial};
-use crate::sim::network::Member;
+use super::{Cluster, ClusterPlan, Trial, shortages};
+use crate::sim::member::Member;
 use crate::sim::stream::Stream;
 use crate::sim::{executor, tasks};
 
@@ -26,6 +26,10 @@ pub(super) struct Settings {
     pub window: u64,
     pub apply_step_bytes: usize,
     pub expire_max: usize,
+    pub page_file_bytes: u64,
+    /// 0 for none.
+    pub quota_bytes: u64,
+    pub token_ttl: Option<Duration>,
 }
 
 impl Default for Settings {
@@ -35,6 +39,9 @@ impl Default for Settings {
             window: limits::UNSETTLED_MAX,
             apply_step_bytes: limits::APPLY_STEP_BYTES,
             expire_max: limits::EXPIRE_MAX,
+            page_file_bytes: limits::PAGE_FILE_BYTES,
+            quota_bytes: 0,
+            token_ttl: None,
         }
     }
 }
@@ -55,6 +62,8 @@ impl Settings {
         options.limits.batch_bytes_max = limits::BATCH_BYTES_MAX.min(half_a_segment);
         options.limits.apply_step_bytes = self.apply_step_bytes;
         options.limits.expire_max = self.expire_max;
+        options.limits.page_file_bytes = self.page_file_bytes;
+        options.limits.token_ttl = self.token_ttl.unwrap_or(options.limits.token_ttl);
     }
 }
 
@@ -93,7 +102,20 @@ impl Cluster {
             }
             _ => {}
         }
+        self.net.is_framed.set(plan.is_framed);
+        settings.token_ttl = Some(Duration::from_secs(5) * settings.stretch());
+        if plan.grows_old || plan.shortage.is_some() || random.one_in(2) {
+            settings.page_file_bytes = 64 << 10;
+            self.kept_log_bytes.update(|bytes| bytes.min(128 << 10));
+        }
+        if !plan.is_slow && plan.trial.is_none() && random.one_in(8) {
+            self.net.round_trip.set(Duration::from_millis(20));
+        }
+        self.checkpoints_leases.set(plan.grows_old);
         self.settings.set(settings);
+        if let Some(shortage) = plan.shortage {
+            shortages::impose(self, shortage, &mut random);
+        }
     }
 
     pub(super) fn election_timeout(&self) -> Duration {

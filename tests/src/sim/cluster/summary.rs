@@ -1,10 +1,13 @@
 //! Coverage counts of simulated clusters.
 
+use crate::sim::coverage::Coverage;
+
 /// Statistics of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterSummary {
     /// A hash of the execution, for determinism checks.
     pub trace: u64,
+    pub coverage: Coverage,
     pub crashes: u64,
     pub cuts: u64,
     /// Logs of single members that were kept from advancing.
@@ -66,7 +69,7 @@ impl ClusterSummary {
     }
 }
 
-/// Sums the statistics of many runs into one line.
+/// Sums the statistics of many runs, and lists what none of them has reached.
 pub fn summarize(runs: &[ClusterSummary]) -> String {
     type Count = fn(&ClusterSummary) -> u64;
     let counts: &[(&str, Count)] = &[
@@ -104,9 +107,27 @@ pub fn summarize(runs: &[ClusterSummary]) -> String {
     let total =
         |(name, count): &(&str, Count)| format!("{} {name}", runs.iter().map(count).sum::<u64>());
     let totals: Vec<String> = counts.iter().map(total).collect();
+    let coverage = Vec::from_iter(runs.iter().map(|run| run.coverage));
+    let mut never = Vec::from_iter(
+        Coverage::unanswered(&coverage)
+            .iter()
+            .map(|it| format!("{it:?}")),
+    );
+    let absent = counts
+        .iter()
+        .filter(|(_, count)| runs.iter().all(|run| count(run) == 0));
+    never.extend(absent.map(|(name, _)| (*name).to_owned()));
+    let mut reached = String::new();
+    for (state, count) in Coverage::states(&coverage) {
+        match count {
+            0 => never.push(state.to_owned()),
+            _ => reached += &format!("{count:>6} runs: {state}\n"),
+        }
+    }
     let fewest = |count: Count| runs.iter().map(count).min().unwrap_or(0);
     format!(
-        "{} runs, each with at least {} requests and {} faults: {}",
+        "{} runs, each with at least {} requests and {} faults: {}\n\
+         {reached}never reached: {never:?}",
         runs.len(),
         fewest(|run| run.requests),
         fewest(ClusterSummary::faults),

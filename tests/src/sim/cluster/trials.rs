@@ -4,7 +4,7 @@
 use super::load::Pace;
 use super::progress::{CORE_TIMEOUTS, CUT_OFF_TIMEOUTS, HANG_TIMEOUTS};
 use super::{Cluster, ClusterPlan, Trial, logged_members};
-use crate::sim::network::Member;
+use crate::sim::member::Member;
 
 /// Election timeouts within which a healed cluster has caught up.
 const HEALED_TIMEOUTS: u32 = 60;

@@ -103,6 +103,10 @@ impl Model {
             let is_shown = self.matches(&exec.changes, &events, revision).is_ok();
             (is_shown && !exec.changes.is_empty()).then_some(exec)
         };
+        if let Some(exec) = self.queue_change(&events).as_ref().and_then(fits) {
+            self.take(exec, revision);
+            return Ok(());
+        }
         // All matching requests produce the same state.
         let mut done = None;
         let mut fitting = Vec::new();

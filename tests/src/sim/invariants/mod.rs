@@ -5,6 +5,7 @@ pub mod durability;
 pub mod healing;
 pub mod leases;
 pub mod linearizability;
+pub mod locks;
 pub mod log_matching;
 pub mod one_leader;
 pub mod refusals;
@@ -28,6 +29,7 @@ impl Model {
         self.check_observed(settled)?;
         self.linearize(settled)?;
         self.check_refusals()?;
+        self.check_holds()?;
         let watchers = std::mem::take(&mut self.watched);
         watchers.iter().try_for_each(|it| self.check_watched(it))
     }

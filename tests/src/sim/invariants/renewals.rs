@@ -59,6 +59,14 @@ impl Model {
         lease.may_be_gone || (lease.may_expire() && !lease.terms.iter().any(is_early))
     }
 
+    /// Whether a lease that nobody has revoked is sure to exist at `now_ns`.
+    pub(super) fn is_assured(&self, id: i64, now_ns: u64) -> bool {
+        !self.leases[&id].may_expire()
+            || self
+                .longest_term(id)
+                .is_some_and(|it| self.holds(&it, now_ns))
+    }
+
     fn holds(&self, term: &Term, at_ns: u64) -> bool {
         term.sent_ns > self.jumped_ns && at_ns < term.until_ns
     }

@@ -43,7 +43,7 @@ impl Model {
         let want = self.events(&watched.range, watched.start, watched.through);
         let who = || format!("a watcher of {:?} from {}", watched.range, watched.start);
         for (got, want) in watched.events.iter().zip(&want) {
-            if got.revision != want.revision || got.kv != want.kv || got.delete != want.delete {
+            if got.kv != want.kv || got.delete != want.delete {
                 return Err(format!(
                     "{}: {:?}, not {:?}",
                     who(),

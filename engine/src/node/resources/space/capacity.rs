@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use super::{DiskSpace, free_bytes, reserve};
 use crate::env::{Disk, OpenMode};
 use crate::format::fault::{Fault, IoContext, join};
-use crate::limits::{BLOCK_BYTES, PAGE_FILE_BYTES, PAGE_FILE_BYTES_MIN, WAL_SEGMENT_BYTES_MIN};
+use crate::limits::{BLOCK_BYTES, PAGE_FILE_BYTES_MIN, WAL_SEGMENT_BYTES_MIN};
 use crate::mvcc::pages;
 use crate::node::options::{NodeOptions, WAL_DIR};
 use crate::wal::Lane;
@@ -158,7 +158,7 @@ impl DiskCapacity {
         let limits = &mut options.limits;
         limits.kept_log_bytes = limits.kept_log_bytes.min(self.log / KEPT_LOG_PARTS / lanes);
         let file = self.data / FILE_PARTS - self.data / FILE_PARTS % BLOCK_BYTES as u64;
-        limits.page_file_bytes = file.clamp(PAGE_FILE_BYTES_MIN, PAGE_FILE_BYTES);
+        limits.page_file_bytes = limits.page_file_bytes.min(file.max(PAGE_FILE_BYTES_MIN));
         let shards = u64::from(options.shards.unwrap_or(options.cores).max(1));
         let staged = (self.data / STAGED_PARTS / shards).max(SEAL_BYTES_MIN);
         limits.seal_bytes = limits.seal_bytes.min(staged);

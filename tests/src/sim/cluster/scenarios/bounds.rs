@@ -1,6 +1,7 @@
 //! Logs and memory stay bounded when a member restarts again and again, or hangs.
 
 use super::*;
+use crate::sim::heap;
 
 /// Each start opens a new segment, and a quiet cluster never logs enough to purge the old ones.
 #[test]
@@ -84,7 +85,7 @@ fn follower_with_a_hung_disk_does_not_grow_with_reads() {
             });
             cluster.drive("the reads", reads).unwrap();
             cluster.wait(1);
-            allocations::live()
+            heap::live_blocks()
         };
         // The first reads may fill a bounded queue.
         let before = live_after_reads();

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use engine::error::Error;
-use engine::event::{Event, KeyValue};
+use engine::event::{Event, KeyValue, Previous};
 use engine::ids::Revision;
 use engine::keys::KeyRange;
 use engine::request::{
@@ -35,7 +35,7 @@ pub fn outcome<T>(answer: Result<T, Status>) -> Result<Result<T, Error>, String>
     }
 }
 
-fn end(range: &KeyRange) -> Bytes {
+pub fn end(range: &KeyRange) -> Bytes {
     match range {
         KeyRange::One(_) => Bytes::new(),
         KeyRange::Span(_, end) => end.clone(),
@@ -175,7 +175,7 @@ pub fn txn_reply(response: pb::TxnResponse) -> TxnReply {
     }
 }
 
-/// The events of a watch of all keys.
+/// The events of a watch. Their sub-revisions are right if it has all keys.
 pub fn events(response: pb::WatchResponse) -> Vec<Event> {
     let mut events = Vec::<Event>::new();
     for event in response.events {
@@ -188,7 +188,9 @@ pub fn events(response: pb::WatchResponse) -> Vec<Event> {
             revision: Revision::new(kv.mod_revision, before.map_or(0, |it| it.revision.sub + 1)),
             kv,
             delete,
-            prev: Default::default(),
+            prev: event
+                .prev_kv
+                .map_or(Previous::Absent, |kv| Previous::Known(pair(kv).into())),
         });
     }
     events

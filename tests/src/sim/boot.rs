@@ -1,0 +1,114 @@
+//! Starts a whole member: the engine, and on each core the server's gRPC, API and forwarding.
+
+use std::rc::Rc;
+use std::sync::{Arc, OnceLock, Weak};
+
+use engine::ids::CoreId;
+use engine::limits::REQUEST_BYTES_DEFAULT;
+use engine::memory::{Heap, Ledger, Purpose};
+use engine::node::cores::shared::Shared;
+use engine::node::resources::index_memory::IndexMemory;
+use engine::node::startup::{BootError, NodeOptions};
+use server::api::{Api, forwarded};
+use server::auth::{Authenticator, Passwords};
+use server::grpc::Limits;
+use server::grpc::context::Node;
+
+use crate::sim::clock::SimTime;
+use crate::sim::executor;
+use crate::sim::links::Links;
+use crate::sim::member::{CORES_MAX, Server};
+use crate::sim::network::Network;
+use crate::sim::node::{self, SimCore};
+use crate::sim::tasks::spawn_on;
+
+/// The share of its first limit that a process takes without data.
+const OWN_PERCENT: u64 = 25;
+
+/// Call it in the life of the member that `options` name. `window` is the most unsettled revisions.
+/// The member has yet to catch up.
+pub async fn boot(
+    net: &Rc<Network>,
+    options: NodeOptions,
+    window: u64,
+    quota_bytes: u64,
+) -> Result<Rc<Vec<SimCore>>, BootError> {
+    let member = net.member(options.identity.member).expect("it is a member");
+    let heap = ScaledHeap {
+        own_bytes: member.memory_bytes.get().unwrap_or(0) * OWN_PERCENT / 100,
+        parts: Arc::default(),
+    };
+    let ledger = Arc::new(Ledger::new(Some(Box::new(heap.clone()))));
+    let shared = Shared::with_window(options.cores, quota_bytes, ledger.clone(), window);
+    heap.parts.get_or_init(|| {
+        (
+            Arc::downgrade(&ledger),
+            Arc::downgrade(&shared.index_memory),
+        )
+    });
+    let follow_limit = || ledger.set_limit(member.memory_bytes.get().unwrap_or(u64::MAX), u64::MAX);
+    follow_limit();
+    let links =
+        Vec::from_iter((0..options.cores).map(|core| Links::new(net, member.id, CoreId(core))));
+    let disk = member.disk.borrow().clone();
+    let started = node::start(disk, options, shared, &member.clock, |core| {
+        links[usize::from(core.0)].clone()
+    });
+    let cores = Rc::new(started.await?);
+    follow_limit();
+    member.servers.replace(serve(&cores, &links));
+    member.cores.replace(Some(cores.clone()));
+    for at in 0..CORES_MAX {
+        let receive = net.clone().receive(cores.clone(), at);
+        drop(spawn_on(member.life.get(), at % cores.len(), receive));
+    }
+    Ok(cores)
+}
+
+fn serve(cores: &[SimCore], links: &[Rc<Links>]) -> Vec<Rc<Server>> {
+    let auth = Arc::new(Authenticator {
+        jwt: None,
+        has_simple_tokens: true,
+        passwords: Passwords::new(4).inline(),
+    });
+    let removal = Arc::default();
+    let winners = Arc::default();
+    let server = |at: usize| {
+        let core = &cores[at];
+        let api = Api::new(core.clone(), REQUEST_BYTES_DEFAULT, auth.clone())
+            .with_links(links[at].clone(), Arc::clone(&removal))
+            .with_winners(Arc::clone(&winners));
+        let limits = Limits::default().shared_by(cores.len(), core.context().memory.clone());
+        Rc::new(Server {
+            core: core.clone(),
+            clients: Node::new(api, SimTime, limits),
+            forwarded: forwarded::server(core.clone(), REQUEST_BYTES_DEFAULT, auth.clone()),
+            paths: links[at].clone(),
+        })
+    };
+    (0..cores.len())
+        .map(|at| executor::current().on_core(at, || server(at)))
+        .collect()
+}
+
+/// A heap of the index, the cache and a fixed rest, so that a limit of a megabyte works.
+#[derive(Clone, Debug)]
+struct ScaledHeap {
+    own_bytes: u64,
+    parts: Arc<OnceLock<(Weak<Ledger>, Weak<IndexMemory>)>>,
+}
+
+impl Heap for ScaledHeap {
+    fn allocated(&self) -> u64 {
+        let parts = self.parts.get().and_then(|(ledger, index)| {
+            Some(ledger.upgrade()?.balance(Purpose::Cache) + index.upgrade()?.bytes())
+        });
+        self.own_bytes + parts.unwrap_or(0)
+    }
+
+    fn resident(&self) -> u64 {
+        self.allocated()
+    }
+
+    fn release(&self) {}
+}

@@ -1,0 +1,150 @@
+//! A member that has fallen behind keeps no client waiting, and says so.
+
+use engine::error::Obstacle;
+use engine::keys::KeyRange;
+use engine::request::{DeleteRequest, Op, RangeRequest, TxnRequest};
+use proto::grpc::health::v1::HealthCheckResponse;
+use proto::v3lockpb::LockRequest;
+use server::rpc::Method;
+use testkit::client::{create, pb};
+
+use super::*;
+use crate::sim::cluster::{Shortage, remedies, shortages};
+use crate::sim::network::OUTSIDE;
+use crate::sim::store::Store;
+
+const DEADLINE: Duration = Duration::from_millis(500);
+const NOT_SERVING: i32 = 2;
+
+#[test]
+fn member_without_memory_gets_out_of_the_way() {
+    left_behind(|cluster, [_, full, _]| assert_out_of_the_way(cluster, full, Obstacle::FullMemory));
+}
+
+#[test]
+fn member_whose_disk_hangs_gets_out_of_the_way() {
+    scenario(3, |cluster| {
+        let [_, hung] = cluster.started();
+        cluster.hang_disk(hung);
+        assert!(cluster.put(0).is_some());
+        cluster.wait(5);
+        assert_out_of_the_way(cluster, hung, Obstacle::HungDisk);
+    });
+}
+
+#[test]
+fn member_whose_disk_is_full_gets_out_of_the_way() {
+    run_script(
+        3,
+        0,
+        |_| (),
+        |cluster| {
+            let [leader, full] = cluster.started();
+            full.disk.borrow().set_free_bytes(0);
+            for _ in 0..40 {
+                cluster
+                    .outcome_of(leader, cluster.put_to(0, 30_000), DEADLINE)
+                    .unwrap()
+                    .unwrap();
+            }
+            cluster.wait(2);
+            assert_out_of_the_way(cluster, full, Obstacle::FullDisk);
+            remedies::raise_limits(cluster);
+        },
+    );
+}
+
+#[test]
+fn quorum_that_needs_a_member_without_memory_refuses_writes_and_serves_reads() {
+    left_behind(|cluster, [leader, full, other]| {
+        cluster.withhold(&[(full, 0), (full, 1)]);
+        cluster.purge_logs();
+        cluster.net.drops.take();
+        cluster.crash(other, false);
+        // This one is admitted, and cannot commit.
+        cluster.send(leader, cluster.put_to(0, 0));
+        cluster.wait(40);
+        let range = KeyRange::From(remedies::UNNEEDED.into());
+        let delete = Request::Delete(DeleteRequest {
+            range,
+            prev_kv: false,
+            stamp: 0,
+        });
+        let outcome = |request| cluster.outcome_of(leader, request, DEADLINE).unwrap();
+        assert_eq!(outcome(cluster.put_to(0, 0)), Err(Error::NoMemoryForQuorum));
+        assert_eq!(outcome(delete), Err(Error::NoMemoryForQuorum));
+        assert!(outcome(Request::Range(get())).is_ok());
+        cluster.start(other);
+        cluster.wait(5);
+        assert!(cluster.put(0).is_some());
+    });
+}
+
+/// Runs `script` with the leader, a member that is out of memory, and the third.
+fn left_behind(script: impl Fn(&Cluster, [&Member; 3])) {
+    run_script(
+        3,
+        0,
+        |_| (),
+        |cluster| {
+            let full = &cluster.net.members[0];
+            full.memory_bytes
+                .set(Some(shortages::memory_bytes(cluster, 200)));
+            cluster.start_all();
+            assert_eq!(shortages::exhaust(cluster, Shortage::Memory), Ok(Ok(())));
+            let leader = cluster.sole_leader().unwrap();
+            let other = cluster
+                .members()
+                .find(|it| ![leader.id, full.id].contains(&it.id));
+            script(cluster, [leader, full, other.unwrap()]);
+            remedies::raise_limits(cluster);
+        },
+    );
+}
+
+fn get() -> RangeRequest {
+    RangeRequest::all(KeyRange::One(key_in(0).into()))
+}
+
+fn assert_out_of_the_way(cluster: &Cluster, member: &Member, obstacle: Obstacle) {
+    let txn = TxnRequest {
+        success: vec![Op::Range(get())],
+        ..TxnRequest::default()
+    };
+    let grant = Request::Grant { id: 1, ttl_s: 5000 };
+    for request in [
+        cluster.put_to(0, 0),
+        Request::ReadTxn(txn),
+        grant,
+        Request::KeepAlive(1),
+    ] {
+        cluster
+            .outcome_of(member, request, DEADLINE)
+            .unwrap()
+            .unwrap();
+    }
+    cluster.book.with(|model| model.enqueue("lock", 1));
+    let mut session = cluster.connect(member, 1).unwrap();
+    session.deadline = DEADLINE;
+    let calls = spawn_in(OUTSIDE, async move {
+        let lock = LockRequest {
+            name: "lock".into(),
+            lease: 1,
+        };
+        assert_eq!(session.call(Method::LockLock, &lock).await, Ok(()));
+        let refused = Err(Error::Behind(obstacle));
+        assert_eq!(session.range(&get()).await.map(drop), refused);
+        let watch = create(pb::WatchCreateRequest::default());
+        assert_eq!(session.call(Method::Watch, &watch).await, refused);
+        for method in [Method::HealthCheck, Method::HealthWatch] {
+            let health = session.call(method, &()).await;
+            assert_eq!(
+                health,
+                Ok(HealthCheckResponse {
+                    status: NOT_SERVING
+                })
+            );
+        }
+    });
+    cluster.drive("the calls", calls).unwrap();
+}
