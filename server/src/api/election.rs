@@ -60,6 +60,7 @@ impl Api {
         let request: pb::LeaderRequest = decode(message)?;
         let store = self.store(meta).await.map_err(unknown)?;
         let (revision, leader) = first(&store, &request.name, meta.is_confirmed.get()).await?;
+        self.recheck_token(&store, meta).map_err(unknown)?;
         match leader {
             Some(leader) => Ok(self.leads(revision, leader)),
             None => Err(Status::new(Code::Unknown, "election: no leader")),

@@ -27,7 +27,9 @@ impl Api {
             convert::range(decoded)?
         };
         request.serializable |= meta.is_confirmed.get();
-        let reply = self.store(meta).await?.range(&request).await?;
+        let store = self.store(meta).await?;
+        let reply = store.range(&request).await?;
+        self.recheck_token(&store, meta)?;
         Ok(wire::range(self.header(reply.revision), &reply))
     }
 
@@ -64,7 +66,12 @@ impl Api {
             Err(invalid) => Err(self.core.writes.refuse(invalid).await),
         }?;
         plan.is_linearizable &= !meta.is_confirmed.get();
-        let reply = self.store(meta).await?.txn(&plan.into()).await?;
+        let may_write = plan.may_write;
+        let store = self.store(meta).await?;
+        let reply = store.txn(&plan.into()).await?;
+        if !may_write {
+            self.recheck_token(&store, meta)?;
+        }
         Ok(wire::txn(self.header(reply.revision), &reply))
     }
 
@@ -116,6 +123,7 @@ impl Api {
             // No reservation is held for a round trip.
             if !request.serializable && !self.is_alone() {
                 self.core.leader.catch_up().await?;
+                self.recheck_token(&store, meta)?;
                 request.serializable = true;
             }
             let measure = async || self.core.reads.measure(vec![request.clone()]).await;

@@ -41,6 +41,8 @@ const LEASE_CHECKS_MAX: usize = 128;
 pub(super) struct Store {
     core: Rc<Core>,
     caller: Option<Caller>,
+    /// The version of the users and roles from before the caller was authenticated.
+    version: u64,
 }
 
 impl Api {
@@ -49,6 +51,7 @@ impl Api {
     /// # Errors
     /// The token is invalid.
     pub(super) async fn store(&self, meta: &Metadata) -> Result<Store, Error> {
+        let version = self.core.context().guard.published().version();
         let caller = match self.core.context().guard.permit_if_auth_disabled() {
             // As in etcd, tokens are ignored while authentication is disabled.
             Some(_) => None,
@@ -58,7 +61,25 @@ impl Api {
             },
         };
         let core = self.core.clone();
-        Ok(Store { core, caller })
+        Ok(Store {
+            core,
+            caller,
+            version,
+        })
+    }
+
+    /// Call it after a read from `store`, for which this member may have caught up with a change of
+    /// the caller's password.
+    ///
+    /// # Errors
+    /// The token is no longer valid.
+    pub(super) fn recheck_token(&self, store: &Store, meta: &Metadata) -> Result<(), Error> {
+        let guard = &self.core.context().guard;
+        if store.version != guard.published().version() && guard.permit_if_auth_disabled().is_none()
+        {
+            self.caller(meta)?;
+        }
+        Ok(())
     }
 }
 

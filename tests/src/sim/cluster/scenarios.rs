@@ -35,6 +35,7 @@ mod shares;
 mod slowness;
 mod stalls;
 mod steps;
+mod tokens;
 mod transfers;
 mod unsettled;
 

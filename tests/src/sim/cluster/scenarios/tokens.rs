@@ -1,0 +1,50 @@
+//! A token ends with its password, also at a member that lags.
+
+use engine::error::AuthError;
+use engine::keys::KeyRange;
+use engine::request::RangeRequest;
+use server::rpc::Method;
+use testkit::client::pb;
+
+use super::*;
+use crate::sim::clients::users;
+use crate::sim::network::OUTSIDE;
+use crate::sim::store::Store;
+
+#[test]
+fn read_that_catches_up_with_a_new_password_refuses_the_old_token() {
+    scenario(3, |cluster| {
+        let [leader, lagging] = cluster.started();
+        let mut client = cluster.balancer(0, 0);
+        let mut reader = cluster.connect(lagging, 0).unwrap();
+        reader.renews_token = false;
+        let logged_in = spawn_in(OUTSIDE, async move {
+            users::administer(&mut client, 0).await;
+            reader.log_in("root").await.map(|()| reader)
+        });
+        let reader = cluster.drive("the login", logged_in).unwrap().unwrap();
+        cluster.wait(1);
+        cluster.withhold(&[(lagging, 0)]);
+        let operator = cluster.connect(leader, 0).unwrap();
+        let read = spawn_in(OUTSIDE, async move {
+            let change = pb::AuthUserChangePasswordRequest {
+                name: "root".into(),
+                password: "new".into(),
+                ..Default::default()
+            };
+            operator
+                .call::<()>(Method::UserChangePassword, &change)
+                .await?;
+            reader
+                .range(&RangeRequest::all(KeyRange::One("k".into())))
+                .await
+                .map(drop)
+        });
+        cluster.wait(1);
+        cluster.net.drops.take();
+        assert_eq!(
+            cluster.drive("the read", read),
+            Ok(Err(AuthError::InvalidToken.into()))
+        );
+    });
+}
