@@ -33,6 +33,9 @@ pub struct Args {
     /// late or never
     #[arg(long, default_value = "100ms", value_parser = span::parse)]
     patience: Duration,
+    /// Round trip between members, such as 20ms, added by a relay in front of each
+    #[arg(long, value_parser = span::parse)]
+    distance: Option<Duration>,
 }
 
 /// The longest gaps between acknowledged writes during one fail-over.
@@ -99,7 +102,10 @@ pub fn shown(times: impl Iterator<Item = Duration>) -> String {
 
 /// Returns one cluster's outages and its number of acknowledged writes.
 fn one_cluster(args: &Args, kind: &Kind, way: Way) -> Result<(Vec<Outage>, usize), Failure> {
-    let launch = Launch::bound();
+    let launch = Launch {
+        peer_delay: args.distance.map(|round_trip| round_trip / 2),
+        ..Launch::bound()
+    };
     let mut targets = Target::cluster_as(kind, 3, &[], &launch)?;
     let clients = Clients::start(&targets, args.clients.into(), args.patience).at_full_speed();
     // Well above the one response per client that may be in flight when the leader exits.
