@@ -54,7 +54,7 @@ pub struct Ledger {
     /// When its age calls for the next measurement.
     stale_at_ns: AtomicU64,
     /// By [`Purpose`].
-    accounts: [AtomicU64; 3],
+    accounts: [AtomicU64; 4],
     refusals: AtomicU64,
 }
 
@@ -67,6 +67,8 @@ pub enum Purpose {
     Reserved,
     /// What large work waits for.
     Wanted,
+    /// Allocated for unread responses, as far as they lie within their connections' allowances.
+    Allowances,
 }
 
 impl Default for Ledger {

@@ -13,11 +13,11 @@ use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 
 use engine::error::Error;
-use engine::memory::Purpose;
+use engine::memory::{Charge, Purpose};
 
 use super::limits::{
     FORMER_ESTIMATE_BYTES, LARGE_ESTIMATE_BYTES, LARGE_FIRST_ESTIMATE_BYTES, Limits,
-    PROGRESS_BYTES, TINY_BYTES_MAX, VALUE_ESTIMATE_BYTES, VALUES_BYTES,
+    PROGRESS_BYTES, TINY_BYTES_MAX, VALUE_ESTIMATE_BYTES,
 };
 use super::meter::Meter;
 use super::usage::{Holders, OpenCalls, Rank, Turn, Usage};
@@ -25,8 +25,8 @@ use super::usage::{Holders, OpenCalls, Rank, Turn, Usage};
 /// Minimum interval between scans for stalled clients.
 const LOOK_EVERY_NS: u64 = 100_000_000;
 
-/// A core's unread responses up to this size are never the reason why memory is short.
-const RATIONED_BYTES_MIN: usize = 2 << 20;
+/// The ledger learns of the used allowances in steps of this size, which spares most turns a write.
+const ALLOWANCE_STEP_BYTES: usize = 256 << 10;
 
 /// A connection of the core.
 pub(super) trait BudgetUser: std::fmt::Debug {
@@ -73,6 +73,9 @@ pub struct Shared {
     /// Bytes added to `partial` since the last scan by `mark_many_for_eviction`.
     added: Cell<usize>,
     given_up: Cell<u64>,
+    /// The part of `unread` that lies within [`Limits::queued_bytes_max`] on each connection.
+    allowances: Cell<usize>,
+    charged: Charge,
     is_rationing: Cell<bool>,
 }
 
@@ -120,7 +123,7 @@ impl Shared {
             unread: Cell::new(0),
             reserved: Cell::new(0),
             large: Estimate::new(LARGE_FIRST_ESTIMATE_BYTES, LARGE_ESTIMATE_BYTES),
-            values: Meter::new(limits.fitted(VALUES_BYTES), None),
+            values: Meter::new(limits.core_values_bytes_max, None),
             value: Estimate::new(VALUE_ESTIMATE_BYTES, VALUE_ESTIMATE_BYTES),
             former: Estimate::new(FORMER_ESTIMATE_BYTES, FORMER_ESTIMATE_BYTES),
             queue: RefCell::default(),
@@ -133,6 +136,8 @@ impl Shared {
             evicting_bytes: Cell::new(0),
             added: Cell::new(0),
             given_up: Cell::new(0),
+            allowances: Cell::new(0),
+            charged: limits.memory.charge(Purpose::Allowances, 0),
             is_rationing: Cell::new(false),
         })
     }
@@ -188,19 +193,40 @@ impl Shared {
         self.is_far_over(self.unread.get() - usage.unread.get() + unread)
     }
 
-    /// Whether unread responses take much of the little memory that is left. What a connection may
+    /// Whether unread responses take much of the memory that is left. What a connection may
     /// otherwise always queue does not apply then, since clients choose how many there are.
     pub(super) fn is_rationing(&self) -> bool {
         self.is_rationing.get()
     }
 
-    /// Refuses even a connection's only response, once unread ones have left next to no memory.
+    /// Refuses even a connection's only response, once unread ones take more than they leave.
     pub(super) fn check_room(&self, bytes: usize) -> Result<(), Error> {
-        let memory = &self.limits.memory;
-        if self.is_rationing() && bytes > TINY_BYTES_MAX && memory.room() < memory.limit() / 16 {
-            return Err(memory.refuse(Error::NoMemoryFor("more unread responses")));
+        if bytes > TINY_BYTES_MAX && self.allowances_exceed(2) {
+            return Err(self
+                .limits
+                .memory
+                .refuse(Error::NoMemoryFor("more unread responses")));
         }
         Ok(())
+    }
+
+    /// Whether the connections of all cores together use more of their allowances than so many
+    /// `halves` of the memory that is left. As many connections alone never do.
+    fn allowances_exceed(&self, halves: u64) -> bool {
+        let memory = &self.limits.memory;
+        let used = memory.balance(Purpose::Allowances);
+        used > halves * self.limits.queued_bytes_max as u64 && used > halves * memory.room() / 2
+    }
+
+    /// Changes a connection's unread responses from `before` to `after` bytes.
+    fn count_unread(&self, before: usize, after: usize) {
+        self.unread.set(self.unread.get() - before + after);
+        let allowance = self.limits.queued_bytes_max;
+        let used = self.allowances.get() - before.min(allowance) + after.min(allowance);
+        if self.allowances.replace(used) / ALLOWANCE_STEP_BYTES != used / ALLOWANCE_STEP_BYTES {
+            self.charged
+                .set((used - used % ALLOWANCE_STEP_BYTES) as u64);
+        }
     }
 
     fn is_far_over(&self, unread: usize) -> bool {
@@ -238,7 +264,7 @@ impl Shared {
         self.links.borrow_mut().remove(&usage.number);
         self.leave(usage);
         self.take_eviction_mark(link);
-        self.unread.set(self.unread.get() - usage.unread.get());
+        self.count_unread(usage.unread.get(), 0);
     }
 
     pub(super) fn has_large_budget(&self) -> bool {
@@ -295,7 +321,7 @@ impl Shared {
     pub(super) fn note_unread(&self, link: &dyn BudgetUser, unread: usize, now_ns: u64) {
         let usage = link.usage();
         let before = usage.unread.replace(unread);
-        self.unread.set(self.unread.get() - before + unread);
+        self.count_unread(before, unread);
         let taken = link.written();
         let moved = taken.wrapping_sub(usage.taken.get());
         if before == 0 || unread == 0 || moved >= PROGRESS_BYTES {
@@ -311,9 +337,7 @@ impl Shared {
     /// budget.
     pub(crate) fn clear(&self, now_ns: u64) {
         let unread = self.unread.get();
-        let memory = &self.limits.memory;
-        let is_rationing = unread > RATIONED_BYTES_MIN
-            && memory.room() < (memory.limit() / 4).min(2 * unread as u64);
+        let is_rationing = unread > 0 && self.allowances_exceed(1);
         self.is_rationing.set(is_rationing);
         let is_far_over = is_rationing || self.is_far_over(unread);
         let looked = self.looked.get();
@@ -325,7 +349,11 @@ impl Shared {
         links.retain(|link| link.usage().unread.get() > 0);
         links.sort_by_key(|link| link.usage().since.get());
         // Free a quarter of the budget, so that this does not run again for every response.
-        let mut over = unread.saturating_sub(self.unread_max() / 4 * 3);
+        let mut over = if is_rationing {
+            unread
+        } else {
+            unread.saturating_sub(self.unread_max() / 4 * 3)
+        };
         for link in links {
             let stalled = link.stalled(now_ns);
             if over > 0 && stalled > 0 {

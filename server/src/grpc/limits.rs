@@ -95,6 +95,8 @@ pub struct Limits {
     pub core_unread_bytes_max: usize,
     /// The core's budget for large responses; see [`LARGE_BYTES`].
     pub core_large_bytes_max: usize,
+    /// The same for single values; see [`VALUES_BYTES`].
+    pub core_values_bytes_max: usize,
     /// Calls open on all connections of the core; see [`NODE_CALLS`].
     pub core_calls_max: usize,
     /// Maximum concurrent calls, as advertised to the peer.
@@ -130,6 +132,7 @@ impl Limits {
             core_partial_bytes_max: NODE_PARTIAL_BYTES,
             core_unread_bytes_max: NODE_UNREAD_BYTES,
             core_large_bytes_max: LARGE_BYTES,
+            core_values_bytes_max: VALUES_BYTES,
             core_calls_max: NODE_CALLS,
             streams_max: 1 << 16,
             queued_bytes_max: 4 << 20,
@@ -165,8 +168,10 @@ impl Limits {
         let cores = cores.max(1);
         let share = |all: usize, least: usize| (all / cores).max(least);
         let partial = share(self.core_partial_bytes_max, CORE_PARTIAL_BYTES);
+        let values = share(memory.limit() as usize / 8, MEDIUM_BYTES_MAX);
         Self {
             memory,
+            core_values_bytes_max: self.core_values_bytes_max.min(values),
             core_partial_bytes_max: partial.max(2 * self.message_bytes_max),
             core_unread_bytes_max: share(self.core_unread_bytes_max, CORE_UNREAD_BYTES),
             core_calls_max: (self.core_calls_max / cores).max(CORE_CALLS),

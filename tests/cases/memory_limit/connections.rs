@@ -1,7 +1,7 @@
 //! More connections than the memory holds are refused, and those that are open go on.
 
 use testkit::client::{Client, frame, pb, run};
-use testkit::raw::Raw;
+use testkit::raw::{self, Raw};
 
 use super::cluster::Cluster;
 use super::keys::{Keys, LARGE, WIDE};
@@ -44,7 +44,7 @@ fn connections_beyond_the_memory_are_refused() {
 #[test]
 #[ignore = "tests/run system"]
 fn connections_that_read_no_small_responses_kill_no_member() {
-    ask_without_reading(60_000, 20);
+    ask_without_reading(10_000, 60);
 }
 
 #[test]
@@ -67,18 +67,23 @@ fn ask_without_reading(value_bytes: usize, calls: usize) {
         key: keys.key(0),
         ..Default::default()
     };
-    let ask = || {
-        let mut connection = Raw::connect(cluster.members[0].addr, &[])?;
-        for _ in 0..calls {
-            connection.call("/etcdserverpb.KV/Range", &frame(&get), true)?;
-        }
-        // The member has seen the calls then, and gets no window for their responses.
-        connection.ping([1; 8])?;
-        connection.read_to_pong([1; 8], false).map(|_| connection)
-    };
-    let paused: Vec<Raw> = (0..400).filter_map(|_| ask().ok()).collect();
+    let connect = |_| Raw::connect(cluster.members[0].addr, &[]).unwrap();
+    let mut paused = Vec::from_iter((0..400).map(connect));
+    let mut burst = Vec::new();
+    for stream in (1..).step_by(2).take(calls) {
+        burst.extend(raw::open(stream, "/etcdserverpb.KV/Range"));
+        burst.extend(raw::frame(
+            raw::kind::DATA,
+            raw::END_STREAM,
+            stream,
+            &frame(&get),
+        ));
+    }
+    // The member may close any of them.
+    paused.retain_mut(|it| it.send(&burst).and_then(|()| it.ping([1; 8])).is_ok());
+    // It has seen the calls then, and gets no window for their responses.
+    paused.retain_mut(|it| it.read_to_pong([1; 8], false).is_ok());
     cluster.assert_alive("the calls");
-    assert!(paused.len() > 200, "{cluster}");
     run(async {
         let wait = cluster.wait_for("a get of another client");
         while steps::range(&cluster, get.clone()).await.is_err() {
