@@ -213,6 +213,12 @@ impl Replica {
         futures::FutureExt::now_or_never(raft.trigger().heartbeat());
     }
 
+    /// The index of the first entry that is not durable yet, if there is one.
+    pub fn first_unwritten(&self) -> Option<u64> {
+        let durable = self.log.entries().durable_len();
+        (durable < LogId::len(self.log.last())).then_some(durable)
+    }
+
     /// Number of retained entries. A member that lags by more needs a checkpoint.
     pub fn kept(&self) -> u64 {
         LogId::len(self.log.last()) - LogId::len(self.log.purged())

@@ -11,6 +11,7 @@ pub mod leader;
 pub mod leases;
 
 pub mod maintenance;
+mod obstacles;
 mod quota;
 pub mod reads;
 pub mod watches;
@@ -28,12 +29,13 @@ use self::cluster::Cluster;
 use self::leader::Leader;
 use self::leases::Leases;
 use self::maintenance::Maintenance;
+use self::obstacles::ObstacleWatch;
 use self::reads::Reads;
 use self::watches::Watches;
 use self::writes::Writes;
 use crate::env::Disk;
 use crate::env::task::{next_period, sleep, spawn, within};
-use crate::error::{Error, Obstacle};
+use crate::error::Error;
 use crate::group::DeliveryWatch;
 use crate::ids::{CoreId, MemberId, ShardId};
 use crate::node::cluster::services::Services;
@@ -251,7 +253,7 @@ impl Core {
     /// Task that reports this core's vitals, and retries the work that ran out of disk space.
     async fn poll(self: Rc<Self>) {
         let (context, mut is_log_waiting) = (&self.context, false);
-        let mut hung = false;
+        let mut obstacles = ObstacleWatch::default();
         loop {
             (context.vitals).report(context.core, is_log_waiting, context.clock.now_ns());
             next_period(REPORT_INTERVAL, context.core).await;
@@ -263,42 +265,15 @@ impl Core {
             self.owned().for_each(|shard| shard.retry_upkeep());
             self.services.iter().for_each(|it| it.poll_memory());
             self.free_memory();
-            // After a pause of the whole process, every core seems to hang for one poll.
-            let hung_before = std::mem::replace(&mut hung, context.hang().is_some());
-            context.report_obstacle(self.find_obstacle(hung && hung_before));
+            let needs_checkpoint = self
+                .services
+                .as_ref()
+                .is_some_and(|it| it.needs_checkpoint());
+            context.report_obstacle(obstacles.poll(&self.shards, needs_checkpoint));
             // Raise the alarm again if it was disarmed too early.
             if context.space.is_full() && !context.alarms.no_space() {
                 context.raise_no_space();
             }
-        }
-    }
-
-    /// What this core knows to keep the member from following its leader.
-    fn find_obstacle(&self, hangs: bool) -> Option<Obstacle> {
-        let context = &self.context;
-        if hangs && context.hung_core().is_some() {
-            return Some(Obstacle::HungCore);
-        }
-        if context.status.reign().is_some() {
-            // A leader hands over if another member can do better.
-            return None;
-        }
-        let is_held_back = self.owned().any(|shard| shard.applier.is_held_back());
-        let is_stranded = self
-            .lane()
-            .is_some_and(|it| it.is_stranded() || it.is_stalled());
-        if is_held_back && context.index_memory.is_exhausted() {
-            Some(Obstacle::FullMemory)
-        } else if (is_held_back || is_stranded) && context.space.is_full() {
-            Some(Obstacle::FullDisk)
-        } else if self
-            .services
-            .as_ref()
-            .is_some_and(|it| it.needs_checkpoint())
-        {
-            Some(Obstacle::PurgedLog)
-        } else {
-            hangs.then_some(Obstacle::HungDisk)
         }
     }
 
