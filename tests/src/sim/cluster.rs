@@ -492,7 +492,7 @@ impl Cluster {
         leader.map_or(Ok(()), |(_, cores)| voters::check_quiet(&cores))
     }
 
-    /// Returns false if the member restarted during the audit, as it does to copy a checkpoint.
+    /// Returns false if the member had to copy a checkpoint during the audit.
     fn audit_member(&self, member: &Member, seed: u64) -> Result<bool, String> {
         let (net, id) = (self.net.clone(), member.id);
         let serving = spawn_in(OUTSIDE, async move {
@@ -517,6 +517,7 @@ impl Cluster {
         });
         let ended = spawn_in(OUTSIDE, async move { auditing.await.ok() });
         match self.drive("the audit", ended)? {
+            Some(Err(error)) if error.contains(&Obstacle::PurgedLog.to_string()) => Ok(false),
             Some(audited) => audited
                 .map_err(|error| format!("node {id}: {error}"))
                 .map(|()| true),

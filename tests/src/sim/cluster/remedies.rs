@@ -61,9 +61,26 @@ pub(super) fn delete_unneeded(cluster: &Cluster) -> Result<(), String> {
         })?;
         for member in cluster.members().filter(|it| has_full_disk(it)) {
             let _ = cluster.outcome_of(member, Request::Defragment, PAUSE)?;
+            if !cluster.pass_until(PAUSE, || member.is_fit())? {
+                replace_or_enlarge(cluster, member);
+            }
         }
         Ok(())
     })
+}
+
+/// Deletes do not reach a member that has fallen behind with a full disk.
+fn replace_or_enlarge(cluster: &Cluster, member: &Member) {
+    if cluster.can_lose(member)
+        && cluster
+            .members()
+            .all(|it| it.id == member.id || it.is_fit())
+    {
+        cluster.crash(member, false);
+        cluster.replace_disk(member, 0);
+    } else {
+        raise_limits(cluster);
+    }
 }
 
 /// For after the limits were raised.
