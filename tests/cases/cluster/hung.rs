@@ -134,7 +134,7 @@ fn others_serve_while_hung(core: usize) {
 }
 
 #[test]
-#[ignore = "tests/run system"]
+#[ignore = "tests/run release"]
 fn others_serve_while_a_core_of_the_leader_hangs() {
     others_serve_while_hung(1);
 }
