@@ -12,6 +12,7 @@ use runtime::seam::Time;
 use super::answered::Answered;
 use super::context::{Context, Deadline};
 use super::http_proxy;
+use super::limits::SMALL_BYTES_MAX;
 use super::message::Reply;
 use super::metadata::{Metadata, is_grpc_refusal};
 use super::method::{Kind, Method};
@@ -187,6 +188,7 @@ async fn answer<S: Service, T: Time>(
         confirmed_ns = Some(context.deadlines.now());
     }
     let mut room = wanted.find(measure).await?;
+    room.check_before_read()?;
     if method.waits() || method.hashes_password() {
         link.keep_request(id, message.len())?;
     }
@@ -215,7 +217,9 @@ async fn answer<S: Service, T: Time>(
             "grpc: request was executed, but its response was dropped: too many unread responses";
         return Err(Status::new(Code::ResourceExhausted, text));
     }
-    if wanted.is_read && !matches!(room, Reservation::Large(_)) {
+    // The engine has found room for a larger one. Dropping that would let it read the next while
+    // the allocator still holds the pages.
+    if wanted.is_read && reply.len() <= SMALL_BYTES_MAX {
         link.shared.check_room(reply.len())?;
     }
     Ok((reply, room))

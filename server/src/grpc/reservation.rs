@@ -315,6 +315,16 @@ impl Reservation {
         }
     }
 
+    /// Refuses a read that is expected to be far from small, if unread responses take the memory.
+    pub(super) fn check_before_read(&self) -> Result<(), Status> {
+        match self {
+            Self::Value(value) if value.is_read && value.bytes > 2 * SMALL_BYTES_MAX => {
+                Ok(value.link.shared.check_room(value.bytes)?)
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn learn(&self, bytes: usize) {
         match self {
             Self::Value(value) if value.is_typical => value.estimate().learn(bytes),
