@@ -285,7 +285,7 @@ impl Cluster {
         }
         age::check_rest(self)?;
         if plan.ends_forced {
-            self.force_any_survivor(plan.seed)?;
+            self.force_any_survivor(plan)?;
         }
         Ok(())
     }

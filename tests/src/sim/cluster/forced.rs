@@ -6,7 +6,8 @@ use engine::error::Error;
 use engine::keys::KeyRange;
 use engine::request::{PutRequest, RangeRequest};
 
-use super::{Cluster, load, requests};
+use super::{Cluster, ClusterPlan, load, requests};
+use crate::sim::client::Recorder;
 use crate::sim::exec;
 use crate::sim::member::Member;
 use crate::sim::node::SimCore;
@@ -20,16 +21,22 @@ const START_TIMEOUTS: u32 = 60;
 
 impl Cluster {
     /// Forces a random member, after writes of which one of its connections delivered nothing.
-    pub(super) fn force_any_survivor(&self, seed: u64) -> Result<(), String> {
+    pub(super) fn force_any_survivor(&self, plan: &ClusterPlan) -> Result<(), String> {
         let leader = self.await_members()?;
         let survivor = self.any_member();
         if survivor.id != leader.id {
             self.stall_connection(survivor, leader, self.any_core(leader), false);
         }
-        let mut work = load::workload(CLIENT, seed);
+        let mut work = load::workload(CLIENT, plan.seed);
+        // The model has not followed a cluster that grew old, so it cannot judge these responses.
+        let book = if plan.grows_old {
+            Recorder::of_cluster()
+        } else {
+            self.book.clone()
+        };
         let count = self.fate.borrow_mut().between(20, 100);
         for request in (0..count).map(|_| work.draw()).filter(|it| !it.is_local()) {
-            self.send(leader, request);
+            self.send_to(leader, self.any_core(leader), request, &book);
             self.pass_up_to(4)?;
         }
         self.pass(self.commit_time())?;

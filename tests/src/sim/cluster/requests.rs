@@ -54,14 +54,20 @@ impl Cluster {
 
     /// Sends a request to a random core of `member`.
     pub(super) fn send(&self, member: &Member, request: Request) -> Success {
-        self.send_to(member, self.any_core(member), request)
+        self.send_to(member, self.any_core(member), request, &self.book)
     }
 
-    fn send_to(&self, member: &Member, at: usize, request: Request) -> Success {
+    pub(super) fn send_to(
+        &self,
+        member: &Member,
+        at: usize,
+        request: Request,
+        book: &client::Recorder,
+    ) -> Success {
         let Some(session) = self.connect(member, at) else {
             return Success::default();
         };
-        let book = self.book.clone();
+        let book = book.clone();
         self.track(async move { client::attempt(&session, request, &book).await.is_ok() })
     }
 
@@ -86,7 +92,7 @@ impl Cluster {
         let key = key_in(at as u16 % self.shards(), self.shards());
         let mut range = RangeRequest::all(KeyRange::One(key.into()));
         range.serializable = serializable;
-        self.send_to(member, at, Request::Range(range))
+        self.send_to(member, at, Request::Range(range), &self.book)
     }
 
     /// Waits until all these requests have ended, one way or another.
