@@ -36,7 +36,7 @@ mod durable;
 mod file;
 mod free_space;
 
-pub use free_space::size_in_memory;
+pub use free_space::{size_in_memory, used_bytes};
 
 /// Maximum size of one write to a file that is synced later: pages, checkpoints, new log segments.
 /// Devices serve requests in arrival order, so this bounds the delay of a latency-critical WAL

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use runtime::disk::size_in_memory;
+use runtime::disk::{size_in_memory, used_bytes};
 
 const GROUPS: &str = "/sys/fs/cgroup";
 
@@ -44,6 +44,11 @@ impl FileLimit {
         Self(size_in_memory(path).map_or(u64::MAX, |_| for_files()))
     }
 
+    /// For what is added to `dir`, whose files are all of this process.
+    pub fn left_in(dir: &Path) -> Self {
+        Self(size_in_memory(dir).map_or(u64::MAX, |_| for_files().saturating_sub(used_bytes(dir))))
+    }
+
     /// # Errors
     /// `StorageFull` if a file of `bytes` is too large.
     pub fn check(self, bytes: u64) -> io::Result<()> {
@@ -52,7 +57,7 @@ impl FileLimit {
         }
         let text = format!(
             "this file system is in memory, of which files may take {} MiB; use a disk",
-            self.0 >> 20
+            for_files() >> 20
         );
         Err(io::Error::new(io::ErrorKind::StorageFull, text))
     }

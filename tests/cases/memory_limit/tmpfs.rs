@@ -2,8 +2,11 @@
 
 use std::process::Command;
 
+use testkit::cgroup::Cgroup;
 use testkit::client::{Client, run};
+use testkit::limit::WAIT_TIMEOUT;
 use testkit::node;
+use testkit::process::Process;
 use testkit::target::Launch;
 use testkit::throttle::in_cgroup;
 use testkit::volume::Volume;
@@ -45,7 +48,7 @@ fn member_on_tmpfs_runs_out_of_space_before_memory() {
 #[test]
 #[ignore = "tests/run release"]
 fn snapshot_that_exceeds_the_memory_is_neither_saved_nor_restored_to_tmpfs() {
-    let source = Cluster::start(&[ROOMY_MIB]);
+    let mut source = Cluster::start(&[ROOMY_MIB]);
     run(steps::write(&source, LARGE, 0..LARGE.count_in(SMALL_MIB)));
     let volume = Volume::mount(1024).unwrap();
     let copy = on(&volume, SMALL_MIB);
@@ -72,4 +75,40 @@ fn snapshot_that_exceeds_the_memory_is_neither_saved_nor_restored_to_tmpfs() {
     said(save(file.clone())).unwrap();
     let refusal = confined(restore_command(&copy.targets[0], &program, &file, &[]));
     assert!(refusal.contains("space"), "{refusal}");
+
+    source.targets[0].stop().unwrap();
+    let mut stopped = Command::new(&program);
+    stopped.args(["snapshot", "save", "--data-dir"]);
+    stopped.args([
+        source.targets[0].data_dir(),
+        volume.path().join("stopped.db"),
+    ]);
+    let refusal = confined(stopped);
+    assert!(refusal.contains("is in memory"), "{refusal}");
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn backup_on_tmpfs_runs_out_of_space_before_memory() {
+    let source = Cluster::start(&[ROOMY_MIB]);
+    let volume = Volume::mount(1024).unwrap();
+    let cgroup = Cgroup::new(SMALL_MIB).unwrap();
+    let mut command = in_cgroup(cgroup.dir(), &node::stoa().unwrap());
+    command.args([
+        "backup",
+        "run",
+        "--endpoints",
+        &source.targets[0].endpoint(),
+    ]);
+    command.arg(volume.path().join("backup"));
+    let log = source.targets[0].home().join("backup.log");
+    let mut backup = Process::spawn(&mut command, &log).unwrap();
+    backup
+        .wait_for_line("saved a snapshot", 0, WAIT_TIMEOUT)
+        .unwrap();
+    run(steps::write(&source, LARGE, 0..LARGE.count_in(SMALL_MIB)));
+    backup
+        .wait_for_line("is in memory", 0, WAIT_TIMEOUT)
+        .unwrap();
+    assert_eq!(cgroup.kills(), 0);
 }

@@ -43,7 +43,7 @@ pub fn size_in_memory(path: &Path) -> Option<u64> {
 }
 
 /// What the files below `dir` take. One that is removed meanwhile does not count.
-pub(super) fn used_bytes(dir: &Path) -> u64 {
+pub fn used_bytes(dir: &Path) -> u64 {
     let of = |entry: fs::DirEntry| match entry.metadata() {
         Ok(about) if about.is_dir() => used_bytes(&entry.path()),
         about => about.map_or(0, |about| about.blocks() * 512),

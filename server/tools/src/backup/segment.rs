@@ -21,6 +21,7 @@ use bytes::{Buf, Bytes};
 use crc32c::crc32c;
 use prost::Message;
 use proto::mvccpb::Event;
+use server::sizing::memory::FileLimit;
 use server::whole_file;
 
 use super::directory::{Directory, Entry, Kind};
@@ -128,9 +129,13 @@ impl Writer {
     }
 
     pub fn append(&self, batch: &Batch) -> Result<(), Error> {
-        let append = || match (&self.file).stream_position()? == self.file.metadata()?.len() {
-            true => write_frame(&self.file, &batch.encode_to_vec()),
-            false => Err(io::Error::other("another program has changed the file")),
+        let append = || {
+            if (&self.file).stream_position()? != self.file.metadata()?.len() {
+                return Err(io::Error::other("another program has changed the file"));
+            }
+            let payload = batch.encode_to_vec();
+            FileLimit::left_in(&self.path.with_file_name(".")).check(payload.len() as u64)?;
+            write_frame(&self.file, &payload)
         };
         append().map_err(|error| Error::io(&self.path, error))
     }

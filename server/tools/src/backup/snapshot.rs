@@ -10,6 +10,7 @@ use futures::future::{Either, select};
 use proto::etcdserverpb::ResponseHeader;
 use runtime::background;
 use server::fatal::Exit;
+use server::sizing::memory::FileLimit;
 use server::snapshot::file::SnapshotFile;
 use server::whole_file;
 
@@ -66,7 +67,7 @@ pub async fn take(
     let mut name = tempfile::Builder::new();
     let part = name.prefix(PART).rand_bytes(0).tempfile_in(dir);
     let (out, part) = part.map_err(|error| Error::io(dir, error))?.into_parts();
-    remote::download(remote, &out, &part, |_, _| ()).await?;
+    remote::download(remote, &out, &part, FileLimit::left_in(dir), |_, _| ()).await?;
     // So that the check reads the disk, not the cache.
     let _ = rustix::fs::fadvise(&out, 0, None, rustix::fs::Advice::DontNeed);
     let mut copied = Copied::read(SnapshotFile::open(&part, false, true)?)?;

@@ -13,6 +13,7 @@ use indicatif::HumanBytes;
 use proto::etcdserverpb as pb;
 use runtime::timer::Sleep;
 use server::fatal::UNAVAILABLE_AFTER;
+use server::sizing::memory::FileLimit;
 
 use super::error::{Error, Result};
 use super::pair::Pair;
@@ -53,7 +54,13 @@ pub async fn rehearse(etcd: Source, parent: &Path) -> Result<()> {
         return Err(Error::Alarmed { member });
     }
     let (begun, mut server) = (Instant::now(), None);
+    let seed = dir.path().join("seed.db");
     let standby = async {
+        // The store stands beside its seed, and takes up to twice as much with its log.
+        let store_bytes = 2 * seed.metadata().map_err(cannot)?.len();
+        FileLimit::left_in(dir.path())
+            .check(store_bytes)
+            .map_err(cannot)?;
         let mut restore = Subprocess::start(RESTORE, dir.path())?;
         while !restore.has_ended()? {
             pair.progress.state("restoring");
@@ -69,7 +76,6 @@ pub async fn rehearse(etcd: Source, parent: &Path) -> Result<()> {
             }
         }
     };
-    let seed = dir.path().join("seed.db");
     start::seed(&pair, &seed, standby, report(&pair, begun)).await
 }
 

@@ -18,6 +18,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::AlarmType;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use server::rpc::Method;
+use server::sizing::memory::FileLimit;
 use server::snapshot::file::SnapshotFile;
 use server::snapshot::records;
 
@@ -125,7 +126,7 @@ impl Source {
         // A member that lags would send old data.
         self.header().await?;
         let show = |bytes, of| progress.download(bytes, of);
-        download(&self.remote, &file, &dir, show).await?;
+        download(&self.remote, &file, &dir, FileLimit::at(&dir), show).await?;
         Ok(Snapshot(Arc::new(file)))
     }
 

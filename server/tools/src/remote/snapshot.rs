@@ -42,7 +42,7 @@ pub async fn save_snapshot(
         .prefix(path.file_name().unwrap_or_default())
         .suffix(".part");
     let part = name.tempfile_in(dir).map_err(cannot)?;
-    let bytes = download(remote, part.as_file(), path, progress).await?;
+    let bytes = download(remote, part.as_file(), path, FileLimit::at(path), progress).await?;
     part.persist(path).map_err(|failed| cannot(failed.error))?;
     whole_file::sync(dir).map_err(|error| Error::Write(dir.into(), error))?;
     Ok(bytes)
@@ -53,6 +53,7 @@ pub async fn download(
     remote: &Remote,
     mut file: &File,
     path: &Path,
+    limit: FileLimit,
     mut progress: impl FnMut(u64, u64),
 ) -> Result<u64, Error> {
     let link = remote
@@ -73,7 +74,6 @@ pub async fn download(
     let mut body = body.map_err(lost)?;
     // The last bytes are the hash of those before them.
     let (mut hash, mut tail) = (Context::new(&SHA256), Vec::new());
-    let limit = FileLimit::at(path);
     let (mut bytes, mut synced) = (0, 0);
     while let Some(part) = within(
         SILENT_MAX,

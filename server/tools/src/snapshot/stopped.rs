@@ -31,6 +31,7 @@ use runtime::mailbox::Mailboxes;
 use server::config::version;
 use server::fatal::boot::boot_exit;
 use server::fatal::{Exit, lock};
+use server::sizing::memory::FileLimit;
 use server::snapshot::export;
 use server::snapshot::file::Progress;
 use server::store_dir::relocate::PARTS;
@@ -77,7 +78,7 @@ pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
         let disk = DirectDisk::open(scratch.path()).await.map_err(failed)?;
         let core = start(disk.with_copy_on_write().shared()).await;
         let core = core.map_err(|error| boot_exit(&error))?;
-        let written = write(&core, &file).await;
+        let written = write(&core, &file, FileLimit::left_in(scratch.path())).await;
         core.stop().await;
         written.map_err(|failure| match failure {
             Failure::Engine(error) => Exit::of_engine(dir, error),
@@ -215,7 +216,7 @@ enum Failure {
     Joining,
 }
 
-async fn write(core: &Rc<Core>, mut file: &File) -> Result<(), Failure> {
+async fn write(core: &Rc<Core>, mut file: &File, limit: FileLimit) -> Result<(), Failure> {
     if !core.context().status.is_recovered() {
         return Err(Failure::Joining);
     }
@@ -223,6 +224,7 @@ async fn write(core: &Rc<Core>, mut file: &File) -> Result<(), Failure> {
     let (progress, mut bytes) = (Progress::new("saving", 0), 0);
     let send = async |blob: Vec<u8>, left| {
         bytes += blob.len() as u64;
+        limit.check(bytes + left)?;
         progress.set(bytes, bytes + left);
         file.write_all(&blob).map_err(Failure::Output)
     };
