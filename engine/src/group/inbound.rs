@@ -283,7 +283,7 @@ impl Inbound {
     fn count_unflushed_heartbeat(&self) -> bool {
         let (log, unflushed) = (&self.replica.log, &self.unflushed);
         let durable = log.entries().durable_len();
-        let is_waiting = durable < LogId::len(log.last()) || log.is_voting();
+        let is_waiting = self.replica.first_unwritten().is_some() || log.is_voting();
         unflushed.tick(durable, is_waiting) < UNFLUSHED_HEARTBEATS_MAX
     }
 
