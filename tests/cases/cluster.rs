@@ -15,6 +15,7 @@ use testkit::wait;
 use tests::clients::{Clients, check};
 use tests::history::all_keys;
 
+mod age;
 mod bad_disks;
 mod behind;
 mod cuts;

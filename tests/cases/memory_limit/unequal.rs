@@ -218,3 +218,16 @@ fn follower_left_behind_after_the_leaders_checkpoint_catches_up() {
         steps::assert_same_hashes(&cluster).await;
     });
 }
+
+#[test]
+#[ignore = "tests/run release"]
+fn go_client_fails_no_call_beside_a_member_that_is_left_behind() {
+    let mut client = std::process::Command::new(crate::clients::go_story("spread"));
+    let cluster = Cluster::start(&LIMITS_MIB);
+    run(async {
+        steps::make_leader(&cluster, 0).await;
+        overfill(&cluster).await;
+    });
+    client.args(cluster.members.iter().map(|it| it.addr.to_string()));
+    assert!(client.status().unwrap().success(), "{cluster}");
+}
