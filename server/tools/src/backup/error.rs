@@ -28,8 +28,8 @@ pub enum Error {
     NewerFormat { path: PathBuf, version: u32 },
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
-    #[error("no space left for {}", .0.display())]
-    NoSpace(PathBuf),
+    #[error("no space left for {}: {source}", path.display())]
+    NoSpace { path: PathBuf, source: io::Error },
     #[error("the backup ends at revision {revision}, and the cluster {what}")]
     Gap { revision: i64, what: &'static str },
     #[error("member {0:x} has got a CORRUPT alarm")]
@@ -93,7 +93,7 @@ impl Error {
     pub fn io(path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
         match source.kind() {
-            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Self::NoSpace(path),
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Self::NoSpace { path, source },
             _ => Self::Io { path, source },
         }
     }
@@ -175,8 +175,9 @@ impl From<Error> for Exit {
             Error::Server(exit) => exit,
             Error::Remote(error) => error.into(),
             _ if error.is_misconfiguration() => Self::BadConfig(what),
-            Error::Io { path, source } => Self::of_io(&path.display().to_string(), &source),
-            Error::NoSpace(path) => Self::NoSpace(path.display().to_string()),
+            Error::Io { path, source } | Error::NoSpace { path, source } => {
+                Self::of_io(&path.display().to_string(), &source)
+            }
             Error::NewerFormat { path, .. } => {
                 let file = path.display().to_string();
                 Self::NewerFormat { file, what }

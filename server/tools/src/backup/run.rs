@@ -76,7 +76,7 @@ fn repeat_sessions(
         metrics.failed(&error);
         let tidied = match error {
             // Without space, no session gets as far as the pruning before a snapshot.
-            Error::NoSpace(_) => timelines::prune(settings, schedule.saved_at),
+            Error::NoSpace { .. } => timelines::prune(settings, schedule.saved_at),
             _ if error.is_corruption() => {
                 Directory::read(&settings.dir).and_then(|mut it| it.mark(Kind::Suspect))
             }
