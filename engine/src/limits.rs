@@ -135,18 +135,21 @@ pub const APPLY_STEP_BYTES: usize = 256 << 10;
 /// Expired leases that are revoked every 500 ms, as in etcd.
 pub const EXPIRE_MAX: usize = 500;
 
-/// Keys handled between two yields of background work (compaction, checkpoints, hashes).
+/// The keys of one step of long work. After each, it yields if its time slice is used up.
 pub const STEP_KEYS: usize = 512;
+
+/// The bytes that such a step copies.
+pub const STEP_BYTES: usize = 256 << 10;
 
 /// How many keys of a step or turn `key` counts as, so that those are bounded in bytes too.
 pub const fn key_weight(key: &[u8]) -> usize {
     1 + key.len() / 256
 }
 
-/// Keys that a read may scan without yielding. A larger read is heavy.
+/// Keys that a read may scan without a permit. A larger read is heavy.
 pub const READ_TURN_KEYS: usize = 4 * STEP_KEYS;
 
-/// Bytes that a read may collect without yielding. A larger read is heavy.
+/// Bytes that a read may collect without a permit. A larger read is heavy.
 pub const READ_TURN_BYTES: usize = 4 << 20;
 
 /// Keys that a write may scan on one shard without a permit for heavy work.

@@ -89,7 +89,7 @@ impl Cluster {
             caches_pages,
             work: Cell::new(0),
             turn: Cell::new(0),
-            executor: Executor::new(1),
+            executor: Executor::with_turn_clock(1, work::clock_ns),
         };
         cluster.start(&FOUNDERS);
         cluster

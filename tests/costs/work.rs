@@ -8,11 +8,22 @@ use std::ffi::c_int;
 
 thread_local! {
     static DONE: Cell<u64> = const { Cell::new(0) };
+    static READINGS: Cell<u64> = const { Cell::new(0) };
+    static TAKEN: Cell<u64> = const { Cell::new(0) };
 }
 
 /// This thread's work since the last call.
 pub fn take() -> u64 {
-    DONE.take()
+    DONE.get() - TAKEN.replace(DONE.get())
+}
+
+/// The work that fills a time slice.
+pub const SLICE: u64 = 2500;
+
+/// The scheduler's clock. A reading moves it too, for the steps whose work is not seen.
+pub fn clock_ns() -> u64 {
+    READINGS.set(READINGS.get() + 1);
+    (DONE.get() + READINGS.get() * SLICE / 32) * (engine::env::turn::SLICE_NS / SLICE)
 }
 
 fn count() {

@@ -1,18 +1,21 @@
 //! One small trait per external resource, so that the same engine runs on real executors and in the
 //! simulator. All are bound at run time, so that it is compiled once.
 
+pub mod activity;
 mod buffer;
 mod channels;
 pub mod disk;
 #[cfg(any(test, feature = "testing"))]
 pub mod memory;
 pub mod raft_runtime;
+pub mod scheduler;
 pub mod signal;
 #[cfg(any(test, feature = "testing"))]
 pub mod suite;
 pub mod task;
 #[cfg(test)]
 pub(crate) mod tests;
+pub mod turn;
 
 use std::time::Duration;
 

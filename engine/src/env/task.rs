@@ -7,6 +7,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{Either, LocalBoxFuture, select};
 
+use super::activity::Activity;
+use super::turn;
 use crate::ids::CoreId;
 
 /// From one core's periodic work to the next one's.
@@ -14,9 +16,9 @@ const CORE_OFFSET: Duration = Duration::from_millis(31);
 
 pub type Task = LocalBoxFuture<'static, ()>;
 
-/// An executor's implementations of [`spawn`], [`sleep`] and [`now_ns`].
+/// An executor's implementations of [`spawn_as`], [`sleep`] and [`now_ns`].
 pub struct Executor {
-    pub spawn: fn(Task),
+    pub spawn: fn(Activity, Task),
     pub sleep: fn(Duration) -> Task,
     pub now_ns: fn() -> u64,
 }
@@ -37,17 +39,21 @@ fn executor() -> &'static Executor {
     bound.expect("an executor binds its thread before it runs a task")
 }
 
-/// Spawns a detached task on this core. It does not run before the caller yields.
+/// Spawns one of the member's own brief tasks, in the class of consensus.
 pub fn spawn(task: impl Future<Output = ()> + 'static) {
-    spawn_boxed(Box::pin(task));
+    spawn_as(Activity::Consensus, task);
 }
 
-pub fn spawn_boxed(task: Task) {
-    (executor().spawn)(task);
+/// Spawns a detached task on this core. It does not run before the caller yields.
+pub fn spawn_as(activity: Activity, task: impl Future<Output = ()> + 'static) {
+    spawn_boxed(activity, Box::pin(task));
 }
 
-/// Resolves after `duration`. A zero duration yields until every other ready task has run once and
-/// the runtime has polled its I/O ring, which a task that merely wakes itself could starve.
+pub fn spawn_boxed(activity: Activity, task: Task) {
+    (executor().spawn)(activity, task);
+}
+
+/// Resolves after `duration`. A zero duration yields until the runtime has polled its I/O ring.
 pub fn sleep(duration: Duration) -> Task {
     (executor().sleep)(duration)
 }
@@ -65,7 +71,7 @@ pub(crate) async fn within<T>(limit: Duration, future: impl Future<Output = T>) 
     }
 }
 
-/// Lets every other task that is ready run first.
+/// Lets the other ready tasks of this class run first. Long work uses [`turn::pace`] instead.
 pub async fn yield_now() {
     sleep(Duration::ZERO).await;
 }
@@ -86,10 +92,11 @@ pub fn boxed<F: Future>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
     Box::into_pin(Box::write(Box::new_uninit(), make()))
 }
 
-/// Begins `task` at once, and spawns it only if it has to wait.
+/// Begins `task` at once, and spawns it only if it has to wait or is background work.
 pub(crate) fn start<F: Future<Output = ()> + 'static>(task: impl FnOnce() -> F) {
     let mut task = boxed(task);
-    if task.as_mut().now_or_never().is_none() {
-        spawn_boxed(task);
+    let activity = turn::activity();
+    if activity.class().is_background() || task.as_mut().now_or_never().is_none() {
+        spawn_boxed(activity, task);
     }
 }

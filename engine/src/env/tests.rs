@@ -12,7 +12,9 @@ use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::LocalBoxFuture;
 
+use super::activity::Activity;
 use super::task::Executor;
+use super::turn;
 use super::{Clock, Entropy};
 
 /// The virtual time after which [`run`] gives up.
@@ -35,7 +37,7 @@ thread_local! {
 pub struct TestEnv;
 
 pub(super) static EXECUTOR: Executor = Executor {
-    spawn: |task| {
+    spawn: |_, task| {
         TASKS.with_borrow_mut(|tasks| {
             READY.with_borrow_mut(|ready| ready.push_back(tasks.len()));
             tasks.push(Some(task));
@@ -109,10 +111,18 @@ fn poll_task(id: usize) {
     let waker = Waker::from(Arc::new(TaskWaker(id)));
     let mut context = Context::from_waker(&waker);
     if let Some(mut task) = TASKS.with_borrow_mut(|tasks| tasks[id].take())
-        && task.poll_unpin(&mut context).is_pending()
+        && shortest_turn(|| task.poll_unpin(&mut context)).is_pending()
     {
         TASKS.with_borrow_mut(|tasks| tasks[id] = Some(task));
     }
+}
+
+/// A turn whose slice is used up from the start, so that paced work yields at each step.
+fn shortest_turn<T>(poll: impl FnOnce() -> T) -> T {
+    turn::begin(Activity::Consensus, || u64::MAX, 0);
+    let output = poll();
+    turn::end();
+    output
 }
 
 struct TaskWaker(usize);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::replica::Replica;
 use super::types::Payload;
 use crate::env::task::{sleep, spawn};
+use crate::env::turn;
 use crate::error::Error;
 use crate::limits::WAL_FILL_BYTES;
 
@@ -69,8 +70,9 @@ impl ApplyLoop {
     fn apply_some(&self) -> bool {
         self.replica.log.advanced().notify();
         let mut left = self.apply_step_bytes;
-        for _ in 0..APPLY_STEP {
-            if self.to_load().is_some() {
+        for done in 0..APPLY_STEP {
+            let has_more = || self.replica.log.applied_len() < self.replica.committed_len();
+            if self.to_load().is_some() || done > 0 && has_more() && turn::is_over() {
                 return true;
             }
             match self.apply_next() {

@@ -15,6 +15,7 @@ use super::stall::Standstill;
 use super::storage::MESSAGE_BYTES;
 use super::types::{Entry, LogId};
 use super::vacancy::Vacancy;
+use crate::env::activity::Activity;
 use crate::env::raft_runtime::Instant;
 use crate::env::task::{boxed, spawn, spawn_boxed};
 use crate::error::Error;
@@ -409,7 +410,7 @@ impl Inbound {
         });
         // The first poll queues the request, so openraft gets them in the order of arrival.
         if task.as_mut().now_or_never().is_none() {
-            spawn_boxed(task);
+            spawn_boxed(Activity::Consensus, task);
         }
     }
 

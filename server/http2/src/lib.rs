@@ -24,4 +24,4 @@ pub use connection::{Block, Closed, Connection, Encoded, Handler, Role};
 pub use error::{Code, ConnectionError};
 pub use hpack::{Field, Fields};
 pub use output::{Output, Pieces};
-pub use poll_send::poll_send;
+pub use poll_send::{poll_send, poll_send_paced};

@@ -3,7 +3,7 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use tokio::io::AsyncWrite;
 
@@ -22,11 +22,27 @@ pub fn poll_send<H: Handler>(
     handler: &mut H,
     cx: &mut Context<'_>,
 ) -> Poll<io::Result<()>> {
+    poll_send_paced(h2, io, handler, cx, |_, _| Poll::Ready(()))
+}
+
+/// As [`poll_send`], but before each write it waits for `pace`, which is given the bytes so far.
+///
+/// # Errors
+/// As for [`poll_send`].
+pub fn poll_send_paced<H: Handler>(
+    h2: &mut Connection<H::Stream>,
+    io: &mut (impl AsyncWrite + Unpin),
+    handler: &mut H,
+    cx: &mut Context<'_>,
+    mut pace: impl FnMut(usize, &Context<'_>) -> Poll<()>,
+) -> Poll<io::Result<()>> {
+    let before = h2.written();
     loop {
         h2.pump(handler);
         if h2.output().is_empty() {
             return Pin::new(io).poll_flush(cx);
         }
+        ready!(pace(h2.written().wrapping_sub(before), cx));
         let mut slices = [IoSlice::new(&[]); SLICES];
         let n = h2.output().slices(&mut slices);
         match Pin::new(&mut *io).poll_write_vectored(cx, &slices[..n]) {

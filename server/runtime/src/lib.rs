@@ -19,7 +19,9 @@ mod helper;
 pub mod listen;
 pub mod local;
 pub mod mailbox;
+mod monotonic;
 mod on_glommio;
+mod run_queues;
 pub mod seam;
 mod task;
 pub mod tcp;
@@ -28,19 +30,15 @@ pub mod timer;
 mod timer_queue;
 pub mod watchdog;
 
-use std::sync::LazyLock;
-use std::time::Instant;
-
 use engine::env::task::Executor;
+
+pub use task::with_scheduler;
 
 /// What the engine calls on the threads of this crate's executors.
 static FOR_ENGINE: Executor = Executor {
-    spawn: |task| drop(task::spawn_boxed(task)),
+    spawn: |activity, task| drop(task::spawn_boxed(activity, task)),
     sleep: |duration| Box::pin(timer::Sleep::new(duration)),
-    now_ns: || {
-        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-        START.elapsed().as_nanos() as u64
-    },
+    now_ns: monotonic::now_ns,
 };
 
 #[cfg(test)]

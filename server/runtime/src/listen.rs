@@ -5,15 +5,17 @@ use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use engine::env::activity::Activity;
+use engine::env::task::spawn_as;
 use rustix::io::Errno;
 use rustix::net::{SocketFlags, SocketType, sockopt};
 
-use super::executor::spawn_scheduled;
 use super::local;
+use super::monotonic;
 use super::on_glommio::socket::wait_for_connection;
-use super::seam::{self, Listen, Spawn, Time};
+use super::seam::{Listen, Spawn, Time};
 use super::tcp::{CoalescedStream, family};
 use super::timer::Sleep;
 
@@ -148,11 +150,11 @@ fn is_connection_error(errno: Errno) -> bool {
 
 /// The executor's clock and timers. The clock starts at 0, and copies share that origin.
 #[derive(Clone, Copy, Debug)]
-pub struct LocalTime(Instant);
+pub struct LocalTime(u64);
 
 impl Default for LocalTime {
     fn default() -> Self {
-        Self(Instant::now())
+        Self(monotonic::now_ns())
     }
 }
 
@@ -160,7 +162,7 @@ impl Time for LocalTime {
     type Sleep = Sleep;
 
     fn now_ns(&self) -> u64 {
-        seam::ns(self.0.elapsed())
+        monotonic::now_ns() - self.0
     }
 
     fn sleep(&self, duration: Duration) -> Self::Sleep {
@@ -168,12 +170,12 @@ impl Time for LocalTime {
     }
 }
 
-/// Spawns tasks on the calling thread's executor.
+/// Spawns the tasks of clients' connections on the calling thread's executor.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LocalSpawn;
 
 impl Spawn for LocalSpawn {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        drop(spawn_scheduled(task));
+        spawn_as(Activity::Request, task);
     }
 }

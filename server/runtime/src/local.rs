@@ -1,16 +1,15 @@
 //! The single-threaded executor of the io_uring and epoll backends. It enters the kernel when idle,
 //! and periodically while busy.
 //!
-//! A turn runs the tasks that were ready at its start. Tasks woken during a turn run in the next,
-//! so a self-waking task cannot starve others. The driver is polled at least every eight turns. One
-//! system call submits all queued operations and fetches all completions.
+//! It runs rounds of the class that its scheduler chooses. The driver is polled after each time
+//! slice, and whenever only background work is left. One system call submits all queued operations
+//! and fetches all completions.
 //!
 //! Wakers work from any thread. A local wake-up is a push onto the run queue. A remote one uses a
 //! separate queue and signals the executor only if it is parked: with a ring message between
 //! io_uring executors, otherwise through an eventfd.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::pin::{Pin, pin};
@@ -21,17 +20,20 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use async_task::{FallibleTask, Runnable};
+use async_task::{FallibleTask, ScheduleInfo, WithInfo};
 use crossbeam::queue::SegQueue;
+use engine::env::activity::{Activity, Class};
+use engine::env::turn::{self, SLICE_NS};
 use slab::Slab;
 
 use super::doorbell::Doorbell;
 use super::driver::{Driver, Op, Operation};
 use super::helper::Helper;
+use super::run_queues::{RunQueues, Runnable};
 use super::timer_queue::TimerQueue;
 
-/// Maximum turns between driver polls while tasks are runnable.
-const TURNS: u32 = 8;
+/// The most rounds between two lulls; see [`wake_at_lull`].
+const ROUNDS: u32 = 12;
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Local>>> = const { RefCell::new(None) };
@@ -49,10 +51,14 @@ struct Remote {
 }
 
 impl Remote {
-    fn schedule(self: &Arc<Self>, runnable: Runnable) {
+    fn schedule(self: &Arc<Self>, runnable: Runnable, info: ScheduleInfo) {
         let foreign = CURRENT.try_with(|current| match &*current.borrow() {
             Some(local) if Arc::ptr_eq(&local.gate, self) => {
-                local.ready.borrow_mut().push_back(runnable);
+                let own = runnable.metadata().class();
+                local.ready.push(
+                    turn::class_on_waking(own, info.woken_while_running),
+                    runnable,
+                );
                 None
             }
             _ => Some(runnable),
@@ -110,7 +116,7 @@ impl Wake for Main {
 pub(super) struct Local {
     pub(super) driver: Rc<Driver>,
     pub(super) timers: TimerQueue,
-    ready: RefCell<VecDeque<Runnable>>,
+    pub(super) ready: RunQueues,
     /// See [`wake_at_lull`].
     lulled: RefCell<Vec<Waker>>,
     /// Wakers of all unfinished tasks, so that shutdown can drop them.
@@ -118,8 +124,10 @@ pub(super) struct Local {
     gate: Arc<Remote>,
     /// The executors that this one has ever woken through their rings.
     messaged: RefCell<Vec<Arc<Remote>>>,
-    /// Forces a driver poll after the current turn.
+    /// Forces a driver poll after the current round.
     look: Cell<bool>,
+    /// Each disk operation of the foreground holds a clone.
+    pub(super) urgent_io: Rc<()>,
     helper: Helper,
     spin: Duration,
 }
@@ -150,7 +158,7 @@ pub fn wake_at_lull(task: Waker) {
 }
 
 impl Local {
-    /// Requests a driver poll after the current turn, even if tasks are runnable.
+    /// Requests a driver poll after the current round, even if tasks are runnable.
     pub(super) fn request_driver_poll(&self) {
         self.look.set(true);
     }
@@ -180,8 +188,9 @@ impl Local {
     /// code.
     pub(super) fn spawn<T: 'static>(
         self: &Rc<Self>,
+        activity: Activity,
         future: Pin<Box<dyn Future<Output = T>>>,
-    ) -> FallibleTask<T> {
+    ) -> FallibleTask<T, Activity> {
         let mut tasks = self.tasks.borrow_mut();
         let entry = tasks.vacant_entry();
         let listed = TaskEntry {
@@ -193,7 +202,10 @@ impl Local {
             future.await
         };
         let gate = self.gate.clone();
-        let (runnable, task) = async_task::spawn_local(future, move |run| gate.schedule(run));
+        let schedule = WithInfo(move |run, info| gate.schedule(run, info));
+        let (runnable, task) = async_task::Builder::new()
+            .metadata(activity)
+            .spawn_local(|_| future, schedule);
         entry.insert(runnable.waker());
         drop(tasks);
         runnable.schedule();
@@ -205,52 +217,66 @@ impl Local {
         let waker = Waker::from(main_waker.clone());
         let mut cx = Context::from_waker(&waker);
         let mut bell = Bell::default();
-        let mut turns = 0;
+        let scheduler = &self.ready.scheduler;
+        let (mut rounds, mut polled_ns) = (0, 0);
         loop {
-            if main_waker.woken.swap(false, SeqCst)
-                && let Poll::Ready(result) = main.as_mut().poll(&mut cx)
-            {
-                if self.look.take() {
-                    // A wake-up for another executor may still be queued.
-                    self.driver.submit();
-                    self.reap();
+            if main_waker.woken.swap(false, SeqCst) {
+                if let Poll::Ready(result) = main.as_mut().poll(&mut cx) {
+                    if self.look.take() {
+                        // A wake-up for another executor may still be queued.
+                        self.driver.submit();
+                        self.reap();
+                    }
+                    return result;
                 }
-                return result;
+                scheduler.resume();
             }
-            self.turn();
-            turns += 1;
-            let idle = || self.ready.borrow().is_empty() && !main_waker.woken.load(SeqCst);
-            if turns < TURNS && !self.look.get() && !idle() {
+            self.take_woken();
+            self.ready.run_next();
+            rounds += 1;
+            let is_busy = self.ready.has_foreground() || main_waker.woken.load(SeqCst);
+            if rounds >= ROUNDS || self.look.get() || !is_busy {
+                rounds = 0;
+                self.lull();
+            } else if scheduler.now_ns() - polled_ns < SLICE_NS {
                 continue;
             }
-            if !self.lulled.borrow().is_empty() {
-                self.lulled.borrow_mut().drain(..).for_each(Waker::wake);
-                self.turn();
-            }
-            turns = 0;
             self.look.set(false);
-            if idle() && self.gate.woken.is_empty() && self.lulled.borrow().is_empty() {
+            if self.is_idle() && !main_waker.woken.load(SeqCst) {
                 self.park(&mut bell, main_waker);
+                scheduler.resume();
             } else if self.driver.has_work() {
                 self.driver.submit();
+                scheduler.resume();
+            } else if !is_busy && Rc::strong_count(&self.urgent_io) > 1 {
+                // A kernel thread completes a sync, and may need this CPU. Behind background work it
+                // would wait for the next tick, which is milliseconds away.
+                std::thread::yield_now();
+                scheduler.resume();
             }
+            polled_ns = scheduler.now_ns();
             self.reap();
             self.timers.fire();
         }
     }
 
-    /// Runs each currently runnable task once.
-    fn turn(&self) {
+    fn is_idle(&self) -> bool {
+        self.ready.is_empty() && self.gate.woken.is_empty() && self.lulled.borrow().is_empty()
+    }
+
+    /// Queues the tasks that other threads have woken.
+    fn take_woken(&self) {
         while !self.gate.woken.is_empty()
             && let Some(runnable) = self.gate.woken.pop()
         {
-            self.ready.borrow_mut().push_back(runnable);
+            self.ready.push(runnable.metadata().class(), runnable);
         }
-        let count = self.ready.borrow().len();
-        for _ in 0..count {
-            let next = self.ready.borrow_mut().pop_front();
-            let Some(runnable) = next else { return };
-            runnable.run();
+    }
+
+    fn lull(&self) {
+        if !self.lulled.borrow().is_empty() {
+            self.lulled.borrow_mut().drain(..).for_each(Waker::wake);
+            self.ready.run_round(Class::Consensus);
         }
     }
 
@@ -362,12 +388,13 @@ impl Executor {
         Ok(Self(Rc::new(Local {
             driver,
             timers: TimerQueue::default(),
-            ready: RefCell::default(),
+            ready: RunQueues::new(),
             lulled: RefCell::default(),
             messaged: RefCell::default(),
             tasks: RefCell::default(),
             gate: Arc::new(gate),
             look: Cell::new(false),
+            urgent_io: Rc::default(),
             helper: Helper::new()?,
             spin,
         })))
@@ -410,7 +437,7 @@ impl Local {
     fn drop_ready(&self) {
         loop {
             let foreign = self.gate.woken.pop();
-            let next = foreign.or_else(|| self.ready.borrow_mut().pop_front());
+            let next = foreign.or_else(|| Class::ALL.iter().find_map(|it| self.ready.pop(*it)));
             if next.is_none() {
                 return;
             }

@@ -4,6 +4,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use async_task::FallibleTask;
+use engine::env::activity::Activity;
+use engine::env::scheduler::Scheduler;
 use glommio::task::JoinHandle;
 
 use super::helper::Helper;
@@ -14,7 +16,7 @@ use super::{local, on_glommio};
 pub struct Handle<T>(Option<Task<T>>);
 
 enum Task<T> {
-    Local(FallibleTask<T>),
+    Local(FallibleTask<T, Activity>),
     Glommio(JoinHandle<T>),
 }
 
@@ -47,14 +49,27 @@ impl<T> std::fmt::Debug for Handle<T> {
 /// Spawns a task on the calling thread's executor. The task is only scheduled, never polled inside
 /// this call, and keeps running if the handle is dropped.
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Handle<T> {
-    spawn_boxed(Box::pin(future))
+    spawn_boxed(Activity::Consensus, Box::pin(future))
 }
 
-pub fn spawn_boxed<T: 'static>(future: Pin<Box<dyn Future<Output = T>>>) -> Handle<T> {
+pub fn spawn_boxed<T: 'static>(
+    activity: Activity,
+    future: Pin<Box<dyn Future<Output = T>>>,
+) -> Handle<T> {
     Handle(match local::try_current() {
-        Some(local) => Some(Task::Local(local.spawn(future))),
-        None => on_glommio::current().spawn(future).map(Task::Glommio),
+        Some(local) => Some(Task::Local(local.spawn(activity, future))),
+        None => on_glommio::current()
+            .spawn(activity, future)
+            .map(Task::Glommio),
     })
+}
+
+/// Calls `f` with the scheduler of the calling thread's executor.
+pub fn with_scheduler<T>(f: impl FnOnce(&Scheduler) -> T) -> T {
+    match local::try_current() {
+        Some(local) => f(&local.ready.scheduler),
+        None => f(&on_glommio::current().scheduler),
+    }
 }
 
 /// Calls `f` with the executor's thread for blocking calls. `None` outside of an executor.

@@ -11,10 +11,10 @@ use super::local::{self, Local};
 use super::on_glommio::Sleeping;
 
 /// A future that completes at a deadline. Even if that has passed, it first yields until the
-/// executor has run the other ready tasks and polled its driver.
+/// executor has polled its driver.
 pub struct Sleep {
     deadline: Instant,
-    /// A zero-length sleep, which fires right after the current turn.
+    /// A zero-length sleep, which fires right after the current round.
     pause: bool,
     entered: Option<Entered>,
 }

@@ -4,7 +4,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use engine::env::activity::Activity;
 use engine::env::task::{boxed, spawn_boxed};
+use engine::env::turn;
 use futures::channel::oneshot;
 use futures::future::{Either, select};
 use rustc_hash::FxHashMap;
@@ -77,25 +79,29 @@ impl Calls {
         let (sender, canceled) = oneshot::channel();
         self.running.insert(token, sender);
         let (api, outbox) = (self.api.clone(), self.outbox.clone());
-        spawn_boxed(boxed(|| async move {
-            let _reservation = reservation;
-            let (method, meta) = (
-                head.method,
-                Metadata::of(head.credentials).vouched(head.vouch),
-            );
-            let answer = pin!(api.dispatch_as_leader(method, payload, &meta));
-            let answered = match select(answer, canceled).await {
-                Either::Left((answered, _)) => answered.map_err(|it| proposal_lost(method, it)),
-                Either::Right(_) => return,
-            };
-            if token & frame::TAKES_POSITION != 0 && method.effect().needs_position() {
-                let position = frame::encode_position(api.core.leader.position());
-                outbox.answer(Kind::Position, token, &[position]);
-            }
-            match answered {
-                Ok(reply) => outbox.reply(token, reply.into_message()),
-                Err(status) => outbox.answer(Kind::Refusal, token, &refuse(&status)),
-            }
-        }));
+        spawn_boxed(
+            Activity::Request,
+            boxed(|| async move {
+                let _reservation = reservation;
+                let (method, meta) = (
+                    head.method,
+                    Metadata::of(head.credentials).vouched(head.vouch),
+                );
+                turn::name_call(method.name());
+                let answer = pin!(api.dispatch_as_leader(method, payload, &meta));
+                let answered = match select(answer, canceled).await {
+                    Either::Left((answered, _)) => answered.map_err(|it| proposal_lost(method, it)),
+                    Either::Right(_) => return,
+                };
+                if token & frame::TAKES_POSITION != 0 && method.effect().needs_position() {
+                    let position = frame::encode_position(api.core.leader.position());
+                    outbox.answer(Kind::Position, token, &[position]);
+                }
+                match answered {
+                    Ok(reply) => outbox.reply(token, reply.into_message()),
+                    Err(status) => outbox.answer(Kind::Refusal, token, &refuse(&status)),
+                }
+            }),
+        );
     }
 }

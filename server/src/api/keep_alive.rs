@@ -3,10 +3,9 @@
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::Bytes;
-use engine::env::task::sleep;
+use engine::env::turn;
 use engine::error::Error;
 use engine::node::options::LoadMax;
 use futures::StreamExt;
@@ -98,6 +97,10 @@ pub(super) async fn serve(
                 && let Some(ids) = requests.take_batch(cx)
             {
                 batches.push_back(async move { (renew_batch(api, ids, meta).await, counted) });
+                if requests.unanswered >= BATCH_RENEWALS_MAX && turn::is_over() {
+                    cx.waker().wake_by_ref();
+                    break;
+                }
             }
             match batches.poll_next_unpin(cx) {
                 Poll::Ready(None) if requests.end.is_none() => Poll::Pending,
@@ -116,7 +119,7 @@ pub(super) async fn serve(
             }
         }
         if requests.unanswered >= BATCH_RENEWALS_MAX {
-            sleep(Duration::ZERO).await;
+            turn::pace().await;
         }
     }
 }

@@ -3,6 +3,8 @@
 use std::cell::Cell;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use engine::env::activity::Activity;
+use engine::env::turn;
 use engine::error::Error;
 use engine::format::kv_wire::entry_key;
 use engine::keys::KeyRange;
@@ -118,6 +120,7 @@ impl Api {
         let store = self.store(meta).await?;
         // Hold the reservation from reading a part until it is sent.
         let leave = Cell::new(None);
+        let activity = Cell::new(Activity::Request);
         let fetch = async |mut request: RangeRequest| {
             leave.set(None);
             // No reservation is held for a round trip.
@@ -129,7 +132,9 @@ impl Api {
             let measure = async || self.core.reads.measure(vec![request.clone()]).await;
             let room = outbound.reserve(measure).await;
             leave.set(Some(room.map_err(|_| Error::TooManyRequests)?));
-            store.range(&request).await
+            // Only the first part is read as a short request.
+            let activity = activity.replace(Activity::LargeRead);
+            turn::scope(activity, store.range(&request)).await
         };
         let send = async |part: RangeReply, last: bool| {
             let header = last.then(|| self.header(part.revision));

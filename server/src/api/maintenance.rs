@@ -5,7 +5,9 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::env::activity::Activity;
 use engine::env::task::sleep;
+use engine::env::turn;
 use engine::error::Error;
 use engine::group::types::Members;
 use engine::ids::MemberId;
@@ -155,7 +157,7 @@ impl Api {
             outbound.send_now(Reply::encode(&response))?;
             Ok::<_, Status>(())
         };
-        export::run(&self.core, send).await
+        turn::scope(Activity::Snapshot, export::run(&self.core, send)).await
     }
 
     /// Downgrades the cluster to the previous release, as in etcd. etcd itself cannot read a Stoa

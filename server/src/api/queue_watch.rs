@@ -8,8 +8,9 @@ use std::pin::pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use engine::env::activity::Activity;
 use engine::env::signal::Signal;
-use engine::env::task::spawn;
+use engine::env::task::spawn_as;
 use engine::error::Error;
 use engine::event::Event;
 use engine::request::RangeRequest;
@@ -82,7 +83,10 @@ impl QueueWatches {
         queue.borrow_mut().join(place.created, tell);
         if known.is_none() {
             self.queues.borrow_mut().insert(name.clone(), queue.clone());
-            spawn(self.clone().run(name.clone(), queue.clone(), revision));
+            spawn_as(
+                Activity::Request,
+                self.clone().run(name.clone(), queue.clone(), revision),
+            );
         }
         let created = place.created;
         let mut waiting = Waiting {

@@ -14,7 +14,8 @@ use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::{Acquire, Release};
 
 use bytes::Bytes;
-use engine::env::task::{boxed, spawn};
+use engine::env::activity::Activity;
+use engine::env::task::{boxed, spawn_as};
 use engine::error::Error;
 use engine::keys::KeyRange;
 use engine::request::RangeRequest;
@@ -93,7 +94,7 @@ impl Waiter {
     pub async fn win(self) -> Result<Won, Status> {
         let (caller, answer) = oneshot::channel();
         let connection = ConnectionId::current();
-        spawn(self.run(connection, caller));
+        spawn_as(Activity::Request, self.run(connection, caller));
         answer.await.unwrap_or_else(|_| Err(Error::Stopped.into()))
     }
 

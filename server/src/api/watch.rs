@@ -8,6 +8,7 @@ use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use engine::env::turn;
 use engine::error::Error;
 use engine::node::frontend::watches::WatchStream;
 use engine::watch::{CreateRequest, Response};
@@ -176,6 +177,9 @@ async fn carry(
                 let began = Instant::now();
                 responses.iter().try_for_each(&send)?;
                 feed.sent(&responses, began.elapsed());
+                if responses.len() > 1 {
+                    turn::pace().await;
+                }
             }
             Next::Input(message) => match message? {
                 Some(message) => request(feed, message).await?,

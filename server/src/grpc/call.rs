@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll};
 
 use bytes::Bytes;
+use engine::env::turn;
 use engine::request::wait::Wait;
 use runtime::seam::Time;
 
@@ -123,8 +124,10 @@ async fn unary<S: Service, T: Time>(
     let answered = {
         let mut answer = pin!(answer(context, method, meta, id, &mut request, &phases));
         let phases = &phases;
-        let timed =
-            poll_fn(move |cx| phases.poll(context.deadlines.now(), || answer.as_mut().poll(cx)));
+        let timed = poll_fn(move |cx| {
+            turn::name_call(method.name());
+            phases.poll(context.deadlines.now(), || answer.as_mut().poll(cx))
+        });
         let timed = pin!(timed);
         context.work(id, meta, method.waits(), timed).await
     };
@@ -244,7 +247,11 @@ async fn streaming<S: Service, T: Time>(
     let received = inbound.received();
     let begun_ns = context.deadlines.now();
     let result = {
-        let work = node.service.stream(method, inbound, outbound.clone(), meta);
+        let mut stream = pin!(node.service.stream(method, inbound, outbound.clone(), meta));
+        let work = poll_fn(|cx| {
+            turn::name_call(method.name());
+            stream.as_mut().poll(cx)
+        });
         context.work(id, meta, true, pin!(work)).await
     };
     outbound.finish(result.as_ref().copied());

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use engine::env::task::boxed;
 use futures::stream::{FuturesUnordered, StreamExt};
-use http2::{Code as H2Code, ConnectionError, poll_send};
+use http2::{Code as H2Code, ConnectionError, poll_send_paced};
 use runtime::seam::{Time, ns};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -25,6 +25,7 @@ use super::service::Service;
 use super::transport::Transport;
 use crate::net::drain::{Drain, Watch};
 use crate::net::linger::{Rest, linger};
+use crate::net::step::poll_pace;
 
 const READ_BYTES: usize = 64 << 10;
 
@@ -212,7 +213,7 @@ where
             if self.is_held_back {
                 break;
             }
-            if h2.work() >= TURN_WORK {
+            if h2.work() >= TURN_WORK || poll_pace(h2.work(), cx).is_pending() {
                 cx.waker().wake_by_ref();
                 break;
             }
@@ -275,7 +276,13 @@ where
         let link = &self.context.link;
         let h2 = &mut *link.h2.borrow_mut();
         let mut incoming = Incoming::sending(&link.held, &mut self.opened);
-        poll_send(h2, &mut self.io, &mut incoming, cx)
+        let pace = |bytes, cx: &TaskContext<'_>| {
+            let paced = poll_pace(bytes, cx);
+            // It is this side that holds up the rest.
+            self.life.stalled.take_if(|_| paced.is_pending());
+            paced
+        };
+        poll_send_paced(h2, &mut self.io, &mut incoming, cx, pace)
     }
 
     fn poll_drain(&mut self, now: u64, cx: &mut TaskContext<'_>) {

@@ -4,11 +4,16 @@
 
 use std::cell::Cell;
 
+use engine::env::turn;
+
 use crate::net::share::Share;
 
 /// A connection's work budget per turn, in bytes: frame payloads, decoded headers and a fixed cost
 /// per frame and per call.
 pub(super) const TURN_WORK: usize = 512 << 10;
+
+/// So much of it is done between two looks at the clock.
+pub(super) const STEP_WORK: usize = 16 << 10;
 
 /// Per-core limit on input that was read but left unprocessed when a turn ended. Above it,
 /// connections use small reads.
@@ -74,10 +79,11 @@ impl<'a> Pace<'a> {
     }
 }
 
-/// Time slice of a connection's calls per turn. A running call is not preempted.
-const TURN_NS: u64 = 1_000_000;
+/// A send costs as much as several small calls. So a turn of fewer than [`LOOK_EVERY`] calls may
+/// outlast the scheduler's slice, up to this time.
+const TURN_NS: u64 = 4 * turn::SLICE_NS;
 
-/// Maximum call polls between clock reads. A call that completes reads the clock anyway.
+/// The polls of calls between two looks at the scheduler's slice.
 const LOOK_EVERY: u32 = 16;
 
 #[derive(Debug, Default)]
@@ -97,8 +103,11 @@ impl Turn {
 
     /// Records a clock reading and checks it against the time slice.
     pub fn note(&self, now_ns: u64) {
-        self.unseen.set(0);
-        self.is_over.set(now_ns >= self.end_ns.get());
+        if now_ns >= self.end_ns.get() {
+            // The scheduler has to know too.
+            turn::is_over();
+            self.is_over.set(true);
+        }
     }
 
     pub fn is_over(&self) -> bool {
@@ -111,6 +120,8 @@ impl Turn {
         let unseen = self.unseen.get() + 1;
         self.unseen.set(unseen);
         if unseen > LOOK_EVERY {
+            self.unseen.set(0);
+            self.is_over.set(turn::is_over());
             self.note(now_ns());
         }
         self.is_over()

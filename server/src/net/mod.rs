@@ -10,6 +10,7 @@ pub mod rejected;
 pub mod share;
 pub mod silent;
 pub mod slots;
+pub mod step;
 
 /// Whether a listener accepts plaintext, TLS or both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

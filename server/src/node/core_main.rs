@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use engine::env::Disk;
 use engine::env::task::sleep;
+use engine::env::turn;
 use engine::error::Error;
 use engine::format::fault::Fault;
 use engine::ids::CoreId;
@@ -50,6 +51,9 @@ const DRAIN_MAX: Duration = Duration::from_secs(7);
 
 /// Retry interval for binding the peer port on a node that started alone.
 const LISTEN_AGAIN: Duration = Duration::from_secs(1);
+
+/// So many messages from other cores are handled between two looks at the clock.
+const MESSAGES_PER_STEP: u64 = 32;
 
 pub(super) struct Input {
     /// Incoming peer connections.
@@ -356,10 +360,15 @@ async fn distribute_shares(
 
 async fn receive(core: Rc<Core>, mut inbox: MailboxReceiver<Message>) {
     let mut messages = Vec::new();
+    let mut count = 0;
     loop {
         inbox.receive(&mut messages).await;
         for message in messages.drain(..) {
             core.receive(message);
+            count += 1;
+            if count % MESSAGES_PER_STEP == 0 {
+                turn::pace().await;
+            }
         }
     }
 }

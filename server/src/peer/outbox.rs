@@ -19,6 +19,7 @@ use super::frame_queue::FrameQueue;
 use super::stream::Stream;
 use crate::grpc::limits::NODE_CALLS;
 use crate::metrics::peer::LinkCounters;
+use crate::net::step::poll_pace;
 
 /// Send queue limit per connection. If a stalled or slow peer exceeds it, engine messages are
 /// dropped and the engine retransmits them.
@@ -152,7 +153,9 @@ impl Outbox {
             self.idle.set(Some(task));
             return Poll::Pending;
         }
+        let mut moved = 0;
         while self.unsent() > 0 {
+            ready!(poll_pace(moved, cx));
             if self.before_part.get() == 0 {
                 self.queue_part();
                 self.before_part.set(self.bytes());
@@ -164,6 +167,7 @@ impl Outbox {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             queue.advance(bytes);
+            moved += bytes;
             self.before_part.update(|left| left.saturating_sub(bytes));
             self.counters.sent_bytes.add(bytes as u64);
         }
@@ -183,6 +187,7 @@ pub async fn run(
     let Err(error) = poll_fn(|cx| {
         // Even if sending fails, the peer's last words are read.
         let sent = outbox.poll_send(&mut io, cx);
+        let mut moved = 0;
         loop {
             let count = |_: &io::Error| outbox.counters.received_failures.inc();
             while let Some(frame) =
@@ -194,11 +199,15 @@ pub async fn run(
                 let why = "peer sends requests but does not read the responses";
                 return Poll::Ready(Err(io::Error::other(why)));
             }
+            ready!(poll_pace(moved, cx));
             received.reserve(READ_BYTES);
             match pin!(io.read_buf(&mut received)).poll(cx)? {
                 Poll::Pending => return sent,
                 Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
-                Poll::Ready(bytes) => outbox.counters.received_bytes.add(bytes as u64),
+                Poll::Ready(bytes) => {
+                    outbox.counters.received_bytes.add(bytes as u64);
+                    moved += bytes;
+                }
             }
             outbox.is_heard.set(true);
         }

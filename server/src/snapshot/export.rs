@@ -8,6 +8,7 @@
 use std::rc::Rc;
 
 use engine::auth::Accounts;
+use engine::env::turn;
 use engine::error::Error;
 use engine::group::types::Peer;
 use engine::level::LEVEL;
@@ -85,6 +86,7 @@ impl Out {
             self.hash.update(&blob);
             self.left = self.left.saturating_sub(blob.len() as u64);
             send(blob, self.left).await?;
+            turn::pace().await;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use crate::sim::executor;
 use crate::sim::tasks;
 
 pub(super) static FOR_ENGINE: Executor = Executor {
-    spawn: |task| executor::current().spawn(task),
+    spawn: |activity, task| executor::current().spawn(activity, task),
     // Even the shortest sleep has to let other tasks run.
     sleep: |duration| Box::pin(tasks::sleep(duration.max(Duration::from_nanos(1)))),
     now_ns: || executor::current().now_ns(),

@@ -14,6 +14,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
+use engine::env::activity::{Activity, ByClass, Class};
+use engine::env::scheduler::Scheduler;
+use engine::env::turn::{self, TurnClock};
 use testkit::random::{Random, mix};
 
 use crate::sim::heap;
@@ -28,11 +31,26 @@ const STEP_NS: u64 = 4_000;
 type Job = Pin<Box<dyn Future<Output = ()>>>;
 
 /// Tasks that are ready to run.
-type Ready = Arc<Mutex<Vec<u64>>>;
+type Ready = Arc<Mutex<Vec<Woken>>>;
+
+/// A core's scheduler chooses among so many of the ready tasks, so that a step takes constant time.
+const CANDIDATES: usize = 16;
+
+/// A life, and one of its cores.
+type Place = (u64, usize);
+
+/// A ready task.
+#[derive(Clone, Copy)]
+struct Woken {
+    id: u64,
+    place: Place,
+    class: Class,
+}
 
 struct Task {
     life: u64,
     core: usize,
+    activity: Activity,
     /// It has waited for its turn on a slow core.
     has_waited: bool,
     /// Taken out while it runs.
@@ -41,7 +59,7 @@ struct Task {
 }
 
 struct TaskWaker {
-    id: u64,
+    task: Woken,
     queued: AtomicBool,
     ready: Ready,
 }
@@ -54,7 +72,9 @@ impl Wake for TaskWaker {
     fn wake_by_ref(self: &Arc<Self>) {
         if !self.queued.swap(true, Ordering::Relaxed) {
             let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
-            ready.push(self.id);
+            let wakes_itself = RUNNING.get() == Some(self.task.id);
+            let class = turn::class_on_waking(self.task.class, wakes_itself);
+            ready.push(Woken { class, ..self.task });
         }
     }
 }
@@ -71,7 +91,9 @@ pub struct Inner {
     /// Paused lives, stopped cores by (life, core), and their runnable tasks.
     paused: RefCell<BTreeSet<u64>>,
     stopped: RefCell<BTreeSet<(u64, usize)>>,
-    held: RefCell<Vec<u64>>,
+    held: RefCell<Vec<Woken>>,
+    schedulers: RefCell<BTreeMap<Place, Rc<Scheduler>>>,
+    turn_clock: TurnClock,
     /// How long a task waits for each of its turns, by (life, core).
     slowed: RefCell<BTreeMap<(u64, usize), Duration>>,
     scheduling: RefCell<Random>,
@@ -82,6 +104,14 @@ pub struct Inner {
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Inner>>> = const { RefCell::new(None) };
+    static RUNNING: Cell<Option<u64>> = const { Cell::new(None) };
+    static TURN_NS: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Moves by a random part of a slice at each reading, so that paced work yields at any step.
+fn random_turn_clock() -> u64 {
+    TURN_NS.set(TURN_NS.get() + 1 + mix(TURN_NS.get()) % (3 * turn::SLICE_NS / 2));
+    TURN_NS.get()
 }
 
 /// The executor of this thread.
@@ -99,6 +129,12 @@ pub struct Executor(Rc<Inner>);
 impl Executor {
     /// Creates this thread's executor, replacing any previous one.
     pub fn new(seed: u64) -> Self {
+        TURN_NS.set(mix(seed) >> 32);
+        Self::with_turn_clock(seed, random_turn_clock)
+    }
+
+    /// The same with a clock for the length of turns, which take no virtual time.
+    pub fn with_turn_clock(seed: u64, turn_clock: TurnClock) -> Self {
         let inner = Rc::new(Inner {
             ready: Ready::default(),
             tasks: RefCell::default(),
@@ -110,6 +146,8 @@ impl Executor {
             paused: RefCell::default(),
             stopped: RefCell::default(),
             held: RefCell::default(),
+            schedulers: RefCell::default(),
+            turn_clock,
             slowed: RefCell::default(),
             scheduling: RefCell::new(Stream::Scheduling.of(seed)),
             entropy: RefCell::new(Stream::Entropy.of(seed)),
@@ -167,12 +205,17 @@ impl Inner {
     }
 
     /// Spawns a task in the current life, on the current core.
-    pub fn spawn(&self, job: engine::env::task::Task) {
+    pub fn spawn(&self, activity: Activity, job: engine::env::task::Task) {
         let id = self.tasks.borrow().len() as u64;
-        let waker = self.new_waker(id);
+        let waker = self.new_waker(Woken {
+            id,
+            place: (self.life.get(), self.core.get()),
+            class: activity.class(),
+        });
         let task = Task {
             life: self.life.get(),
             core: self.core.get(),
+            activity,
             has_waited: false,
             job: Some(job),
             waker: waker.clone(),
@@ -181,9 +224,9 @@ impl Inner {
         waker.wake();
     }
 
-    fn new_waker(&self, id: u64) -> Arc<TaskWaker> {
+    fn new_waker(&self, task: Woken) -> Arc<TaskWaker> {
         Arc::new(TaskWaker {
-            id,
+            task,
             queued: AtomicBool::new(false),
             ready: self.ready.clone(),
         })
@@ -192,7 +235,7 @@ impl Inner {
     /// As [`Inner::spawn`], in the given life.
     pub fn spawn_in(&self, life: u64, job: impl Future<Output = ()> + 'static) {
         let outer = self.life.replace(life);
-        self.spawn(Box::pin(job));
+        self.spawn(turn::activity(), Box::pin(job));
         self.life.set(outer);
     }
 
@@ -256,9 +299,9 @@ impl Inner {
             self.note(1);
             return true;
         }
-        if let Some(id) = self.choose() {
-            self.note(id << 2 | 2);
-            self.run(id);
+        if let Some(task) = self.choose() {
+            self.note(task.id << 2 | 2);
+            self.run(task);
             return true;
         }
         if jump && self.jump() {
@@ -275,12 +318,9 @@ impl Inner {
     /// `ended` with its life. Returns false if none was ready.
     pub fn run_ready(&self, mut ended: impl FnMut(u64)) -> bool {
         let ready = std::mem::take(&mut *self.ready.lock().unwrap_or_else(PoisonError::into_inner));
-        for id in &ready {
-            let life = self.tasks.borrow()[*id as usize].as_ref().map(|it| it.life);
-            if let Some(life) = life {
-                self.run(*id);
-                ended(life);
-            }
+        for task in &ready {
+            self.run(*task);
+            ended(task.place.0);
         }
         !ready.is_empty()
     }
@@ -311,17 +351,38 @@ impl Inner {
         }
     }
 
-    fn choose(&self) -> Option<u64> {
+    /// Picks a core at random, its class by its scheduler, and a task of that at random.
+    fn choose(&self) -> Option<Woken> {
         let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
         if ready.is_empty() {
             return None;
         }
-        let chosen = self.scheduling.borrow_mut().below(ready.len() as u64);
-        Some(ready.swap_remove(chosen as usize))
+        let first = self.scheduling.borrow_mut().below(ready.len() as u64) as usize;
+        let place = ready[first].place;
+        let mut candidates = ByClass::<Option<usize>>::default();
+        for at in (first..ready.len()).chain(0..first).take(CANDIDATES) {
+            if ready[at].place == place {
+                candidates[ready[at].class as usize].get_or_insert(at);
+            }
+        }
+        let class = self
+            .scheduler(place)
+            .choose(candidates.map(|it| it.is_some()))?;
+        Some(ready.swap_remove(candidates[class as usize]?))
     }
 
-    fn run(&self, id: u64) {
-        let (mut job, waker, (life, core)) = {
+    fn scheduler(&self, place: Place) -> Rc<Scheduler> {
+        let new = || Rc::new(Scheduler::new(self.turn_clock));
+        self.schedulers
+            .borrow_mut()
+            .entry(place)
+            .or_insert_with(new)
+            .clone()
+    }
+
+    fn run(&self, woken: Woken) {
+        let id = woken.id;
+        let (mut job, waker, activity, (life, core)) = {
             let mut tasks = self.tasks.borrow_mut();
             // A dropped task may still be in the ready queue.
             let Some(task) = &mut tasks[id as usize] else {
@@ -329,7 +390,7 @@ impl Inner {
             };
             let place = (task.life, task.core);
             if self.paused.borrow().contains(&task.life) || self.stopped.borrow().contains(&place) {
-                return self.held.borrow_mut().push(id);
+                return self.held.borrow_mut().push(woken);
             }
             if !std::mem::take(&mut task.has_waited)
                 && let Some(wait) = self.slowed.borrow().get(&place)
@@ -337,20 +398,22 @@ impl Inner {
                 task.has_waited = true;
                 // Its own waker counts it as queued, and so cannot cut the wait short.
                 let turn_ns = self.now_ns() + wait.as_nanos() as u64;
-                self.add_timer(turn_ns, self.new_waker(id).into());
+                self.add_timer(turn_ns, self.new_waker(woken).into());
                 return;
             }
             let Some(job) = task.job.take() else { return };
-            (job, task.waker.clone(), place)
+            (job, task.waker.clone(), task.activity, place)
         };
         waker.queued.store(false, Ordering::Relaxed);
         let outer = (self.life.replace(life), self.core.replace(core));
         let waker = Waker::from(waker);
+        let scheduler = self.scheduler(woken.place);
+        scheduler.resume();
         heap::charge_members(life != 0);
-        let done = job
-            .as_mut()
-            .poll(&mut Context::from_waker(&waker))
-            .is_ready();
+        RUNNING.set(Some(id));
+        let poll = || job.as_mut().poll(&mut Context::from_waker(&waker));
+        let done = scheduler.run(woken.class, activity, poll).is_ready();
+        RUNNING.set(None);
         heap::charge_members(false);
         let ended = {
             let mut tasks = self.tasks.borrow_mut();

@@ -5,6 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use engine::env::activity::Activity;
+use engine::env::turn;
 use engine::ids::MemberId;
 use futures::FutureExt;
 use futures::future::RemoteHandle;
@@ -56,7 +58,9 @@ impl Channel {
             ..Client::default()
         };
         let served = conn::serve(node, &[], there, client, Drain::new(), None);
-        drop(spawn_on(member.life.get(), dial.core, served));
+        turn::enter(Activity::Request, || {
+            drop(spawn_on(member.life.get(), dial.core, served))
+        });
         let mut builder = h2::client::Builder::new();
         // By default it takes a thousand small responses at once for a flood.
         builder.data_frame_budget(1 << 30);

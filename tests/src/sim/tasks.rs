@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
+use engine::env::turn;
+
 use crate::sim::executor::{self, Executor, Inner};
 
 /// A task ended without a result: its node crashed.
@@ -151,7 +153,7 @@ where
     F::Output: 'static,
 {
     let (handle, task) = joined(future);
-    executor::current().spawn(Box::pin(task));
+    executor::current().spawn(turn::activity(), Box::pin(task));
     handle
 }
 

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::read::Reader;
 use super::warm::Warmer;
 use super::{Access, PageError, Pages};
+use crate::env::turn::pace;
 use crate::format::page::Page;
 use crate::ids::ShardId;
 use crate::mvcc::version::{PageId, PageSlot};
@@ -70,11 +71,14 @@ impl<T> Fetch<T> {
         if ids.len() > 1 {
             Box::pin(Warmer(inner).load_around(&ids)).await;
         }
-        ids.retain(|id| {
-            let cached = inner.cache.borrow().get(*id, how.access).cloned();
-            let page = cached.or_else(|| how.held?.get(shard, *id));
-            page.map(|page| deliver(*id, &Ok(page))).is_none()
-        });
+        for id in std::mem::take(&mut ids) {
+            let cached = inner.cache.borrow().get(id, how.access).cloned();
+            match cached.or_else(|| how.held?.get(shard, id)) {
+                Some(page) => deliver(id, &Ok(page)),
+                None => ids.push(id),
+            }
+            pace().await;
+        }
         inner.reads.update(|reads| reads + ids.len() as u64);
         let mut loaded = |id, page| {
             deliver(id, &page);

@@ -8,6 +8,7 @@ use futures::{StreamExt, stream};
 use super::error::unreadable;
 use super::{Inner, PageError};
 use crate::env::DiskFile;
+use crate::env::turn::pace;
 use crate::format::fault::Fault;
 use crate::format::page::{Page, PageHead};
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_RUN_BYTES};
@@ -108,6 +109,7 @@ impl Reader<'_> {
                 Err(error) => Err(error.clone()),
             };
             pages.push((id, page));
+            pace().await;
         }
         pages
     }

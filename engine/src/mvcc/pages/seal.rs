@@ -7,12 +7,13 @@ use bytes::{Buf, Bytes};
 
 use super::error::PageError;
 use super::{Access, Inner, PageFile, Pages, SealRecord, weight};
+use crate::env::turn::pace;
 use crate::env::{DirectBuf, DiskFile, OpenMode};
 use crate::error::Class;
 use crate::format::checkpoint::FileImage;
 use crate::format::fault::{Fault, IoContext};
 use crate::format::page::{Page, PageDraft, Record, is_full, record_bytes};
-use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_FILE_BYTES, WRITE_BYTES};
+use crate::limits::{BLOCK_BYTES, PAGE_FILE_BYTES, WRITE_BYTES};
 use crate::mvcc::version::{PageId, PageSlot};
 
 const _: () = assert!(PAGE_FILE_BYTES / BLOCK_BYTES as u64 <= u32::MAX as u64 / 2);
@@ -128,17 +129,16 @@ impl OpenFile {
 }
 
 impl Pages {
-    /// Like [`Pages::seal_from`], but takes a list of records and does not pause between pages.
+    /// Like [`Pages::seal_from`], but takes a list of records.
     ///
     /// # Errors
     /// See `seal_from`.
     pub async fn seal(&self, records: Vec<SealRecord>) -> Result<Vec<PageSlot>, PageError> {
-        self.seal_from(&mut Collected(&records), async || ()).await
+        self.seal_from(&mut Collected(&records)).await
     }
 
     /// Writes the records from `source` into pages and returns their slots in the same order. On
-    /// return the pages are durable and have been added to the cache. `pause` is awaited every few
-    /// pages so that other tasks can run.
+    /// return the pages are durable and have been added to the cache.
     ///
     /// Seals are serialized. Pages are written [`WRITE_BYTES`] at a time and stay in memory until
     /// the seal completes.
@@ -146,11 +146,7 @@ impl Pages {
     /// # Errors
     /// Nothing was sealed. After a full disk the records may be sealed again; any other error is
     /// permanent for this process.
-    pub async fn seal_from(
-        &self,
-        source: &mut impl Source,
-        pause: impl AsyncFn(),
-    ) -> Result<Vec<PageSlot>, PageError> {
+    pub async fn seal_from(&self, source: &mut impl Source) -> Result<Vec<PageSlot>, PageError> {
         let mut writer = self.inner.writer.lock().await;
         if let Some(error) = &writer.poison {
             return Err(error.clone());
@@ -159,7 +155,7 @@ impl Pages {
             self.inner.abandon(&mut writer).await;
         }
         writer.in_doubt = true;
-        let sealed = self.inner.seal(&mut writer, source, &pause).await;
+        let sealed = self.inner.seal(&mut writer, source).await;
         match sealed {
             Ok(sealed) => Ok(self.inner.publish(&mut writer, sealed)),
             Err(error) => {
@@ -185,19 +181,15 @@ impl Inner {
         &self,
         writer: &mut Writer,
         source: &mut impl Source,
-        pause: &impl AsyncFn(),
     ) -> Result<Sealed, PageError> {
-        let (mut sealed, mut bytes) = (Sealed::default(), 0);
+        let mut sealed = Sealed::default();
         loop {
             let mut drafted = None;
             source.page(&mut |records| drafted = Some(Drafted::new(records)));
             let Some(drafted) = drafted else { break };
-            bytes += drafted.draft.blocks() as usize * BLOCK_BYTES;
+
             self.add_page(writer, drafted, &mut sealed).await?;
-            if bytes >= PAGE_BYTES {
-                bytes = 0;
-                pause().await;
-            }
+            pace().await;
         }
         if let Some(open) = &mut writer.open {
             self.flush(open).await?;

@@ -4,8 +4,10 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+use crate::env::activity::Activity;
 use crate::env::signal::Signal;
 use crate::env::task::spawn;
+use crate::env::turn;
 use crate::error::Error;
 use crate::limits::KEPT_HASHES_MAX;
 use crate::node::cluster::local_member::LocalMember;
@@ -45,7 +47,8 @@ impl Compactions {
 
     async fn run_queue(self: Rc<Self>) {
         while let Some(revision) = { self.queue.borrow().front().copied() } {
-            if let Some(hash) = hashes::before_compaction(&self.local.shards, revision).await {
+            let hash = hashes::before_compaction(&self.local.shards, revision);
+            if let Some(hash) = turn::scope(Activity::LargeRead, hash).await {
                 let mut hashes = self.hashes.borrow_mut();
                 hashes.insert(hash.hash_revision, hash);
                 if hashes.len() > KEPT_HASHES_MAX {

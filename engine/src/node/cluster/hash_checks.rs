@@ -11,7 +11,8 @@ use futures::StreamExt;
 use futures::lock::Mutex;
 use futures::stream::FuturesUnordered;
 
-use crate::env::task::{sleep, spawn, within};
+use crate::env::activity::Activity;
+use crate::env::task::{sleep, spawn_as, within};
 use crate::error::Error;
 use crate::group::types::Members;
 use crate::ids::MemberId;
@@ -71,14 +72,18 @@ impl HashChecks {
     pub fn run(self: &Rc<Self>, checkpoints: &Rc<Checkpoints>) {
         let checks = self.local.limits.checks;
         if let Some(rate) = checks.scrub_rate {
-            spawn(
+            spawn_as(
+                Activity::Check,
                 self.clone()
                     .scrub_every(checkpoints.clone(), checks.scrub_interval, rate),
             );
         }
         for (interval, needs_compaction) in [(checks.periodic, false), (checks.compaction, true)] {
             if let Some(interval) = interval {
-                spawn(self.clone().compare_every(interval, needs_compaction));
+                spawn_as(
+                    Activity::Check,
+                    self.clone().compare_every(interval, needs_compaction),
+                );
             }
         }
     }
@@ -242,7 +247,7 @@ impl HashChecks {
             _ => {
                 served.insert(place, (check, DigestMessage::Pending));
                 let this = self.clone();
-                spawn(async move {
+                spawn_as(Activity::Check, async move {
                     let done = (check, DigestMessage::Done(this.own_digest(ask).await));
                     this.served.borrow_mut().insert(place, done);
                 });

@@ -1,6 +1,7 @@
 //! HashKV across all shards. Like etcd, the node caches the hashes of its latest compactions and
 //! serves them until the process exits.
 
+use crate::env::turn::pace;
 use crate::error::Error;
 use crate::limits::HASHED_COMPACTION_BYTES_MAX;
 use crate::mvcc::hash::{HashFold, HashParams, keeps_any};
@@ -9,8 +10,8 @@ use crate::node::execution::shards::Shards;
 use crate::node::shard::hash;
 use crate::request::HashKv;
 
-/// Hash records folded between two yields.
-const HASH_FOLD: usize = 4096;
+/// Hash records folded in one step.
+const HASH_FOLD: usize = 1024;
 
 /// A client's hash fails once compactions have interrupted it this often.
 const ATTEMPTS_MAX: usize = 8;
@@ -76,7 +77,7 @@ async fn at(shards: &Shards, at: i64, compacting: bool) -> Result<HashKv, Error>
     let hash = loop {
         match fold.step(HASH_FOLD) {
             Some(hash) => break hash,
-            None => shards.context.steps.next().await,
+            None => pace().await,
         }
     };
     counts.time(Sample::Hash, clock, began_ns);

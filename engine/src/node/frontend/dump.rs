@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::rc::Rc;
 
+use crate::env::turn::pace;
 use crate::error::Error;
 use crate::ids::{Revision, ShardId};
 use crate::limits::UNKNOWN_LEASE_TTL_S;
@@ -115,6 +116,7 @@ impl Dump {
     /// # Errors
     /// A page cannot be read, or the node is stopping.
     pub async fn next(&mut self) -> Result<Option<(DumpHead, &[u8])>, Error> {
+        pace().await;
         if let Some(place) = self.given.take() {
             self.refill(place).await?;
         }
@@ -142,15 +144,11 @@ impl Dump {
         if feed.next == feed.batch.heads.len() && (is_first || !feed.batch.is_last) {
             let (id, values) = (self.id, self.values);
             let shard = self.shards.at(ShardId(place as u16)).limited(0);
-            let mut pacer = self.shards.context.background.pacer();
+
             let batch = shard
                 .call(async move |shard| shard.dumps.read(id, values).await)
                 .await?;
-            // No compaction frees anything while the dump is open.
-            let context = &self.shards.context;
-            pacer
-                .rest(context.space.is_near_quota() || context.index_memory.is_full())
-                .await;
+            self.shards.context.pressure.relieve();
             self.feeds[place] = Feed {
                 batch,
                 ..Feed::default()

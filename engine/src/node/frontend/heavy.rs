@@ -1,5 +1,5 @@
-//! Admission control for long reads. Limits how many run on the node at once and interleaves them
-//! on each core, so that a short request waits for at most one step of heavy work.
+//! Admission control for long reads. Limits how many run on the node at once, and runs them as
+//! bulk work.
 //!
 //! A shard classifies a read as heavy before reading values, from index counts or after one step.
 //! The caller then acquires a permit from core 0, which enforces the node's budget, and retries.
@@ -10,7 +10,8 @@ use std::rc::Rc;
 
 use futures::channel::oneshot;
 
-use crate::env::task::spawn;
+use crate::env::activity::Activity;
+use crate::env::task::spawn_as;
 use crate::error::Error;
 use crate::node::cluster::services::Services;
 use crate::node::cores::context::CoreContext;
@@ -61,7 +62,7 @@ pub(super) async fn with_permit<T: 'static>(
         .await?;
     drop(waiting);
     let (sender, receiver) = oneshot::channel();
-    spawn(async move {
+    spawn_as(Activity::LargeRead, async move {
         let _ = sender.send(work().await);
         drop(permit);
     });

@@ -34,7 +34,9 @@ use self::reads::Reads;
 use self::watches::Watches;
 use self::writes::Writes;
 use crate::env::Disk;
-use crate::env::task::{next_period, sleep, spawn, within};
+use crate::env::activity::Activity;
+use crate::env::task::{next_period, sleep, spawn, spawn_as, within};
+use crate::env::turn;
 use crate::error::Error;
 use crate::group::DeliveryWatch;
 use crate::ids::{CoreId, MemberId, ShardId};
@@ -126,7 +128,7 @@ impl Core {
     pub fn run(self: &Rc<Self>) {
         self.log.iter().for_each(|log| log.run());
         self.owned().for_each(Shard::spawn_tasks);
-        spawn(self.watches.clone().catch_up());
+        spawn_as(Activity::Events, self.watches.clone().catch_up());
         spawn(self.watches.clone().notify_progress());
         spawn(self.clone().poll());
         spawn(self.clone().run_ticks());
@@ -223,8 +225,15 @@ impl Core {
     /// Handles a message from any core, including this one.
     pub fn receive(self: &Rc<Self>, message: Message) {
         match message {
-            Message::Ask { from, token, ask } => {
-                self.answer(ask, Responder::Remote { core: from, token });
+            Message::Ask {
+                from,
+                token,
+                activity,
+                ask,
+            } => {
+                turn::enter(activity, || {
+                    self.answer(ask, Responder::Remote { core: from, token })
+                });
             }
             Message::Notify(ask) => self.answer(ask, Responder::Nobody),
             Message::FreeMemory => self.free_memory(),

@@ -1,5 +1,6 @@
 //! A shard's part of HashKV.
 
+use crate::env::turn::pace;
 use crate::error::Error;
 use crate::limits::STEP_KEYS;
 use crate::mvcc::hash::{HashParams, HashRecord, HashWalk};
@@ -28,11 +29,14 @@ pub(crate) async fn records(shard: &ShardData, ask: HashParams) -> Result<Vec<Ha
         match step {
             Step::Done => return Ok(walk.finish()),
             Step::More => {
-                // One step gathers these keys, and another digests them.
+                // One step gathers these keys, and one or more digest them.
                 reserved.spend(HASH_VERSION_BYTES * STEP_KEYS as u64 / 2);
-                shard.context.steps.next().await;
             }
-            Step::Missing => scan.load_around(&pages, &missing).await?,
+            Step::Missing => {
+                pace().await;
+                scan.load_around(&pages, &missing).await?;
+            }
         }
+        pace().await;
     }
 }

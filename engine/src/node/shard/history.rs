@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::env::turn::pace;
 use crate::error::Error;
 use crate::event::{Event, KeyValue, Previous};
 use crate::ids::Revision;
@@ -102,7 +103,7 @@ async fn find(shard: &ShardData, wanted: &History) -> Result<Past, Error> {
         if is_done {
             return Ok(past);
         }
-        shard.context.steps.next().await;
+        pace().await;
     }
 }
 

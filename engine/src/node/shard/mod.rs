@@ -35,7 +35,8 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::env::task::{sleep, spawn};
+use crate::env::activity::Activity;
+use crate::env::task::{sleep, spawn, spawn_as};
 use crate::error::Error;
 use crate::format::identity::Identity;
 use crate::group::{Group, GroupError, Owner, Stall, Start};
@@ -147,10 +148,13 @@ impl Shard {
     /// Spawns the shard's tasks, which run until the node stops.
     pub(crate) fn spawn_tasks(self: &Rc<Self>) {
         spawn(self.proposer.clone().run());
-        spawn(self.clone().maintain());
-        spawn(self.reclaimer.clone().run());
+        spawn_as(Activity::Sealing, self.clone().maintain());
+        spawn_as(Activity::Compaction, self.reclaimer.clone().run());
         spawn(self.repairer.clone().run());
-        spawn(warm::run(self.context.clone(), self.pages()));
+        spawn_as(
+            Activity::Warming,
+            warm::run(self.context.clone(), self.pages()),
+        );
     }
 
     /// Drops the parked writes, once the node has stopped.

@@ -24,9 +24,17 @@ impl StagingLimits {
         }
     }
 
+    fn seal_bytes(&self) -> u64 {
+        self.usual_seal_bytes
+            .min(self.memory.queue_bytes() / SEAL_PARTS)
+    }
+
     pub fn is_seal_due(&self, index: &Index) -> bool {
-        let scarce = self.memory.queue_bytes() / SEAL_PARTS;
-        index.staged_memory_bytes() > self.usual_seal_bytes.min(scarce)
+        index.staged_memory_bytes() > self.seal_bytes()
+    }
+
+    pub fn is_seal_late(&self, index: &Index) -> bool {
+        index.staged_memory_bytes() > 2 * self.seal_bytes()
     }
 
     pub fn are_exceeded(&self, index: &Index) -> bool {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crate::event::{Event, KeyValue, Previous};
 use crate::format::effects::Change;
 use crate::ids::{LeaseId, Revision, ShardId};
+use crate::limits::STEP_BYTES;
 use crate::mvcc::pages::{Access, Pages};
 use crate::mvcc::{Index, PageId, Value, Version};
 use crate::node::cores::shared::writes::{Revoked, SharedWrites};
@@ -15,9 +16,6 @@ use crate::node::cores::shared::writes::{Revoked, SharedWrites};
 /// Values up to this length are copied out of the request when they are staged: a slice of it
 /// would keep the whole network buffer alive until the value is sealed.
 const COPY_BYTES: usize = 1024;
-
-/// The keys of a lease that are copied at a time.
-const STEP_BYTES: usize = 256 << 10;
 
 /// One shard's data.
 pub struct Store {

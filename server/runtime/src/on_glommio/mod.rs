@@ -4,12 +4,13 @@
 //!
 //! glommio polls I/O and timers only when no task is runnable or its preemption timer expires. That
 //! timer must be long: if it expires before the first task of a round has run, the executor parks
-//! although tasks are runnable. Tasks therefore pause every [`POLLS_MAX`] polls.
+//! although tasks are runnable. So each class has a task queue with shares, but glommio cannot
+//! take the core from a busy one. A class pauses instead when it has used its part of a cycle.
 
 pub(crate) mod file;
 pub(crate) mod socket;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io;
@@ -18,14 +19,19 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use engine::env::activity::{Activity, ByClass, Class};
+use engine::env::scheduler::{FULL_SHARES, Scheduler};
+use engine::env::turn::{self, SLICE_NS};
 use glommio::task::JoinHandle;
 use glommio::timer::Timer;
-use glommio::{GlommioError, LocalExecutor, LocalExecutorBuilder, Placement, TaskQueueHandle};
+use glommio::{
+    GlommioError, Latency, LocalExecutor, LocalExecutorBuilder, Placement, Shares, TaskQueueHandle,
+};
 
 use crate::helper::Helper;
 
-/// Task polls after which I/O and timers get a turn.
-const POLLS_MAX: u32 = 256;
+/// The time that a class with full shares may take before I/O and timers get a turn.
+const CYCLE_NS: u64 = 2 * SLICE_NS;
 
 /// Longer than any gap between a node's timers. One of them has thus expired too whenever this one
 /// has, which keeps the executor from parking.
@@ -44,7 +50,12 @@ pub(crate) struct State {
     pub helper: Helper,
     /// False while the executor is dropped. Destructors may still spawn then.
     is_running: Cell<bool>,
-    polls: Cell<u32>,
+    pub scheduler: Scheduler,
+    queues: OnceCell<ByClass<TaskQueueHandle>>,
+    /// The time that each class has taken of this cycle, or owes from the last.
+    spent_ns: ByClass<Cell<u64>>,
+    /// Since when each has paused for that.
+    paused_ns: ByClass<Cell<Option<u64>>>,
     /// Completed pauses.
     pauses: Cell<u64>,
     paused: RefCell<Vec<Waker>>,
@@ -70,28 +81,65 @@ impl State {
     /// Schedules `future` without polling it. `None` if the executor is being dropped.
     pub fn spawn<T: 'static>(
         self: Rc<Self>,
+        activity: Activity,
         mut future: Pin<Box<dyn Future<Output = T>>>,
     ) -> Option<JoinHandle<T>> {
         if !self.is_running.get() {
             return None;
         }
-        let task = poll_fn(move |cx| self.poll_within_budget(future.as_mut(), cx));
+        let mut class = activity.class();
+        let queue = self
+            .queues
+            .get_or_init(|| Class::ALL.map(|it| self.new_queue(it)))[class as usize];
+        let task =
+            poll_fn(move |cx| self.poll_within_budget(activity, &mut class, future.as_mut(), cx));
         // `spawn_local` would poll it at once.
-        let task = glommio::spawn_local_into(task, TaskQueueHandle::default());
+        let task = glommio::spawn_local_into(task, queue);
         task.ok().map(glommio::Task::detach)
     }
 
+    fn new_queue(&self, class: Class) -> TaskQueueHandle {
+        let shares = Shares::Static(self.scheduler.shares(class) as usize);
+        glommio::executor().create_task_queue(shares, Latency::NotImportant, class.name())
+    }
+
+    fn budget_ns(&self, class: Class) -> u64 {
+        CYCLE_NS * self.scheduler.shares(class) / FULL_SHARES
+    }
+
+    /// A task cannot change its queue, but it can change the `class` that pays for its next turn.
     fn poll_within_budget<T>(
         &self,
+        activity: Activity,
+        class: &mut Class,
         future: Pin<&mut (impl Future<Output = T> + ?Sized)>,
         cx: &mut Context<'_>,
     ) -> Poll<T> {
-        if self.polls.get() >= POLLS_MAX {
+        let spent_ns = &self.spent_ns[*class as usize];
+        if spent_ns.get() >= self.budget_ns(*class) {
+            self.paused_ns[*class as usize].update(|since| since.or(Some(self.scheduler.now_ns())));
             self.pause(cx);
             return Poll::Pending;
         }
-        self.polls.update(|polls| polls + 1);
-        future.poll(cx)
+        self.scheduler.resume();
+        let began_ns = self.scheduler.now_ns();
+        let polled = self.scheduler.run(*class, activity, || {
+            let polled = future.poll(cx);
+            *class = turn::class_on_waking(activity.class(), true);
+            polled
+        });
+        spent_ns.update(|ns| ns + (self.scheduler.now_ns() - began_ns).min(CYCLE_NS));
+        polled
+    }
+
+    fn begin_cycle(&self) {
+        for class in Class::ALL {
+            self.spent_ns[class as usize].update(|ns| ns.saturating_sub(self.budget_ns(class)));
+            if let Some(since_ns) = self.paused_ns[class as usize].take() {
+                self.scheduler
+                    .note_wait(class, self.scheduler.now_ns() - since_ns);
+            }
+        }
     }
 
     /// Wakes `cx` once the other runnable tasks have run and glommio has polled for I/O.
@@ -125,7 +173,7 @@ impl State {
                 false => Poll::Pending,
             })
             .await;
-            self.polls.set(0);
+            self.begin_cycle();
             self.pauses.update(|pauses| pauses + 1);
             self.paused.take().into_iter().for_each(Waker::wake);
         }
@@ -189,7 +237,10 @@ impl Executor {
             state: Rc::new(State {
                 helper: Helper::new()?,
                 is_running: Cell::new(true),
-                polls: Cell::new(0),
+                scheduler: Scheduler::new(crate::monotonic::now_ns),
+                queues: OnceCell::new(),
+                spent_ns: Default::default(),
+                paused_ns: Default::default(),
                 pauses: Cell::new(0),
                 paused: RefCell::default(),
                 pauser: Cell::new(None),
@@ -208,7 +259,15 @@ impl Executor {
                 glommio::spawn_local(self.state.clone().end_pauses()).detach();
             }
             let mut future = pin!(future);
-            poll_fn(|cx| self.state.poll_within_budget(future.as_mut(), cx)).await
+            poll_fn(|cx| {
+                self.state.poll_within_budget(
+                    Activity::Consensus,
+                    &mut Class::Consensus,
+                    future.as_mut(),
+                    cx,
+                )
+            })
+            .await
         })
     }
 }

@@ -52,7 +52,7 @@ mod tests {
     fn run(task: impl Future<Output = ()> + 'static) -> Result<(), String> {
         let executor = Executor::new(0);
         let deadline = Deadline::new(&executor);
-        executor.spawn(Box::pin(task));
+        executor.spawn(engine::env::turn::activity(), Box::pin(task));
         (0..10_000).try_for_each(|_| deadline.step(&executor, &|| false))
     }
 

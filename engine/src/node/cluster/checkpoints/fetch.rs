@@ -10,8 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 
+use crate::env::activity::Activity;
 use crate::env::raft_runtime::Instant;
-use crate::env::task::{sleep, spawn, within};
+use crate::env::task::{sleep, spawn_as, within};
 use crate::error::{Class, Error};
 use crate::format::checkpoint::{FileImage, Footer};
 use crate::format::fault::Fault;
@@ -160,7 +161,7 @@ impl Fetcher {
             return;
         }
         let this = self.clone();
-        spawn(async move {
+        spawn_as(Activity::Copy, async move {
             let others = this.local.context.members().last_voters();
             let others = others.into_iter();
             let others = others.filter(|member| ![from, this.local.about.member].contains(member));

@@ -14,7 +14,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::lock::Mutex;
 
+use crate::env::activity::Activity;
 use crate::env::task::{next_period, sleep};
+use crate::env::turn;
 use crate::error::{Class, Error};
 use crate::format::checkpoint::INDEX_VERSION;
 use crate::format::identity::Identity;
@@ -190,7 +192,7 @@ impl Checkpoints {
         self.make_within(0).await
     }
 
-    /// Writes a checkpoint, but gives way to clients until the log has grown to `log_bytes`.
+    /// Writes a checkpoint, which becomes urgent once the log has grown to `log_bytes`.
     async fn make_within(&self, log_bytes: u64) -> Result<(), Error> {
         let mut state = self.state.lock().await;
         state.urgent_log_bytes = log_bytes;
@@ -286,8 +288,8 @@ impl Checkpoints {
             .local
             .shards
             .every()
-            .call(async move |shard| shard.checkpointer.write(&write).await)
-            .await?;
+            .call(async move |shard| shard.checkpointer.write(&write).await);
+        let parts = turn::scope(Activity::Checkpoint, parts).await?;
         let mut lanes: BTreeMap<u16, LogEnd> = BTreeMap::new();
         for part in &parts {
             let last = lanes.entry(part.end.lane).or_default();

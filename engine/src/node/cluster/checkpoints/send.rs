@@ -7,7 +7,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use crate::env::OpenMode;
-use crate::env::task::spawn;
+use crate::env::activity::Activity;
+use crate::env::task::spawn_as;
 use crate::ids::MemberId;
 use crate::mvcc::pages::cached_image;
 use crate::node::cluster::checkpoints::Checkpoints;
@@ -87,7 +88,7 @@ impl Sender {
         requests.retain(|(member, old), _| *member != to || old.abs_diff(token) < REMEMBERED);
         requests.insert((to, token), false);
         let (this, run) = (self.clone(), self.local.run);
-        spawn(async move {
+        spawn_as(Activity::Copy, async move {
             let (generation, bytes) = this.read_checkpoint(generation, file, offset).await;
             this.part_requests.borrow_mut().insert((to, token), true);
             let part = PeerMessage::CheckpointPart {
@@ -152,17 +153,17 @@ impl Sender {
         }
         state.hold(self.local.context.clock.now_ns());
         let path = file.path(&state.shards);
-        let mut pacer = self.local.context.background.pacer();
+
         let read = self.read_part(file, (in_force, path.clone(), offset)).await;
         drop(state);
         // The peer must be done before the log that is held for it reaches its limit.
         let is_late = self.local.context.space.log_bytes() > self.local.limits.checkpoint_bytes;
-        pacer.rest(is_late).await;
+        self.local.context.pace(is_late).await;
         match read {
             Ok(bytes) => (in_force, bytes),
             Err(error) => {
                 tracing::warn!(path, %error, "failed to send checkpoint chunk");
-                spawn(self.clone().scrub(file));
+                spawn_as(Activity::Check, self.clone().scrub(file));
                 (0, Bytes::new())
             }
         }

@@ -10,6 +10,7 @@ use futures::lock::Mutex;
 use rkyv::util::AlignedVec;
 
 use crate::auth::{Accounts, Record};
+use crate::env::turn::pace;
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::LeaseId;
@@ -153,7 +154,7 @@ impl Standby {
             for copy in turn {
                 self.stage_copy(copy).await?;
             }
-            self.term.context.steps.next().await;
+            pace().await;
         }
         Ok(())
     }

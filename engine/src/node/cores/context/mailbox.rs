@@ -8,7 +8,8 @@ use slab::Slab;
 
 use crate::env::Mail;
 use crate::env::signal::Signal;
-use crate::env::task::{spawn, start};
+use crate::env::task::{spawn_as, start};
+use crate::env::turn;
 use crate::error::Error;
 use crate::ids::CoreId;
 use crate::node::cores::context::counts::{self, Counts};
@@ -82,7 +83,15 @@ impl Mailbox {
         let held = self.admit(bytes)?;
         let (sender, receiver) = self.replies.open(held);
         let (from, token) = (self.core, self.asked.borrow_mut().insert(sender));
-        self.send(core, Message::Ask { from, token, ask });
+        self.send(
+            core,
+            Message::Ask {
+                from,
+                token,
+                activity: turn::activity(),
+                ask,
+            },
+        );
         Ok(receiver)
     }
 
@@ -147,7 +156,9 @@ impl Mailbox {
         work: impl Future<Output = Result<R, Error>> + 'static,
     ) {
         let mailbox = self.clone();
-        spawn(async move { mailbox.respond(responder, work.await.map(Reply::erase)) });
+        spawn_as(turn::activity(), async move {
+            mailbox.respond(responder, work.await.map(Reply::erase))
+        });
     }
 
     /// Begins `work` at once and sends its result to `responder`. Spawns it only if it has to wait.

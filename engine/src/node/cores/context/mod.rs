@@ -23,6 +23,7 @@ use self::member_view::MemberView;
 use self::settler::Settler;
 use crate::auth::Guard;
 use crate::env::signal::{Notify, Signal};
+use crate::env::turn;
 use crate::env::{Clock, Disk, Entropy, Mail, Peers};
 use crate::error::{AuthError, Error, Obstacle};
 use crate::format::superblock::Superblock;
@@ -40,11 +41,8 @@ use crate::node::cores::message::{MakeCheckpoint, Message, NodeEvent, PeerMessag
 use crate::node::cores::shared::Shared;
 use crate::node::options::LoadMax;
 use crate::node::options::layout::Layout;
-use crate::node::resources::background_budget::Budget;
-use crate::node::resources::heavy_steps::Steps;
 use crate::node::resources::in_flight::Load;
 use crate::node::resources::memory_pressure::{Cores, Pressure};
-use crate::node::resources::pacer::Background;
 use crate::node::startup::NodeOptions;
 
 /// A member counts as unhealthy once its log has waited for this many election timeouts.
@@ -104,8 +102,6 @@ pub struct CoreContext {
     pub(crate) group_traffic: Notify,
     /// This core's metrics counters.
     pub counts: Rc<Counts>,
-    pub(crate) steps: Rc<Steps>,
-    pub(crate) background: Background,
     pub(crate) pressure: Rc<Pressure>,
 }
 
@@ -128,7 +124,7 @@ impl CoreContext {
         state: Option<NodeState>,
     ) -> Self {
         let (shared, clock, cores) = (&env.shared, &env.clock, options.cores);
-        let (counts, steps) = (Rc::new(Counts::default()), Rc::new(Steps::default()));
+        let counts = Rc::new(Counts::default());
         let load_max = options.limits.load_max.unwrap_or(LoadMax::of_core(cores));
         let load = Load::within(load_max, shared.memory.clone());
         let mailbox = Mailbox::new(core, cores, env.mail.clone(), load, counts.clone());
@@ -138,15 +134,6 @@ impl CoreContext {
         let metas = state.map(|it| Rc::new(Metas::new(it, shared, clock, &mailbox, &member_view)));
         let pressure = Pressure::new(&shared.memory, &shared.index_memory, clock, mailbox.clone());
         let pressure = Rc::new(pressure);
-        let (counted, order) = (counts.clone(), shared.order.clone());
-        let background = Background {
-            budget: Budget::new(shared.timetable.clone(), clock.clone()),
-            reads: Box::new(move || counted.ranges.get() + counted.txns.get()),
-            writes: Box::new(move || order.settled() as u64),
-            clock: clock.clone(),
-            steps: steps.clone(),
-            pressure: pressure.clone(),
-        };
         Self {
             core,
             cores,
@@ -171,8 +158,6 @@ impl CoreContext {
             fitness: Fitness::default(),
             group_traffic: Notify::default(),
             counts,
-            steps,
-            background,
             pressure,
         }
     }
@@ -212,6 +197,16 @@ impl CoreContext {
         held.extend(self.mailbox.held_for_calls());
         held.extend(self.watching.held_for_calls());
         held
+    }
+
+    /// Ends a step of background work, which may have taken memory. It `is_urgent` as in
+    /// [`turn::hurry`].
+    pub(crate) async fn pace(&self, is_urgent: bool) {
+        self.pressure.relieve();
+        if is_urgent {
+            turn::hurry();
+        }
+        turn::pace().await;
     }
 
     /// Requests a checkpoint so that log segments can be released.

@@ -9,6 +9,8 @@ use std::task::{Poll, Waker};
 
 use smallvec::SmallVec;
 
+use crate::env::activity::Activity;
+use crate::env::turn;
 use crate::event::Event;
 use crate::ids::CoreId;
 use crate::limits::WATCH_DRAIN_BYTES;
@@ -18,6 +20,9 @@ use crate::node::cores::shared::watchers::{Interest, Watchers};
 use crate::watch::{
     CatchUp, CreateRequest, EventBatch, Hub, Part, Response, Router, Settings, StreamId,
 };
+
+/// Sending to more streams at once is bulk work.
+const FEW_STREAMS: usize = 32;
 
 /// A core's hub with its inbox.
 pub struct Watching {
@@ -200,9 +205,14 @@ impl Watching {
     fn wake(&self) {
         let ready = self.hub.borrow_mut().take_ready();
         let mut streams = self.streams.borrow_mut();
+        let activity = if ready.len() > FEW_STREAMS {
+            Activity::Events
+        } else {
+            turn::activity()
+        };
         for stream in ready {
             if let Some(waker) = streams.get_mut(&stream).and_then(Option::take) {
-                waker.wake();
+                turn::enter(activity, || waker.wake());
             }
         }
         drop(streams);

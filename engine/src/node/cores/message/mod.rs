@@ -30,6 +30,7 @@ pub use to_owner::*;
 pub use to_peer::{CheckpointFile, JoinReply, PeerMessage};
 pub use to_shard::*;
 
+use crate::env::activity::Activity;
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::group::Stall;
@@ -152,6 +153,8 @@ pub enum Message {
         from: CoreId,
         /// Chosen by the sender and echoed in the reply.
         token: usize,
+        /// Of the caller, whose class the work keeps.
+        activity: Activity,
         ask: Ask,
     },
     /// A one-way request to a core. Never rejected.

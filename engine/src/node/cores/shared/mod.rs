@@ -25,7 +25,6 @@ use crate::memory::Ledger;
 use crate::mvcc::directories::Directories;
 use crate::node::cores::shared::order::Order;
 use crate::node::cores::shared::writes::SharedWrites;
-use crate::node::resources::background_budget::Timetable;
 use crate::node::resources::index_memory::IndexMemory;
 use crate::node::resources::space::DiskSpace;
 
@@ -37,7 +36,6 @@ pub struct Shared {
     pub space: Arc<DiskSpace>,
     pub memory: Arc<Ledger>,
     pub index_memory: Arc<IndexMemory>,
-    pub timetable: Arc<Timetable>,
     pub alarms: Arc<ActiveAlarms>,
     pub data_level: Arc<DataLevel>,
     pub watchers: Arc<Watchers>,
@@ -62,7 +60,6 @@ impl Shared {
             space: Arc::new(DiskSpace::new(cores, quota_bytes)),
             index_memory: Arc::new(IndexMemory::new(memory.clone())),
             memory,
-            timetable: Arc::default(),
             alarms: Arc::default(),
             data_level: Arc::default(),
             watchers: Arc::new(Watchers::new(cores)),

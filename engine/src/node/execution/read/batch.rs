@@ -11,10 +11,11 @@ use futures::future::{Either, try_join_all};
 use super::shares::{self, Turns};
 use super::sort::Sorter;
 use super::{Pairs, Selection, own};
+use crate::env::turn::pace;
 use crate::error::Error;
 use crate::format::kv_wire::entry_key;
 use crate::ids::{CoreId, ShardMask};
-use crate::limits::{READ_TURN_KEYS, STEP_KEYS};
+use crate::limits::STEP_KEYS;
 use crate::mvcc::pages::HeldPages;
 use crate::mvcc::read::{Picks, Run};
 use crate::node::cores::message::{BatchedRead, ReadBatch, Share, Shares, size};
@@ -79,8 +80,7 @@ impl Batch<'_> {
                 .map(|(shares, runs)| (shares.into_iter(), runs.iter().flat_map(Run::entries))),
         );
         let (mut results, mut cuts) = (Results::with_capacity(len), Vec::new());
-        let (mut turns, mut entries, mut done) =
-            (vec![Turns::default(); cores.len()], Vec::new(), 0);
+        let (mut turns, mut entries) = (vec![Turns::default(); cores.len()], Vec::new());
         for (request, read) in requests[..len].iter().zip(reads.iter()) {
             let selection = Selection::of(request);
             let picks = gather(&mut sources, &mut entries);
@@ -88,8 +88,7 @@ impl Batch<'_> {
                 results.push(None);
                 continue;
             };
-            self.pace(&mut done, entries.len() + picks.candidates())
-                .await;
+            pace().await;
             if picks.candidates() > 0 {
                 let owners = picks.in_order().take(selection.len).map(|(_, place)| {
                     let at = cores.partition_point(|it| it.0 < self.shards.owner(place.shard));
@@ -170,28 +169,18 @@ impl Batch<'_> {
         runs: &[Vec<Run>],
         results: &mut Results,
     ) {
-        let (steps, mut done) = (&self.shards.context.steps, 0);
         let mut sources = Vec::from_iter(runs.iter().map(|it| it.iter().flat_map(Run::entries)));
         for (number, owners) in cuts {
-            self.pace(&mut done, owners.len()).await;
+            pace().await;
             let next = |at: &usize| sources[*at].next().expect("each place is encoded");
             let mut run = Run::of_entries(&Vec::from_iter(owners.iter().map(next)));
             let request = requests[number];
             if let Some(sort) = Selection::of(request).resort {
                 let mut sorter = Sorter::new(sort, request.limit());
-                sorter.add(steps, vec![run]).await;
-                run = sorter.sorted(steps, request.drops_values()).await;
+                sorter.add(vec![run]).await;
+                run = sorter.sorted(request.drops_values()).await;
             }
             results[number].as_mut().expect("it was cut").runs[0] = run;
-        }
-    }
-
-    /// Yields first if `pairs` more, after those `done`, are too many for this turn.
-    async fn pace(&self, done: &mut usize, pairs: usize) {
-        *done += pairs;
-        if *done > READ_TURN_KEYS {
-            self.shards.context.steps.next().await;
-            *done = pairs;
         }
     }
 }

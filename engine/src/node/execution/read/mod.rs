@@ -16,9 +16,10 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 
+use crate::env::turn::pace;
 use crate::error::{Error, check_response_size};
 use crate::ids::{CoreId, ShardId};
-use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS};
+use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS, STEP_BYTES, STEP_KEYS};
 use crate::memory::Charge;
 use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search, Sort, share};
@@ -120,17 +121,27 @@ impl RangeRead<'_> {
         let mut sorter = resort.map(|sort| sort::Sorter::new(sort, request.limit()));
         let (mut runs, mut turns, mut bytes) = (Vec::new(), Vec::new(), 0);
         let mut reserved = None;
+        let (mut all_pairs, mut all_bytes) = (0, 0);
         while places.peek().is_some() {
             let turn = next_turn(&mut places, is_by_page);
-            bytes += turn.iter().map(|place| u64::from(place.bytes)).sum::<u64>();
+            let turn_bytes = turn.iter().map(|place| u64::from(place.bytes)).sum::<u64>();
+            bytes += turn_bytes;
+            all_bytes += turn_bytes;
+            all_pairs += turn.len();
             turns.push(turn);
-            if self.is_heavy {
-                context.steps.next().await;
-            } else if places.peek().is_some() || !context.memory.fits(2 * bytes) {
+            let has_more = places.peek().is_some();
+            let is_large =
+                all_pairs > READ_TURN_KEYS || has_more && all_bytes >= READ_TURN_BYTES as u64;
+            if !self.is_heavy && (is_large || !context.memory.fits(2 * all_bytes)) {
                 return self.cost().await.map(Err);
             }
+            if has_more {
+                // What came with the picks is not divided by turn.
+                encoded.clear();
+                pace().await;
+            }
             // Turns that may share pages are loaded together.
-            if is_by_page || places.peek().is_none() {
+            if !has_more || is_by_page && (turns.len() * STEP_KEYS >= READ_TURN_KEYS) {
                 let sorted = sorter.as_ref().map(sort::Sorter::bytes);
                 reserved.take();
                 reserved = self
@@ -145,11 +156,11 @@ impl RangeRead<'_> {
                     .await?;
             }
             if let Some(sorter) = &mut sorter {
-                sorter.add(&context.steps, std::mem::take(&mut runs)).await;
+                sorter.add(std::mem::take(&mut runs)).await;
             }
         }
         if let Some(sorter) = sorter {
-            let run = sorter.sorted(&context.steps, request.drops_values()).await;
+            let run = sorter.sorted(request.drops_values()).await;
             runs.push(run);
         }
         check_response_size(runs.iter().map(|run| run.bytes.len() as u64).sum())?;
@@ -251,7 +262,7 @@ impl RangeRead<'_> {
         reserved: &Option<Arc<Charge>>,
     ) -> Result<Vec<Run>, Error> {
         let context = &self.shards.context;
-        let is_get = !self.is_heavy && turns[0].len() <= GET_PAIRS_MAX;
+        let is_get = !self.is_heavy && turns.iter().map(Vec::len).sum::<usize>() <= GET_PAIRS_MAX;
         let ask = async |(core, turns): (CoreId, Vec<Vec<Place>>)| {
             let turn = |places| Turn {
                 places,
@@ -278,6 +289,7 @@ impl RangeRead<'_> {
         }
         let mut parts = vec![Vec::<Vec<Place>>::new(); usize::from(context.cores)];
         for (turn, places) in turns.iter().enumerate() {
+            pace().await;
             for place in places {
                 let part = &mut parts[usize::from(owner(place).0)];
                 part.resize_with(turns.len(), Vec::new);
@@ -297,7 +309,7 @@ impl RangeRead<'_> {
         let mut runs = Vec::with_capacity(turns.len());
         for (turn, places) in turns.iter().enumerate() {
             if turn > 0 {
-                context.steps.next().await;
+                pace().await;
             }
             let parts = encoded
                 .iter_mut()
@@ -359,7 +371,7 @@ fn next_turn(
     is_by_page: bool,
 ) -> Vec<Place> {
     let (mut turn, mut bytes, mut page) = (Vec::new(), 0, None);
-    while let has_room = (turn.len() < READ_TURN_KEYS && bytes < READ_TURN_BYTES)
+    while let has_room = (turn.len() < STEP_KEYS && bytes < STEP_BYTES)
         && let Some((number, place)) = places.next_if(|it| has_room || page == Some(it.0))
     {
         bytes += place.bytes as usize;

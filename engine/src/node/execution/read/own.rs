@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
 
+use crate::env::activity::Activity;
+use crate::env::turn::{self, pace};
 use crate::error::Error;
 use crate::ids::ShardId;
-use crate::limits::READ_TURN_KEYS;
+use crate::limits::{READ_TURN_KEYS, STEP_KEYS};
 use crate::mvcc::pages::{Access, Fetch, PagesView, Reading};
 use crate::mvcc::read::{Picker, Picks, Place, Run};
 use crate::mvcc::{Index, Value, Version};
@@ -35,7 +37,11 @@ const CACHE_LINE_BYTES: usize = 64;
 
 /// See [`PickPairs`].
 pub(crate) async fn pick(shards: &Shards, ask: &PickPairs) -> Result<Option<Box<Picked>>, Error> {
-    let turn = READ_TURN_KEYS + SHARD_KEYS * ask.shards.len();
+    let turn = if ask.is_heavy {
+        STEP_KEYS
+    } else {
+        READ_TURN_KEYS + SHARD_KEYS * ask.shards.len()
+    };
     let (mut budget, mut picks) = (turn, Picks::default());
     for id in &ask.shards {
         let (store, mut picker) = (&shards.own(*id).store, Picker::new(&ask.search, *id));
@@ -44,7 +50,7 @@ pub(crate) async fn pick(shards: &Shards, ask: &PickPairs) -> Result<Option<Box<
             if !ask.is_heavy {
                 return Ok(None);
             }
-            shards.context.steps.next().await;
+            pace().await;
             reserved.take();
             let room = shards
                 .context
@@ -74,20 +80,22 @@ pub(crate) async fn pick(shards: &Shards, ask: &PickPairs) -> Result<Option<Box<
 
 /// See [`EncodePairs`].
 pub(crate) async fn encode(shards: &Shards, ask: &EncodePairs) -> Result<Vec<Run>, Error> {
-    let (mut encoder, mut pairs) = (Encoder::new(shards, ask.access), 0);
+    let mut encoder = Encoder::new(shards, ask.access);
     for turn in &ask.turns {
-        pairs += turn.places.len();
-        if ask.is_heavy || pairs > READ_TURN_KEYS {
-            shards.context.steps.next().await;
-            pairs = turn.places.len();
-        }
+        pace().await;
         encoder.encode(turn)?;
         if let (Some(reserved), Some(run)) = (&ask.reserved, encoder.runs.last()) {
             reserved.spend(run.bytes.capacity() as u64);
         }
     }
     while !encoder.lacking.is_empty() {
-        Box::pin(encoder.fill(ask)).await?;
+        // The pages of a list queue for the disk, and those of a get do not.
+        let activity = if ask.access == Access::List {
+            Activity::LargeRead
+        } else {
+            turn::activity()
+        };
+        Box::pin(turn::scope(activity, encoder.fill(ask))).await?;
     }
     Ok(encoder.finish())
 }

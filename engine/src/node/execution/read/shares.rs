@@ -2,8 +2,9 @@
 
 use super::GET_PAIRS_MAX;
 use super::own::{self, SHARD_KEYS};
+use crate::env::turn::pace;
 use crate::error::Error;
-use crate::limits::READ_TURN_KEYS;
+use crate::limits::{READ_TURN_KEYS, STEP_KEYS};
 use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picker, Picks, Place, Search};
 use crate::node::cores::message::{BatchedRead, EncodePairs, ReadBatch, Share, Shares, Turn};
@@ -20,12 +21,9 @@ pub(crate) async fn read(shards: &Shards, ask: &ReadBatch) -> Result<Shares, Err
         bytes: 0,
     };
     let (mut shares, mut turns) = (Vec::with_capacity(ask.reads.len()), Turns::default());
-    let mut turn_began = 0;
+
     for read in ask.reads.iter() {
-        if finder.keys - turn_began >= READ_TURN_KEYS {
-            shards.context.steps.next().await;
-            turn_began = finder.keys;
-        }
+        pace().await;
         shares.push(finder.find(read)?);
         turns.add(&read.search, &finder.places);
         if ReadCost::of_pairs(finder.keys, finder.bytes) > ask.allowance {
@@ -102,7 +100,7 @@ pub(super) struct Turns(Vec<Turn>);
 
 impl Turns {
     pub fn add(&mut self, &Search { rev, keys_only, .. }: &Search, places: &[Place]) {
-        let has_room = |turn: &Turn| turn.places.len() + places.len() <= READ_TURN_KEYS;
+        let has_room = |turn: &Turn| turn.places.len() + places.len() <= STEP_KEYS;
         match self.0.last_mut() {
             _ if places.is_empty() => {}
             Some(last) if (last.rev, last.keys_only) == (rev, keys_only) && has_room(last) => {

@@ -2,6 +2,7 @@
 
 use super::batch::Batch;
 use super::{Found, Pairs, RangeRead, reply};
+use crate::env::turn::pace;
 use crate::error::{Error, check_response_size};
 use crate::mvcc::pages::HeldPages;
 use crate::mvcc::read::Run;
@@ -114,12 +115,12 @@ impl TxnRead<'_> {
             };
             *ahead = Box::pin(batch.run(reads)).await?.into_iter();
             if ahead.len() < reads.len() {
-                shards.context.steps.next().await;
+                pace().await;
             }
         }
         match ahead.next() {
             Some(Some(pairs)) => return Ok(Ok(pairs)),
-            Some(None) => shards.context.steps.next().await,
+            Some(None) => pace().await,
             None => {}
         }
         let alone = RangeRead {

@@ -6,6 +6,7 @@ use std::collections::BinaryHeap;
 
 use bytes::Bytes;
 
+use crate::env::turn::pace;
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::limits::READ_TURN_KEYS;
@@ -41,7 +42,7 @@ pub(crate) async fn number(
         for at in due {
             let feed = &mut feeds[at];
             if feed.keys.len() == 0 && !feed.ids.is_empty() {
-                shards.context.steps.next().await;
+                pace().await;
                 let ids = feed.ids[..feed.ids.len().min(READ_TURN_KEYS)].to_vec();
                 let keys = shards
                     .at(feed.shard)

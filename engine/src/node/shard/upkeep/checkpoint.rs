@@ -29,7 +29,7 @@ pub struct WriteCheckpoint {
     pub settled: i64,
     /// The epoch that the manifest will name.
     pub epoch: Epoch,
-    /// The length of the log from which it no longer gives way to clients.
+    /// The length of the log from which it is urgent.
     pub urgent_log_bytes: u64,
     /// The format version for the index files.
     pub version: u16,
@@ -155,13 +155,16 @@ impl Checkpointer {
             .map_err(|error| self.data.page_error(&error))?;
         let written = async {
             let mut writer = IndexWriter::begin(&self.data.disk, head, before).await?;
-            let mut pacer = self.data.context.background.pacer();
+
             while writer.push_step(&mut saver, &self.data.store.borrow().index)? {
                 writer
                     .write_out_within(self.data.memory.queue_bytes() as usize / 4)
                     .await?;
                 let is_late = self.data.context.space.log_bytes() >= write.urgent_log_bytes;
-                pacer.rest(is_late || self.reclaimer.is_urgent()).await;
+                self.data
+                    .context
+                    .pace(is_late || self.reclaimer.is_urgent())
+                    .await;
             }
             let pages = self.data.pages();
             writer

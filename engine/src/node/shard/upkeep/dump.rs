@@ -78,7 +78,7 @@ impl Dumps {
     /// There is no such dump, or it is closed meanwhile.
     pub async fn gather(&self, id: u64, at: i64, compacted: i64) -> Result<Vec<i64>, Error> {
         let mut walk = DumpWalk::new(at, compacted);
-        let (mut after, mut pacer) = (None::<Key>, self.data.context.background.pacer());
+        let mut after = None::<Key>;
         loop {
             let refusal = Error::NoMemoryFor("a snapshot");
             self.data
@@ -93,7 +93,7 @@ impl Dumps {
                 open.lock().await.0 = walk;
                 return Ok(leases);
             }
-            pacer.rest(false).await;
+            self.data.context.pace(false).await;
         }
     }
 

@@ -3,13 +3,12 @@
 
 use bytes::Bytes;
 
-use crate::env::task::yield_now;
+use crate::env::turn::pace;
 use crate::format::fault::Fault;
 use crate::format::page::record_bytes;
-use crate::limits::{PAGE_BYTES, STEP_KEYS, WRITE_BYTES};
+use crate::limits::{PAGE_BYTES, WRITE_BYTES};
 use crate::mvcc::pages::{PageError, Pages, SealRecord};
 use crate::mvcc::{PageSlot, Value};
-use crate::node::resources::pacer::Pacer;
 use crate::node::resources::space::check_room_for_pages;
 use crate::node::shard::data::ShardData;
 
@@ -29,7 +28,6 @@ impl Collector<'_> {
     /// Rewrites one page file, if any has enough garbage, and returns whether one had.
     pub(super) async fn step(
         &self,
-        pacer: &mut Pacer<'_>,
         is_defragmenting: impl Fn() -> bool,
         is_urgent: impl Fn() -> bool,
     ) -> Result<bool, PageError> {
@@ -46,8 +44,7 @@ impl Collector<'_> {
         drop(sealing);
         let is_damaged = work.live > 0 && {
             self.check_rewrite_room(work.live).await?;
-            self.rewrite_file(&pages, work.file, pacer, is_urgent)
-                .await?
+            self.rewrite_file(&pages, work.file, is_urgent).await?
         };
         if !(is_damaged && pages.keep_damaged(work.file)) {
             pages.retire(work.file, self.0.begun.get());
@@ -89,7 +86,6 @@ impl Collector<'_> {
         &self,
         pages: &Pages,
         file: u32,
-        pacer: &mut Pacer<'_>,
         is_urgent: impl Fn() -> bool,
     ) -> Result<bool, PageError> {
         let mut is_damaged = false;
@@ -100,6 +96,7 @@ impl Collector<'_> {
             block = match pages.records(file, from).await {
                 Ok(chunk) => {
                     for (slot, mut record) in chunk.records {
+                        pace().await;
                         if self.names(&slot, &record) {
                             // The copy lets go of the page.
                             record.value = Bytes::copy_from_slice(&record.value);
@@ -120,7 +117,7 @@ impl Collector<'_> {
                 self.rewrite(std::mem::take(&mut batch)).await?;
                 batch_bytes = 0;
             }
-            pacer.rest(is_urgent()).await;
+            self.0.context.pace(is_urgent()).await;
         }
         Ok(is_damaged)
     }
@@ -140,10 +137,8 @@ impl Collector<'_> {
         let slots = pages
             .seal(live.iter().map(|(_, record)| record.clone()).collect())
             .await?;
-        for (done, ((_, record), slot)) in live.iter().zip(slots).enumerate() {
-            if done % STEP_KEYS == STEP_KEYS - 1 {
-                yield_now().await;
-            }
+        for ((_, record), slot) in live.iter().zip(slots) {
+            pace().await;
             pages.dead(&self.0.store.borrow_mut().index.relocate(
                 &record.key,
                 record.revision,

@@ -13,6 +13,9 @@ use crate::mvcc::PageSlot;
 use crate::node::cores::context::counts::{self, Sample};
 use crate::node::shard::data::ShardData;
 
+/// The keys of one step. Removing one takes several times as long as visiting it.
+const SWEEP_KEYS: usize = STEP_KEYS / 4;
+
 pub(crate) struct Reclaimer {
     data: Rc<ShardData>,
     wanted: Notify,
@@ -48,7 +51,6 @@ impl Reclaimer {
     /// The shard's task for this. Returns if the disk fails.
     pub async fn run(self: Rc<Self>) {
         loop {
-            let mut pacer = self.data.context.background.pacer();
             let sweeps = self.sweep_wanted.get() && !self.has_dumps.get();
             if sweeps && !self.is_saving.get() {
                 self.sweep_step();
@@ -58,14 +60,14 @@ impl Reclaimer {
             } else {
                 let (is_asked, is_urgent) = (|| self.is_defragmenting(), || self.is_urgent());
                 let collector = Collector(&self.data);
-                match collector.step(&mut pacer, is_asked, is_urgent).await {
+                match collector.step(is_asked, is_urgent).await {
                     Ok(true) => {}
                     Ok(false) => self.rewrite_ended(&Ok(())),
                     Err(error) if error.class() == Class::Fatal => return self.data.fail(&error),
                     Err(_) => self.rewrite_ended(&Err(Error::NoSpace)),
                 }
             }
-            pacer.rest(self.is_urgent()).await;
+            self.data.context.pace(self.is_urgent()).await;
         }
     }
 
@@ -146,7 +148,7 @@ impl Reclaimer {
         let done = {
             let mut store = self.data.store.borrow_mut();
             let before = store.index.stats().versions;
-            let done = store.index.compact_step(STEP_KEYS, &mut dropped);
+            let done = store.index.compact_step(SWEEP_KEYS, &mut dropped);
             counts.time(Sample::IndexSweepStep, clock, step_ns);
             let gone = before.saturating_sub(store.index.stats().versions);
             counts::add(&counts.compacted, gone);

@@ -16,6 +16,7 @@ use futures::future::join_all;
 
 use super::garbage::Collector;
 use crate::env::task::{spawn, within};
+use crate::env::turn::pace;
 use crate::error::Error;
 use crate::ids::{CoreId, MemberId};
 use crate::limits::{REQUEST_BYTES_MAX, STEP_KEYS, WRITE_BYTES};
@@ -108,7 +109,7 @@ impl Repairer {
         let wants = |version: &Version, _| slot_of(version).is_some();
         let mut versions = ByPage::default();
         while versions.gather(&self.data.store.borrow().index, STEP_KEYS, wants) {
-            self.data.context.steps.next().await;
+            pace().await;
         }
         let mut stuck = BTreeSet::new();
         while let Some(taken) = { versions.take(&self.data.store.borrow().index, STEP_KEYS) } {
@@ -128,7 +129,7 @@ impl Repairer {
 
     /// Seals the versions again. Returns the file of each one whose value nobody has.
     async fn reseal(&self, batch: Vec<Moving>) -> Result<Vec<u32>, Error> {
-        self.data.context.steps.next().await;
+        pace().await;
         self.data.context.check_running()?;
         let (pages, mut scan) = (self.data.pages(), Scan::default());
         let (mut records, mut lost, mut stuck) = (Vec::new(), Vec::new(), Vec::new());

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::ops::ControlFlow;
 
 use crate::env::task::yield_now;
+use crate::env::turn::{hurry, pace};
 use crate::error::Class;
 use crate::format::page::{Record, is_full, record_bytes};
 use crate::limits::STEP_KEYS;
@@ -107,13 +108,16 @@ pub(crate) async fn step(shard: &ShardData) -> Result<bool, PageError> {
 /// The disk is full or failed.
 pub(crate) async fn seal_all(shard: &ShardData, upto: i64) -> Result<(), PageError> {
     while seal_some(shard, upto).await? {
-        yield_now().await;
+        pace().await;
     }
     Ok(())
 }
 
 /// Seals a step's worth of what is staged through `upto`. Returns whether there was any.
 async fn seal_some(shard: &ShardData, upto: i64) -> Result<bool, PageError> {
+    if shard.has_backpressure() || shard.staging.is_seal_late(&shard.store.borrow().index) {
+        hurry();
+    }
     let _only = shard.sealing.lock().await;
     shard.store.borrow_mut().index.prune_staged();
     let pages = shard.pages();
@@ -127,9 +131,7 @@ async fn seal_some(shard: &ShardData, upto: i64) -> Result<bool, PageError> {
         left: SEAL_STEP_BYTES.min(shard.memory.queue_bytes() as usize),
     };
     let began_ns = shard.context.clock.now_ns();
-    let slots = pages
-        .seal_from(&mut staged, async || yield_now().await)
-        .await?;
+    let slots = pages.seal_from(&mut staged).await?;
     let took_ns = shard.context.clock.now_ns().saturating_sub(began_ns);
     let taken = staged.taken;
     if taken.is_empty() {
@@ -139,7 +141,7 @@ async fn seal_some(shard: &ShardData, upto: i64) -> Result<bool, PageError> {
     shard.record_space_check(true);
     for (places, slots) in taken.chunks(STEP_KEYS).zip(slots.chunks(STEP_KEYS)) {
         relocate(shard, places, slots);
-        yield_now().await;
+        pace().await;
     }
     shard.account();
     Ok(true)

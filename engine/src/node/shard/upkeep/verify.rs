@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::env::task::sleep;
+use crate::env::turn::pace;
 use crate::error::Error;
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_RUN_BYTES, STEP_KEYS};
 use crate::mvcc::by_page::ByPage;
@@ -14,7 +16,6 @@ use crate::mvcc::version::first_slots;
 use crate::mvcc::{PageId, Value, Version, hash};
 use crate::node::cores::context::counts;
 use crate::node::cores::message::{Digest, DigestShard};
-use crate::node::resources::pacer::Pacer;
 use crate::node::shard::data::ShardData;
 
 /// Bytes per second of a paced digest.
@@ -34,7 +35,7 @@ pub(crate) async fn scrub(
     only: Option<u32>,
 ) -> Result<(), Error> {
     let pages = shard.pages();
-    let pacer = &mut shard.context.background.pacer();
+
     let files = pages.files().into_iter();
     for image in files.filter(|it| only.is_none_or(|only| only == it.number)) {
         let (file, mut block) = (image.number, 0);
@@ -46,7 +47,7 @@ pub(crate) async fn scrub(
             counts::add(&shard.context.counts.checks.scrubbed_bytes, bytes as u64);
             // The first read has the usual size. A larger page is then read again.
             let again = if bytes > PAGE_RUN_BYTES { bytes } else { 0 };
-            rest(shard, pacer, PAGE_RUN_BYTES + again, Some(rate)).await?;
+            rest(shard, PAGE_RUN_BYTES + again, Some(rate)).await?;
             block = next;
         }
     }
@@ -64,9 +65,9 @@ pub(crate) async fn digest(shard: &ShardData, ask: DigestShard) -> Result<Digest
         true => !it.is_delete() && next.is_none_or(|next| next > since),
         false => it.revision.main <= at,
     };
-    let (mut versions, pacer) = (ByPage::default(), &mut shard.context.background.pacer());
+    let mut versions = ByPage::default();
     while versions.gather(&shard.store.borrow().index, STEP_KEYS, wants) {
-        rest(shard, pacer, PAGE_BYTES, rate).await?;
+        rest(shard, PAGE_BYTES, rate).await?;
         let refusal = Error::NoMemoryFor("a hash");
         shard
             .context
@@ -103,11 +104,11 @@ pub(crate) async fn digest(shard: &ShardData, ask: DigestShard) -> Result<Digest
             }
             bytes += VERSION_COST_BYTES + scratch.len();
             if bytes >= PAGE_RUN_BYTES || scan.read_bytes > PAGE_RUN_BYTES {
-                rest(shard, pacer, bytes.max(scan.read_bytes), rate).await?;
+                rest(shard, bytes.max(scan.read_bytes), rate).await?;
                 (bytes, scan.read_bytes) = (0, 0);
             }
         }
-        shard.context.steps.next().await;
+        pace().await;
     }
     // No sweep begins before this is raised.
     match shard.context.order.oldest_readable() {
@@ -144,20 +145,11 @@ pub(super) async fn scan_value(
     }
 }
 
-/// Waits for as long as `bytes` take at `rate`, or without one, for the next turn.
-async fn rest(
-    shard: &ShardData,
-    pacer: &mut Pacer<'_>,
-    bytes: usize,
-    rate: Option<NonZeroU64>,
-) -> Result<(), Error> {
-    match rate {
-        Some(rate) => {
-            pacer
-                .rest_at_least(Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate))
-                .await
-        }
-        None => pacer.rest(true).await,
+/// Waits for as long as `bytes` take at `rate`. Without a rate, somebody waits for the scan.
+async fn rest(shard: &ShardData, bytes: usize, rate: Option<NonZeroU64>) -> Result<(), Error> {
+    shard.context.pace(rate.is_none()).await;
+    if let Some(rate) = rate {
+        sleep(Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate)).await;
     }
     shard.context.check_running()
 }

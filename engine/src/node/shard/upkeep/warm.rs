@@ -14,6 +14,6 @@ pub(crate) async fn run(context: Rc<CoreContext>, pages: Pages) {
             return;
         }
     }
-    let mut pacer = context.background.pacer();
-    warm(&pages, async || pacer.rest(false).await).await;
+
+    warm(&pages, async || context.pace(false).await).await;
 }

@@ -1,0 +1,14 @@
+//! The monotonic clock as a number. It is read after every turn, where `Instant`'s checked
+//! arithmetic would cost more than the reading.
+
+/// Nanoseconds since the host started.
+#[inline]
+pub(super) fn now_ns() -> u64 {
+    let mut now = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: the call writes only to `now`, and this clock always exists.
+    unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut now) };
+    now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
+}
