@@ -36,8 +36,14 @@ pub const REQUEST_BYTES_MAX: usize = 64 << 20;
 /// Maximum key length. A key must fit in a batch and in an index file entry.
 pub const KEY_BYTES_MAX: usize = VALUE_PIECE_BYTES;
 
-/// Maximum number of operations in a batch.
-pub const BATCH_OPS_MAX: usize = 8192;
+/// A batch takes no further part once it has this many changes. A follower stages it in one turn.
+pub const BATCH_OPS_MAX: usize = 1024;
+
+/// The most changes in one part of a revision. The leader stages it in one turn.
+pub const PART_CHANGES_MAX: usize = 256;
+
+/// A revision with about this many changes gets no events. Watchers read their own from history.
+pub const REVISION_EVENTS_MAX: usize = 8192;
 
 /// A page ends at this size, or as soon after it as little of its last block is padding.
 pub const PAGE_BYTES_MIN: usize = 8 << 10;

@@ -150,6 +150,8 @@ fn proposals_go_on_once_the_own_disk_or_a_quorum_has_the_batch() {
     assert!(one.applied.borrow().is_empty());
     one.is_cut_off.set(false);
     run(proposed).unwrap();
+    // Each entry may be applied in a turn of its own.
+    settle();
     assert_eq!(one.applied.take(), ["a", "b"]);
 }
 

@@ -138,10 +138,10 @@ pub fn options(shape: &Shape) -> NodeOptions {
             load_max: shape.load_max,
             // A start reads most of its log twice.
             replay_bytes: 2 << 10,
-            // A node that seals at once also takes every lease for a large one.
-            large_lease_keys: match shape.seal_bytes <= 2 << 10 {
+            // A node that seals at once also takes every range delete and revoke for a large one.
+            large_delete_keys: match shape.seal_bytes <= 2 << 10 {
                 true => 1,
-                false => Limits::default().large_lease_keys,
+                false => Limits::default().large_delete_keys,
             },
             kept_log_bytes: 1 << 30,
             reserve_bytes: shape.reserve_bytes,

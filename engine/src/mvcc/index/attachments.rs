@@ -25,8 +25,12 @@ impl Attachments {
     }
 
     pub fn entries(&self, lease: i64) -> impl Iterator<Item = u32> {
+        self.entries_from(lease, 0)
+    }
+
+    pub fn entries_from(&self, lease: i64, first: u32) -> impl Iterator<Item = u32> {
         self.pairs
-            .range((lease, 0)..=(lease, u32::MAX))
+            .range((lease, first)..=(lease, u32::MAX))
             .map(|it| it.1)
     }
 

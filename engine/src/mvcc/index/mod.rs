@@ -229,20 +229,13 @@ impl Index {
         self.attachments.leases().collect()
     }
 
-    /// The entries of a lease's keys, in the order of those. An entry keeps its id until a
-    /// compaction has passed its delete.
-    pub fn attached_ids(&self, lease: i64) -> Vec<u32> {
-        let mut ids = Vec::from_iter(self.attachments.entries(lease));
+    /// Up to `count` entries of a lease with ids from `from` on, in the order of their keys, and
+    /// the id at which more follow.
+    pub fn attached_run(&self, lease: i64, from: u32, count: usize) -> (Vec<u32>, Option<u32>) {
+        let mut entries = self.attachments.entries_from(lease, from);
+        let mut ids = Vec::from_iter(entries.by_ref().take(count));
         ids.sort_unstable_by(|a, b| self.compare_keys(*a, *b));
-        ids
-    }
-
-    /// The first and the last key of a lease.
-    pub fn attached_span(&self, lease: i64) -> Vec<Bytes> {
-        let order = |a: &u32, b: &u32| self.compare_keys(*a, *b);
-        let ids = || self.attachments.entries(lease);
-        let ends = ids().min_by(order).into_iter().chain(ids().max_by(order));
-        ends.filter_map(|id| self.key_by_id(id)).collect()
+        (ids, entries.next())
     }
 
     /// `None` if there is no such entry.

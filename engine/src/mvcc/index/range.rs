@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
+
 use super::entry::Entry;
 use super::leaves::successor;
 use super::node::Subtree;
@@ -73,6 +75,28 @@ impl Index {
             }
         });
         looked
+    }
+
+    /// Adds the entries in `range` that are live now to `ids`, in key order. Examines `count` keys
+    /// from `from` on, and returns the next.
+    pub fn live_ids(
+        &self,
+        range: &KeyRange,
+        from: &[u8],
+        mut count: usize,
+        ids: &mut Vec<u32>,
+    ) -> Option<Bytes> {
+        let mut next = None;
+        self.entries_from(range, from, i64::MAX, |id, key, entry| {
+            if count == 0 {
+                next = Some(Bytes::copy_from_slice(key));
+                return ControlFlow::Break(());
+            }
+            count -= 1;
+            ids.extend(entry.at(i64::MAX).map(|_| id));
+            ControlFlow::Continue(())
+        });
+        next
     }
 
     /// Calls `f` with the entries in `range` that may be live at `rev`, starting at `from`, until

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
+use crate::env::activity::Activity;
+use crate::env::turn;
 use crate::error::Error;
 use crate::ids::{CoreId, LeaseId, MemberId, ShardId, ShardMask};
 use crate::keys::KeyRange;
@@ -15,6 +17,7 @@ use crate::node::cores::context::CoreContext;
 use crate::node::cores::context::remote::{Remote, Remotes};
 use crate::node::cores::message::{Ask, Reply, Request, ShardRequest, Target};
 use crate::node::execution::confirmation::Confirmation;
+use crate::node::shard::selection::lease_span;
 use crate::node::shard::store::LeaseSample;
 use crate::node::shard::{Shard, read};
 use crate::request::RangeRequest;
@@ -203,10 +206,20 @@ impl Shards {
     pub(crate) async fn sample_lease(&self, id: i64, many: usize) -> Result<LeaseSample, Error> {
         let parts = self
             .lease_holders(&[id])
-            .with(move |shard| shard.store.borrow().sample_lease(id, many))
+            .with(move |shard| shard.store.borrow().few_lease_keys(id, many))
             .await?;
-        let is_whole = parts.iter().all(|it| it.is_whole);
-        let mut keys = Vec::from_iter(parts.into_iter().flat_map(|it| it.keys));
+        let few = Option::<Vec<_>>::from_iter(parts);
+        let is_whole = few.is_some();
+        let parts = match few {
+            Some(parts) => parts,
+            None => {
+                let spans = self
+                    .lease_holders(&[id])
+                    .call(async move |shard| Ok(lease_span(&shard, id).await));
+                Box::pin(turn::scope(Activity::LargeWrite, spans)).await?
+            }
+        };
+        let mut keys = Vec::from_iter(parts.into_iter().flatten());
         keys.sort();
         keys.dedup();
         Ok(LeaseSample { keys, is_whole })

@@ -103,7 +103,7 @@ impl Core {
             CoreLane::Remote(bypass) => (None, Some(bypass)),
         };
         Self {
-            writes: Writes::new(&parts.participant, reads.clone(), limits.txn_ops_max),
+            writes: Writes::new(&parts.participant, reads.clone(), &limits),
             reads,
             leases: Leases::new(&shards),
             watches: Rc::new(Watches::new(&shards)),

@@ -17,9 +17,10 @@ use crate::node::execution::write::{across, here};
 use crate::node::frontend::heavy::with_permit;
 use crate::node::frontend::quota;
 use crate::node::frontend::reads::Reads;
+use crate::node::options::Limits;
 use crate::request::cost::{ReadCost, may_be_large};
 use crate::request::route::{ShardList, shard_of};
-use crate::request::txn::job::{Halt, WriteLimits};
+use crate::request::txn::job::{Deletes, Halt, WriteLimits};
 use crate::request::txn::plan::{FlatOp, Invalid, TxnPlan};
 use crate::request::wait::Wait;
 use crate::request::{
@@ -34,17 +35,19 @@ pub struct Writes {
     participant: Rc<Participant>,
     reads: Rc<Reads>,
     txn_ops_max: usize,
+    large_delete_keys: u32,
 }
 
 impl Writes {
-    pub(super) fn new(participant: &Rc<Participant>, reads: Rc<Reads>, txn_ops_max: usize) -> Self {
+    pub(super) fn new(participant: &Rc<Participant>, reads: Rc<Reads>, limits: &Limits) -> Self {
         let shards = &participant.shards;
         Self {
             participant: participant.clone(),
             context: shards.context.clone(),
             shards: shards.clone(),
             reads,
-            txn_ops_max,
+            txn_ops_max: limits.txn_ops_max,
+            large_delete_keys: limits.large_delete_keys as u32,
         }
     }
 
@@ -172,8 +175,13 @@ impl Writes {
         // shards divide the budget.
         let mut lacks_estimate = plan.span_count > 0 && large_reads(plan).next().is_some();
         let (mut estimate, mut reserved) = (ReadCost::default(), None);
+        let mut deletes = if plan.span_count > 0 {
+            Deletes::PlanBelow(self.large_delete_keys)
+        } else {
+            Deletes::Plan
+        };
         for _ in 0..WRITE_ATTEMPTS_MAX {
-            let shards: ShardList = match was_stale {
+            let shards: ShardList = match was_stale || deletes == Deletes::Skip {
                 true => self.shards.ids().collect(),
                 false => self.shards.of_txn(plan),
             };
@@ -184,6 +192,7 @@ impl Writes {
                 reserved: reserved.as_ref().map_or(0, Charge::bytes),
                 yields,
                 defers_values: shards.len() > 1,
+                deletes,
             };
             let txn = RunTxn {
                 plan: plan.clone(),
@@ -212,6 +221,7 @@ impl Writes {
                     let _waiting = Wait::Commit.begin();
                     self.shards.ask(shard, WaitForRoom(bytes)).await?;
                 }
+                Err(Halt::LargeDelete) => deletes = Deletes::Skip,
                 Err(Halt::StaleShardSet) => {
                     assert!(!was_stale, "nothing escapes a write on all shards");
                     was_stale = true;
@@ -253,12 +263,13 @@ async fn attempt(own: &Participant, txn: RunTxn) -> Result<Written, Error> {
         .shards
         .first()
         .map_or(context.core, |it| shards.owner(*it));
-    let is_on_one_core = txn.shards.iter().all(|it| shards.owner(*it) == core);
-    if is_on_one_core && core != context.core {
+    let takes_one_turn = txn.limits.deletes != Deletes::Skip
+        && txn.shards.iter().all(|it| shards.owner(*it) == core);
+    if takes_one_turn && core != context.core {
         return context.mailbox.ask_core(core, txn).await;
     }
     let (responder, written) = context.mailbox.local(Some(txn.plan.bytes))?;
-    match is_on_one_core {
+    match takes_one_turn {
         true => here::serve(shards.clone(), txn, responder),
         false => Box::pin(across::serve(own, &txn, responder)).await,
     }

@@ -155,8 +155,8 @@ pub struct Limits {
     pub apply_step_bytes: usize,
     /// Expired leases that are revoked in one round.
     pub expire_max: usize,
-    /// A revoke copies no keys if its lease has this many on a shard.
-    pub large_lease_keys: usize,
+    /// A delete or revoke of this many keys is prepared in steps, and keeps no copies of them.
+    pub large_delete_keys: usize,
 }
 
 impl Limits {
@@ -189,7 +189,7 @@ impl Default for Limits {
             batch_bytes_max: limits::BATCH_BYTES_MAX,
             apply_step_bytes: limits::APPLY_STEP_BYTES,
             expire_max: limits::EXPIRE_MAX,
-            large_lease_keys: limits::STEP_KEYS,
+            large_delete_keys: limits::STEP_KEYS,
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::error::Error;
 use crate::format::effects::{Change, DELETE_BYTES, Put, change_bytes};
+use crate::limits::REVISION_EVENTS_MAX;
 use crate::node::cores::context::CoreContext;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::effort::Stop;
@@ -66,10 +67,11 @@ pub(super) fn put_needs_memory(key: &[u8]) -> bool {
     key != COMPACTION_KEY
 }
 
-/// Whether there is memory for the events of so many `parts` like this one.
+/// Whether there are memory and time for the events of so many `parts` like this one.
 pub(super) fn events_fit(context: &CoreContext, parts: u32, changes: &[Change]) -> bool {
     let bytes = changes.iter().map(|it| EVENT_BYTES + 2 * it.key.len());
-    parts as usize * bytes.sum::<usize>() <= context.memory.share()
+    parts as usize * changes.len() <= REVISION_EVENTS_MAX
+        && parts as usize * bytes.sum::<usize>() <= context.memory.share()
 }
 
 /// The error for a write on a full disk. Other members may have space, so `NoLeader` makes the
@@ -122,16 +124,25 @@ pub(crate) fn admit_plan(
     plan: ShardPlan,
     yields: bool,
 ) -> Result<ShardPlan, Stop> {
-    if !plan.changes.is_empty() || !plan.revoked.is_empty() {
+    if !plan.changes.is_empty() {
         if yields && shard.has_backpressure() {
             return Err(Stop::Behind);
         }
-        admit_length(shard, &plan).map_err(|error| Stop::Refused(usize::MAX, error))?;
+        let logged = |planned: &Planned| change_bytes(&planned.change) as u64;
+        admit_length(shard, || plan.changes.iter().map(logged).sum())
+            .map_err(|error| Stop::Refused(usize::MAX, error))?;
         let needs_memory = plan.changes.iter().any(|it| needs_memory(&it.change));
         admit(shard, planned_bytes(&plan), needs_memory)
             .map_err(|error| Stop::Refused(usize::MAX, error))?;
     }
     Ok(plan)
+}
+
+/// Admits this shard's share of a large delete.
+pub(crate) fn admit_large_delete(shard: &ShardData, keys: usize) -> Result<(), Error> {
+    let each = DELETE_BYTES as u64 + shard.store.borrow().index.mean_key_bytes();
+    admit_length(shard, || keys as u64 * each)?;
+    admit(shard, 0, false)
 }
 
 /// Whether [`admit_plan`] would check nothing beyond [`admit`].
@@ -140,12 +151,8 @@ pub(crate) fn is_unhindered(shard: &ShardData) -> bool {
 }
 
 /// Rejects a plan that is too large for a log that cannot grow, where it would wait forever.
-fn admit_length(shard: &ShardData, plan: &ShardPlan) -> Result<(), Error> {
-    let logged = |planned: &Planned| change_bytes(&planned.change) as u64;
-    let is_short = |left| {
-        let each = DELETE_BYTES as u64 + shard.store.borrow().index.mean_key_bytes();
-        plan.changes.iter().map(logged).sum::<u64>() + plan.revoked.len() as u64 * each > left / 2
-    };
+fn admit_length(shard: &ShardData, logged_bytes: impl FnOnce() -> u64) -> Result<(), Error> {
+    let is_short = |left| logged_bytes() > left / 2;
     if shard.lane.room.left_bytes().is_some_and(is_short) {
         return Err(no_room(&shard.context));
     }

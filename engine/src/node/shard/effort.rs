@@ -18,12 +18,14 @@ use crate::request::cost::ReadCost;
 /// Why an evaluation did not finish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// These pages have to be loaded first.
+    /// These pages have to be loaded first, and the writer's backlog staged.
     Missing(Vec<PageId>),
     /// The request needs a heavy permit for at least this cost.
     Heavy(ReadCost),
     /// The shard applies backpressure.
     Behind,
+    /// Its deletes are too many for one turn.
+    LargeDelete,
     /// The request fails with this operation index and error.
     Refused(usize, Error),
 }

@@ -8,7 +8,7 @@ use futures::channel::oneshot;
 
 use crate::format::effects::{BatchWriter, Change, Meta, Put, change_bytes, put_bytes};
 use crate::ids::Revision;
-use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, VALUE_PIECE_BYTES};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, PART_CHANGES_MAX, VALUE_PIECE_BYTES};
 use crate::node::cores::message::PendingMeta;
 use crate::node::cores::shared::writes::SentPart;
 use crate::watch::Part;
@@ -39,14 +39,16 @@ pub struct Head {
     /// A batch takes no further record beyond this size.
     bytes_max: usize,
     batches: VecDeque<Batch>,
+    /// The changes in the last encoded one.
+    last_changes: usize,
     staged: VecDeque<Staged>,
     proposer: Option<Waker>,
 }
 
 pub(crate) enum Batch {
     Encoded(BatchWriter),
-    /// A part of a large revoke, with its revision. It is encoded when its turn comes.
-    Revoke(i64, SentPart),
+    /// A part of a large delete, with its revision. It is encoded when its turn comes.
+    Deletes(i64, SentPart),
 }
 
 impl Head {
@@ -54,6 +56,7 @@ impl Head {
         Self {
             bytes_max,
             batches: VecDeque::new(),
+            last_changes: 0,
             staged: VecDeque::new(),
             proposer: None,
         }
@@ -76,6 +79,7 @@ impl Head {
         let bytes = changes.iter().map(change_bytes).sum();
         self.batch(bytes)
             .changes(revision, part, parts, changes.iter());
+        self.last_changes += changes.len();
         self.staged.push_back(Staged::Part {
             revision: Revision::new(revision, 0),
             events,
@@ -109,9 +113,9 @@ impl Head {
         self.wake();
     }
 
-    /// Adds one part of a large revoke.
-    pub(crate) fn revoke(&mut self, revision: i64, part: SentPart, events: Option<Part>) {
-        self.batches.push_back(Batch::Revoke(revision, part));
+    /// Adds one part of a large delete.
+    pub(crate) fn deletes(&mut self, revision: i64, part: SentPart, events: Option<Part>) {
+        self.batches.push_back(Batch::Deletes(revision, part));
         let revision = Revision::new(revision, 0);
         self.staged.push_back(Staged::Part { revision, events });
         self.wake();
@@ -128,10 +132,12 @@ impl Head {
     /// The batch to write into: a new one when the last is full.
     fn batch(&mut self, bytes: usize) -> &mut BatchWriter {
         let full = |batch: &BatchWriter| {
-            batch.len() + bytes > self.bytes_max || batch.records() >= BATCH_OPS_MAX
+            batch.len() + bytes > self.bytes_max
+                || batch.records().max(self.last_changes) >= BATCH_OPS_MAX
         };
         if !matches!(self.batches.back(), Some(Batch::Encoded(it)) if it.is_empty() || !full(it)) {
             self.batches.push_back(Batch::Encoded(BatchWriter::new()));
+            self.last_changes = 0;
         }
         match self.batches.back_mut() {
             Some(Batch::Encoded(last)) => last,
@@ -171,6 +177,14 @@ impl Head {
                 Poll::Pending
             }
         }
+    }
+
+    /// The next part of a large delete, if `batch`, which has such parts, has room for it.
+    pub(crate) fn more_deletes(&mut self, batch: &BatchWriter) -> Option<Batch> {
+        let has_room =
+            batch.records() * PART_CHANGES_MAX < BATCH_OPS_MAX && batch.len() < self.bytes_max / 8;
+        self.batches
+            .pop_front_if(|it| has_room && matches!(it, Batch::Deletes(..)))
     }
 
     /// Pops the oldest staged record, which corresponds to the next committed one.
@@ -230,7 +244,7 @@ pub fn cuts<'a>(changes: impl Iterator<Item = &'a Change>) -> Vec<Cut> {
     let (mut cut, mut bytes) = (NONE, 0);
     for change in changes {
         let more = change_bytes(change);
-        if cut.changes > 0 && (bytes + more > PART_BYTES || cut.changes >= BATCH_OPS_MAX) {
+        if cut.changes > 0 && (bytes + more > PART_BYTES || cut.changes >= PART_CHANGES_MAX) {
             cuts.push(cut);
             (cut, bytes) = (NONE, 0);
         }

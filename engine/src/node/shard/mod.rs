@@ -25,6 +25,7 @@ mod parked;
 pub(crate) mod proposer;
 mod put;
 pub(crate) mod read;
+pub(crate) mod selection;
 mod staging;
 pub(crate) mod store;
 pub(crate) mod upkeep;
@@ -80,7 +81,7 @@ pub struct Shard {
     data: Rc<ShardData>,
     pub group: Group,
     pub(crate) lead: Rc<Lead>,
-    pub(crate) writer: Writer,
+    pub(crate) writer: Rc<Writer>,
     pub(crate) proposer: Rc<Proposer>,
     pub(crate) applier: Rc<Applier>,
     pub(crate) checkpointer: Checkpointer,
@@ -125,7 +126,7 @@ impl Shard {
         applier.set_group(group.clone());
         let reclaimer = Rc::new(Reclaimer::new(&data));
         Ok(Self {
-            writer: Writer::new(&data, &head),
+            writer: Rc::new(Writer::new(&data, &head)),
             proposer: Rc::new(Proposer {
                 data: data.clone(),
                 head,
@@ -148,6 +149,7 @@ impl Shard {
     /// Spawns the shard's tasks, which run until the node stops.
     pub(crate) fn spawn_tasks(self: &Rc<Self>) {
         spawn(self.proposer.clone().run());
+        spawn_as(Activity::LargeWrite, self.writer.clone().stage_backlog());
         spawn_as(Activity::Sealing, self.clone().maintain());
         spawn_as(Activity::Compaction, self.reclaimer.clone().run());
         spawn(self.repairer.clone().run());
@@ -239,7 +241,7 @@ impl Shard {
             Stop::Refused(_, error) => mailbox.respond(responder, Err(error)),
             Stop::Behind => self.parked.push(request, responder),
             Stop::Missing(pages) => self.load_and_retry(pages, request, responder),
-            Stop::Heavy(_) => unreachable!("one key needs no permit"),
+            Stop::Heavy(_) | Stop::LargeDelete => unreachable!("one key fits in a turn"),
         }
     }
 
@@ -251,6 +253,9 @@ impl Shard {
     ) {
         let shard = self.clone();
         spawn(async move {
+            if matches!(request, ShardRequest::Put(_)) {
+                shard.writer.caught_up().await;
+            }
             match read::load(shard.pages(), &pages).await {
                 Ok(page) => shard.submit_with(page, request, responder),
                 Err(error) => {

@@ -54,12 +54,7 @@ impl Proposer {
             self.wait_for_round().await;
             let mut batch = match poll_fn(|cx| self.head.borrow_mut().poll_batch(cx)).await {
                 Batch::Encoded(batch) => batch,
-                Batch::Revoke(revision, sent) => {
-                    let (mut batch, store) = (BatchWriter::new(), self.data.store.borrow());
-                    let deletes = store.deletes(&sent.revoked);
-                    batch.changes(revision, sent.part, sent.parts, deletes.iter());
-                    batch
-                }
+                first @ Batch::Deletes(..) => self.encode_deletes(first),
             };
             was_large = batch.records() >= GROUP_COMMIT_MIN_OPS;
             counts::add(&self.data.context.counts.batches, 1);
@@ -76,6 +71,16 @@ impl Proposer {
                 counts::add(&self.data.context.counts.failed, 1);
             }
         }
+    }
+
+    fn encode_deletes(&self, first: Batch) -> BatchWriter {
+        let (mut batch, mut next) = (BatchWriter::new(), Some(first));
+        while let Some(Batch::Deletes(revision, sent)) = next {
+            let deletes = self.data.store.borrow().deletes(&sent.entries);
+            batch.changes(revision, sent.part, sent.parts, deletes.iter());
+            next = self.head.borrow_mut().more_deletes(&batch);
+        }
+        batch
     }
 
     async fn wait_for_round(&self) {

@@ -11,7 +11,7 @@ use crate::ids::{LeaseId, Revision, ShardId};
 use crate::limits::STEP_BYTES;
 use crate::mvcc::pages::{Access, Pages};
 use crate::mvcc::{Index, PageId, Value, Version};
-use crate::node::cores::shared::writes::{Revoked, SharedWrites};
+use crate::node::cores::shared::writes::{DeletedEntries, SharedWrites};
 
 /// Values up to this length are copied out of the request when they are staged: a slice of it
 /// would keep the whole network buffer alive until the value is sealed.
@@ -57,8 +57,8 @@ impl Store {
         lease == 0 || self.writes.leases.admit(LeaseId(lease), shard)
     }
 
-    /// The changes of one part of a large revoke, which has not settled.
-    pub(crate) fn deletes(&self, revoked: &Revoked) -> Vec<Change> {
+    /// The changes of one part of a large delete, which has not settled.
+    pub(crate) fn deletes(&self, entries: &DeletedEntries) -> Vec<Change> {
         let delete = |&(id, sub): &(u32, u32)| Change {
             sub,
             key: self
@@ -67,18 +67,14 @@ impl Store {
                 .expect("no compaction has passed it"),
             put: None,
         };
-        revoked.iter().map(delete).collect()
+        entries.iter().map(delete).collect()
     }
 
     /// The keys of a lease, unless they are `many` or long.
-    pub(crate) fn sample_lease(&self, lease: i64, many: usize) -> LeaseSample {
+    pub(crate) fn few_lease_keys(&self, lease: i64, many: usize) -> Option<Vec<Bytes>> {
         let lengths = || self.index.attached_key_lengths(lease).take(many);
-        let is_whole = lengths().count() < many && lengths().sum::<usize>() < STEP_BYTES;
-        let keys = match is_whole {
-            true => self.index.attached_keys(lease),
-            false => self.index.attached_span(lease),
-        };
-        LeaseSample { keys, is_whole }
+        let are_few = lengths().count() < many && lengths().sum::<usize>() < STEP_BYTES;
+        are_few.then(|| self.index.attached_keys(lease))
     }
 
     /// The keys of the first `ids`, up to one that is gone.

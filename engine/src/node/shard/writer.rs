@@ -1,12 +1,18 @@
 //! Stages a leader's writes on one shard: in the index, where later writes see them, and in the
 //! head, from which they are proposed.
+//!
+//! The parts of a large revision are staged over several turns, from a backlog. Until that is
+//! empty, no write is evaluated on this shard. Reads go on, since they see only settled revisions.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use futures::channel::oneshot;
 
+use crate::env::signal::Signal;
+use crate::env::turn;
 use crate::error::Limit;
 use crate::event::KeyValue;
 use crate::format::effects::{Change, Meta, Put};
@@ -28,9 +34,16 @@ use crate::request::txn::range_reply::PENDING;
 use crate::request::{Compare, PutReply, PutRequest};
 use crate::watch::{EventBatch, Part};
 
+/// A part with no more changes is staged at once even if the time slice is used up.
+const FEW_CHANGES: usize = 64;
+
 pub(crate) struct Writer {
     data: Rc<ShardData>,
     head: Rc<RefCell<Head>>,
+    /// Parts with their revisions, in order. Their new keys are listed in the directories.
+    backlog: RefCell<VecDeque<(i64, SentPart)>>,
+    /// Signaled when that gains its first part, or loses its last.
+    backlog_changed: Signal,
 }
 
 impl Writer {
@@ -38,6 +51,8 @@ impl Writer {
         Self {
             data: data.clone(),
             head: head.clone(),
+            backlog: RefCell::default(),
+            backlog_changed: Signal::default(),
         }
     }
 
@@ -53,6 +68,9 @@ impl Writer {
         compare: Option<&Compare>,
         request: &PutRequest,
     ) -> Result<Option<PutReply>, Stop> {
+        if self.has_backlog() {
+            return Err(Stop::Missing(Vec::new()));
+        }
         let (put, prev) = {
             let store = self.data.store.borrow();
             let before = store.index.at(&request.key, HEAD);
@@ -86,7 +104,20 @@ impl Writer {
             key: key.clone(),
             put: Some(put),
         };
-        self.stage(revision, 0, parts, &mut [change]);
+        if self.has_backlog() {
+            self.stage_part(
+                revision,
+                SentPart {
+                    shard: self.data.id,
+                    part: 0,
+                    parts,
+                    changes: vec![change],
+                    entries: Vec::new(),
+                },
+            );
+        } else {
+            self.stage(revision, 0, parts, &mut [change]);
+        }
         if creates {
             self.data.store.borrow_mut().index.unlist(key);
         }
@@ -129,14 +160,75 @@ impl Writer {
         Ok((next, prev))
     }
 
-    pub fn stage_part(&self, revision: i64, mut sent: SentPart) {
-        if sent.revoked.is_empty() {
+    /// Stages a part now or from the backlog.
+    pub fn stage_part(&self, revision: i64, sent: SentPart) {
+        if !self.has_backlog() {
+            if sent.entries.is_empty() && (sent.changes.len() <= FEW_CHANGES || !turn::is_over()) {
+                return self.stage_now(revision, sent);
+            }
+            self.backlog_changed.notify();
+        }
+        let index = &mut self.data.store.borrow_mut().index;
+        sent.created().for_each(|key| index.list(key));
+        self.backlog.borrow_mut().push_back((revision, sent));
+    }
+
+    pub fn has_backlog(&self) -> bool {
+        !self.backlog.borrow().is_empty()
+    }
+
+    /// Waits until there is no backlog.
+    pub async fn caught_up(&self) {
+        self.backlog_changed
+            .until(|| (!self.has_backlog()).then_some(()))
+            .await;
+    }
+
+    /// The shard's task for the backlog.
+    pub(super) async fn stage_backlog(self: Rc<Self>) {
+        loop {
+            self.backlog_changed
+                .until(|| self.has_backlog().then_some(()))
+                .await;
+            self.take_from_backlog(|revision, sent| self.stage_now(revision, sent));
+            self.data.context.pace(false).await;
+        }
+    }
+
+    /// Drops the backlog. Called between epochs.
+    pub fn drop_void(&self) {
+        while self.has_backlog() {
+            self.take_from_backlog(|_, _| ());
+        }
+    }
+
+    fn take_from_backlog(&self, take: impl FnOnce(i64, SentPart)) {
+        let (revision, sent) = self
+            .backlog
+            .borrow_mut()
+            .pop_front()
+            .expect("there is a backlog");
+        let created = Vec::from_iter(sent.created().cloned());
+        take(revision, sent);
+        let index = &mut self.data.store.borrow_mut().index;
+        created.iter().for_each(|key| index.unlist(key));
+        if !self.has_backlog() {
+            self.backlog_changed.notify();
+        }
+    }
+
+    fn stage_now(&self, revision: i64, mut sent: SentPart) {
+        if sent.entries.is_empty() {
             return self.stage(revision, sent.part, sent.parts, &mut sent.changes);
         }
-        let deletes = self.data.store.borrow().deletes(&sent.revoked);
+        counts::add(
+            &self.data.context.counts.multi_part,
+            u64::from(sent.part == 0 && sent.parts > 1),
+        );
+        let deletes = self.data.store.borrow().deletes(&sent.entries);
         let events = add_to_store(&self.data, revision, sent.parts, &deletes);
-        self.head.borrow_mut().revoke(revision, sent, events);
-        // All parts are staged in one turn, so the cache cannot wait to be asked.
+        self.head.borrow_mut().deletes(revision, sent, events);
+        // Tombstones grow faster than the cache would be asked to give way.
         self.data.store.borrow().pages.shrink_cache();
     }
 

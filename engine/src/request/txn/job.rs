@@ -6,6 +6,8 @@ use bytes::Bytes;
 
 use crate::error::Error;
 use crate::ids::ShardId;
+use crate::keys::KeyRange;
+use crate::limits::TXN_OPS_DEFAULT;
 use crate::request::cost::ReadCost;
 use crate::request::txn::plan::TxnPlan;
 use crate::request::txn::program::{Chosen, FlatOp, ShardPlan};
@@ -29,8 +31,8 @@ pub enum Work {
     Values(Vec<(ShardId, Bytes, i64)>),
     /// Plans the deletion of a lease's keys.
     Revoke(i64),
-    /// Finds the entries of a lease whose keys are too many to copy.
-    RevokeMany(i64),
+    /// Only waits for the write's claims.
+    Claim,
 }
 
 impl Work {
@@ -49,9 +51,33 @@ impl Work {
     pub fn ops(&self) -> impl Iterator<Item = (usize, &FlatOp)> + Clone {
         let (chosen, ops) = match self {
             Self::Plan { txn, chosen, .. } => (&chosen[..], &txn.ops[..]),
-            Self::Values(_) | Self::Revoke(_) | Self::RevokeMany(_) => Default::default(),
+            Self::Values(_) | Self::Revoke(_) | Self::Claim => Default::default(),
         };
         chosen.iter().map(move |number| (*number, &ops[*number]))
+    }
+
+    /// The range deletes that can be prepared by themselves: they return no pairs, and neither
+    /// affect another operation nor depend on one.
+    pub fn separable_deletes(&self) -> Vec<(usize, KeyRange)> {
+        // The search is quadratic.
+        if self.ops().count() > TXN_OPS_DEFAULT {
+            return Vec::new();
+        }
+        let is_independent = |own: usize, range: &KeyRange| {
+            let overlaps =
+                |other: &KeyRange| range.contains(other.start()) || other.contains(range.start());
+            self.ops().all(|(number, op)| match op {
+                FlatOp::Put(put) => !range.contains(&put.key),
+                FlatOp::Range(read) => number < own || !overlaps(&read.range),
+                FlatOp::Delete(delete) => number == own || !overlaps(&delete.range),
+            })
+        };
+        let deletes = self
+            .ops()
+            .filter_map(|(number, op)| Some((number, op.bare_range_delete()?.clone())));
+        deletes
+            .filter(|(number, range)| is_independent(*number, range))
+            .collect()
     }
 }
 
@@ -69,6 +95,18 @@ pub struct WriteLimits {
     pub yields: bool,
     /// Several shards take part, so none knows which of its pairs a limited range returns.
     pub defers_values: bool,
+    pub deletes: Deletes,
+}
+
+/// What the shards do with [`Work::separable_deletes`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Deletes {
+    #[default]
+    Plan,
+    /// They halt if a core has this many keys to delete.
+    PlanBelow(u32),
+    /// They leave them to the core that runs the write.
+    Skip,
 }
 
 /// One shard's result of a [`Job`].
@@ -98,9 +136,11 @@ pub enum Halt {
     Heavy(ReadCost),
     /// This shard applies backpressure.
     Behind(ShardId),
+    /// It needs [`Deletes::Skip`].
+    LargeDelete,
     /// Keys that concern it have appeared where it did not look.
     StaleShardSet,
-    /// Pages have to be loaded, which the evaluating core does by itself.
+    /// Pages have to be loaded, or earlier writes staged. The evaluating core waits for that.
     Missing,
     Failed(Error),
 }

@@ -34,6 +34,16 @@ impl FlatOp {
         }
     }
 
+    /// The range, if it deletes one and returns only a count.
+    pub fn bare_range_delete(&self) -> Option<&KeyRange> {
+        match self {
+            Self::Delete(it) if !it.prev_kv && !matches!(it.range, KeyRange::One(_)) => {
+                Some(&it.range)
+            }
+            _ => None,
+        }
+    }
+
     /// The read whose pairs are in its response.
     pub fn read(&self) -> Option<RangeRequest> {
         match self {
@@ -70,8 +80,6 @@ pub struct ShardPlan {
     pub unread: Vec<(usize, usize)>,
     /// Such values, in a later plan.
     pub values: Vec<Bytes>,
-    /// The entries to delete for a large lease, ordered by key.
-    pub revoked: Vec<u32>,
 }
 
 impl ShardPlan {

@@ -112,6 +112,7 @@ impl Epochs {
 fn drop_void(shards: &Shards, settled: i64) {
     let context = &shards.context;
     context.writes.parts.take(context.core, |_, _| true);
+    shards.owned().for_each(|it| it.writer.drop_void());
     shards.owned().for_each(|it| it.applier.drop_void(settled));
     context.settler.drop_void();
 }

@@ -18,7 +18,8 @@ use crate::node::cluster::reign::term::Term;
 use crate::node::cores::context::counts;
 use crate::node::execution::write::across::Claimed;
 use crate::node::execution::write::commit::{Parts, Preconditions};
-use crate::node::execution::write::revoked;
+use crate::node::execution::write::large_delete::LargeDelete;
+use crate::node::shard::selection::Selection;
 use crate::node::shard::store::LeaseSample;
 use crate::request::RevokeLease;
 use crate::request::cost::ReadCost;
@@ -116,7 +117,7 @@ impl Revokes {
         revoke: &RevokeLease,
         is_due: impl Fn() -> bool,
     ) -> Result<Proposed, Error> {
-        let many = self.term.limits.large_lease_keys;
+        let many = self.term.limits.large_delete_keys;
         let keys = self.term.shards.sample_lease(revoke.id, many).await?;
         if let Some(proposed) = self.attempt(revoke, Some(&keys), &is_due).await? {
             return Ok(proposed);
@@ -140,9 +141,11 @@ impl Revokes {
         let visited = known.map_or(ShardMask::ALL, |_| holders.shards(LeaseId(id)));
         let shards: ShardList = visited.among(context.shards).collect();
         let claimed = Claimed::new(&self.term.participant, &shards, footprint(id, known));
-        let work = match known.is_some_and(|it| it.is_whole) {
-            true => Work::Revoke(id),
-            false => Work::RevokeMany(id),
+        let is_small = known.is_some_and(|it| it.is_whole);
+        let work = if is_small {
+            Work::Revoke(id)
+        } else {
+            Work::Claim
         };
         let mut plans = claimed.plan(work, ReadCost::TURN).await?;
         let (mut is_permitted, mut is_claimed) = (true, true);
@@ -158,7 +161,18 @@ impl Revokes {
             .iter()
             .flat_map(|plan| &plan.changes)
             .for_each(|it| check(&it.change.key));
-        let many = revoked::number(&self.term.shards, &plans, &mut check).await?;
+        let many = if is_small {
+            Some(Vec::new())
+        } else {
+            let large = LargeDelete::prepare(
+                &self.term.shards,
+                &shards,
+                Selection::Lease(id),
+                (0, 0),
+                &mut check,
+            );
+            large.await?.map(|it| vec![it])
+        };
         preconditions.check(context)?;
         if !is_due() || self.leases.is_in_flight(id) {
             return Err(Error::LeaseNotFound);
@@ -170,9 +184,7 @@ impl Revokes {
         let Some(many) = many.filter(|_| is_claimed) else {
             return Ok(None);
         };
-        let mut parts = Parts::of(context, &mut plans)?;
-        many.into_iter()
-            .for_each(|(shard, revoked)| parts.push(context, shard, revoked));
+        let mut parts = Parts::of(context, &mut plans, many)?;
         if !holders.revoke(LeaseId(id), visited) {
             return Ok(None);
         }

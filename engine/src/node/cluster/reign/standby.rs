@@ -172,7 +172,7 @@ impl Standby {
         if copy.number != context.order.last() + 1 || !copy.matches(&plans) {
             return Err(Error::CopyDiffers(copy.number));
         }
-        Parts::of(context, &mut plans)?.send(context);
+        Parts::of(context, &mut plans, Vec::new())?.send(context);
         Ok(())
     }
 

@@ -1,5 +1,7 @@
 //! What the cores of a leader share to run writes side by side (protocol.md, rules 2 and 3).
 
+use bytes::Bytes;
+
 use crate::format::effects::Change;
 use crate::ids::ShardId;
 use crate::lease::Holders;
@@ -26,11 +28,22 @@ pub(crate) struct SentPart {
     pub parts: u32,
     pub changes: Vec<Change>,
     /// In the place of `changes`.
-    pub revoked: Revoked,
+    pub entries: DeletedEntries,
+}
+
+impl SentPart {
+    /// The keys that it creates.
+    pub fn created(&self) -> impl Iterator<Item = &Bytes> {
+        let creates = |change: &&Change| change.put.as_ref().is_some_and(|put| put.version == 1);
+        self.changes
+            .iter()
+            .filter(creates)
+            .map(|change| &change.key)
+    }
 }
 
 /// Deletes without copies of their keys: the id of each entry, and its sub-revision.
-pub(crate) type Revoked = Vec<(u32, u32)>;
+pub(crate) type DeletedEntries = Vec<(u32, u32)>;
 
 impl SharedWrites {
     pub(crate) fn new(cores: u16) -> Self {

@@ -17,7 +17,7 @@ use crate::node::execution::write::steps::{Prepared, conclude, plans_of, respond
 use crate::request::cost::ReadCost;
 use crate::request::footprint::{Footprint, Resource};
 use crate::request::route::{ShardList, shard_of};
-use crate::request::txn::job::{Evaluated, Halt, Job, Work, WriteLimits};
+use crate::request::txn::job::{Deletes, Evaluated, Halt, Job, Work, WriteLimits};
 use crate::request::txn::program::ShardPlan;
 
 /// Runs a transaction. It may be canceled at any point: it has then happened whole or not at all.
@@ -26,7 +26,13 @@ pub(crate) async fn serve(own: &Participant, txn: &RunTxn, responder: Responder)
     let ended = async {
         let preconditions = Preconditions::begin(context, txn.stamp)?;
         let claimed = Claimed::new(own, &txn.shards, txn.plan.footprint());
-        let prepared = Prepared::new(context, txn, async |job| claimed.step(job).await).await;
+        let prepared = match Prepared::new(context, txn, async |job| claimed.step(job).await).await
+        {
+            Ok(rest) if txn.limits.deletes == Deletes::Skip => {
+                Box::pin(rest.with_large_deletes(&own.shards, txn)).await
+            }
+            whole => whole,
+        };
         conclude(context, txn, preconditions, prepared)
     };
     respond(&own.shards, responder, ended.await);

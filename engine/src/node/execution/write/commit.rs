@@ -3,8 +3,9 @@
 use crate::error::Error;
 use crate::ids::{CoreId, Epoch, ShardId};
 use crate::node::cores::context::CoreContext;
-use crate::node::cores::shared::writes::{Revoked, SentPart};
+use crate::node::cores::shared::writes::{DeletedEntries, SentPart};
 use crate::node::execution::shards::Shards;
+use crate::node::execution::write::large_delete::LargeDelete;
 use crate::node::shard::admission::{admit_to_node, planned_bytes};
 use crate::node::shard::head;
 use crate::request::txn::program::{self, ShardPlan};
@@ -41,42 +42,74 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    /// Takes the changes out of `plans`, which their shards have admitted.
+    /// Takes the changes out of `plans`, which their shards have admitted, and puts the `large`
+    /// deletes between them.
     ///
     /// # Errors
     /// The node does not admit them.
-    pub fn of(context: &CoreContext, plans: &mut [ShardPlan]) -> Result<Self, Error> {
+    pub fn of(
+        context: &CoreContext,
+        plans: &mut [ShardPlan],
+        large: Vec<LargeDelete>,
+    ) -> Result<Self, Error> {
         admit_to_node(context, plans.iter().map(planned_bytes).sum())?;
         program::number(plans);
-        let (mut parts, mut count) = (Vec::with_capacity(plans.len()), 0);
+        let mut all = Self {
+            parts: Vec::with_capacity(plans.len()),
+            count: 0,
+        };
+        let mut deleted = 0;
+        for delete in large {
+            all.take_before(context, plans, delete.op, deleted);
+            deleted += delete.keys;
+            for (shard, entries) in delete.parts {
+                all.push(context, shard, entries);
+            }
+        }
+        all.take_before(context, plans, usize::MAX, deleted);
+        Ok(all)
+    }
+
+    /// Takes the changes of the operations before `op`. Large deletes have `deleted` so many keys
+    /// before those.
+    fn take_before(
+        &mut self,
+        context: &CoreContext,
+        plans: &mut [ShardPlan],
+        op: usize,
+        deleted: u32,
+    ) {
         for plan in plans {
-            let cuts = head::cuts(plan.changes.iter().map(|planned| &planned.change));
-            let mut changes = plan.changes.drain(..).map(|planned| planned.change);
+            let end = plan.changes.partition_point(|planned| planned.op < op);
+            let cuts = head::cuts(plan.changes[..end].iter().map(|planned| &planned.change));
+            let mut changes = plan.changes.drain(..end).map(|mut planned| {
+                planned.change.sub += deleted;
+                planned.change
+            });
             for cut in cuts {
                 let changes = changes.by_ref().take(cut.changes).collect();
                 let part = SentPart {
                     shard: plan.shard,
-                    part: count,
+                    part: self.count,
                     parts: 0,
                     changes,
-                    revoked: Vec::new(),
+                    entries: Vec::new(),
                 };
-                parts.push((context.layout.owner(plan.shard), part));
-                count += cut.parts;
+                self.parts.push((context.layout.owner(plan.shard), part));
+                self.count += cut.parts;
             }
             assert!(changes.next().is_none(), "every change is in a part");
         }
-        Ok(Self { parts, count })
     }
 
     /// Adds a part that deletes these entries.
-    pub fn push(&mut self, context: &CoreContext, shard: ShardId, revoked: Revoked) {
+    fn push(&mut self, context: &CoreContext, shard: ShardId, entries: DeletedEntries) {
         let part = SentPart {
             shard,
             part: self.count,
             parts: 0,
             changes: Vec::new(),
-            revoked,
+            entries,
         };
         self.parts.push((context.layout.owner(shard), part));
         self.count += 1;

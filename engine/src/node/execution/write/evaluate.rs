@@ -1,5 +1,6 @@
 //! Runs one step of a write on some of this core's shards, and loads the pages that it lacks.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use futures::future::try_join_all;
@@ -19,7 +20,7 @@ use crate::node::shard::admission::admit_plan;
 use crate::node::shard::effort::{Attempts, Stop};
 use crate::node::shard::evaluate::{Evaluation, HEAD};
 use crate::node::shard::read::load;
-use crate::request::txn::job::{Evaluated, Halt, Job, Verdict, Work};
+use crate::request::txn::job::{Deletes, Evaluated, Halt, Job, Verdict, Work};
 use crate::request::txn::program::{FlatOp, ShardPlan};
 
 /// What a key takes, beside two copies of itself, while a range of them is deleted.
@@ -48,18 +49,27 @@ impl<'a> Evaluator<'a> {
 
     /// After [`Halt::Missing`], call [`Evaluator::load`] and try again.
     pub fn run(&mut self, job: &Job) -> Result<Vec<Evaluated>, Halt> {
+        if self
+            .ids
+            .iter()
+            .any(|id| self.shards.own(*id).writer.has_backlog())
+        {
+            return Err(Halt::Missing);
+        }
         let (mut all, mut heavy) = (Vec::with_capacity(self.ids.len()), None);
         let holders = Holders::of(self.shards, &job.work, self.is_listed);
+        let mut deletes = RangeDeletes::default();
         for id in self.ids {
             let mut fresh = Attempts::default();
             let attempts = self.attempts.get_mut(id).unwrap_or(&mut fresh);
-            match evaluate(self.shards.own(*id), job, &holders, attempts) {
+            match evaluate(self.shards.own(*id), job, &holders, &mut deletes, attempts) {
                 Ok(evaluated) => all.push(evaluated),
                 Err(Stop::Missing(pages)) => {
                     self.attempts.entry(*id).or_insert(fresh);
                     self.missing.push((*id, pages));
                 }
                 Err(Stop::Heavy(cost)) => heavy = Some(cost + heavy.unwrap_or_default()),
+                Err(Stop::LargeDelete) => return Err(Halt::LargeDelete),
                 Err(Stop::Behind) => return Err(Halt::Behind(*id)),
                 Err(Stop::Refused(_, error)) => return Err(error.into()),
             }
@@ -72,7 +82,13 @@ impl<'a> Evaluator<'a> {
     }
 
     pub async fn load(&mut self) -> Result<(), Error> {
+        for id in self.ids {
+            self.shards.own(*id).writer.caught_up().await;
+        }
         let missing = std::mem::take(&mut self.missing);
+        if missing.is_empty() {
+            return Ok(());
+        }
         let _reserved = self.reserve(&missing).await?;
         let loads = missing
             .iter()
@@ -138,10 +154,45 @@ impl Holders {
     }
 }
 
+/// The range deletes of one step, on the shards that it has visited.
+#[derive(Default)]
+struct RangeDeletes {
+    keys: u64,
+    separable: OnceCell<Vec<(usize, KeyRange)>>,
+}
+
+impl RangeDeletes {
+    /// Applies the job's [`Deletes`] to a shard's `own` operations.
+    fn separate(
+        &mut self,
+        shard: &Shard,
+        job: &Job,
+        own: &mut SmallVec<[(usize, &FlatOp); 8]>,
+    ) -> Result<(), Stop> {
+        let separable = || self.separable.get_or_init(|| job.work.separable_deletes());
+        match job.limits.deletes {
+            Deletes::Plan => {}
+            Deletes::PlanBelow(many) => {
+                for range in own.iter().filter_map(|(_, op)| op.bare_range_delete()) {
+                    self.keys += shard.store.borrow().index.count(range, HEAD);
+                }
+                if self.keys >= many.into() && !separable().is_empty() {
+                    return Err(Stop::LargeDelete);
+                }
+            }
+            Deletes::Skip => {
+                own.retain(|(op, _)| separable().binary_search_by_key(op, |it| it.0).is_err())
+            }
+        }
+        Ok(())
+    }
+}
+
 fn evaluate(
     shard: &Shard,
     job: &Job,
     holders: &Holders,
+    deletes: &mut RangeDeletes,
     attempts: &mut Attempts,
 ) -> Result<Evaluated, Stop> {
     let (context, store, limits) = (&shard.context, shard.store.borrow(), job.limits);
@@ -169,20 +220,21 @@ fn evaluate(
     let plan = match &job.work {
         Work::Plan { txn, .. } => {
             let (owners, masks) = (&txn.op_owners[..], &holders.ops[..]);
-            let own: SmallVec<[_; 8]> = job
+            let mut own: SmallVec<[_; 8]> = job
                 .work
                 .ops()
                 .filter(|op| concerns(owners, masks, op.0))
                 .collect();
             let evaluation = evaluation().deferring_values(limits.defers_values);
             admit_deletes(shard, &own, limits.reserved)
+                .and_then(|()| deletes.separate(shard, job, &mut own))
                 .and_then(|()| evaluation.plan(own.iter().copied()))
         }
         Work::Values(pairs) => evaluation().values(pairs),
         Work::Revoke(lease) => evaluation().plan_revoke(*lease),
-        Work::RevokeMany(lease) => Ok(ShardPlan {
+        Work::Claim => Ok(ShardPlan {
             shard: shard.id,
-            revoked: store.index.attached_ids(*lease),
+
             ..ShardPlan::default()
         }),
     };

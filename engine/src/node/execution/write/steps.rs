@@ -11,11 +11,14 @@ use crate::node::cores::context::CoreContext;
 use crate::node::cores::message::{Reply, Responder, RunTxn, Written};
 use crate::node::execution::shards::Shards;
 use crate::node::execution::write::commit::{Parts, Preconditions};
+use crate::node::execution::write::large_delete::LargeDelete;
 use crate::node::shard::evaluate;
+use crate::node::shard::selection::Selection;
 use crate::request::TxnReply;
 use crate::request::cost::ReadCost;
 use crate::request::txn::job::{Evaluated, Halt, Job, Work};
 use crate::request::txn::program::{self, ShardPlan};
+use crate::request::txn::range_reply::Part;
 use crate::request::txn::unread;
 
 /// How often other cores may take the revision first, before a write gives up on its few shards.
@@ -26,6 +29,7 @@ pub(super) struct Prepared {
     /// The numbers of the compares that do not hold.
     failed: Vec<usize>,
     plans: Vec<ShardPlan>,
+    large: Vec<LargeDelete>,
 }
 
 /// The response, and whether anything has changed.
@@ -73,7 +77,45 @@ impl Prepared {
             check_cost(context, plans.iter().chain(&values), limits.budget)?;
             unread::fill(&mut plans, values);
         }
-        Ok(Self { failed, plans })
+        Ok(Self {
+            failed,
+            plans,
+            large: Vec::new(),
+        })
+    }
+
+    /// Adds the deletes that the shards have skipped. The caller holds the write's claims.
+    pub async fn with_large_deletes(mut self, shards: &Shards, txn: &RunTxn) -> Result<Self, Halt> {
+        let mut results = ShardPlan::default();
+        for (op, range) in Work::of_txn(txn.plan.clone(), Some(&self.failed)).separable_deletes() {
+            let planned = self
+                .plans
+                .iter()
+                .map(|plan| plan.changes.partition_point(|it| it.op < op) as u32);
+            let first_sub = planned.chain(self.large.iter().map(|it| it.keys)).sum();
+            let delete = LargeDelete::prepare(
+                shards,
+                &txn.shards,
+                Selection::Range(range),
+                (op, first_sub),
+                &mut |_| (),
+            )
+            .await?;
+            // Only the end of the epoch takes a claimed entry away.
+            let delete = delete.ok_or(Error::NoLeader)?;
+            if delete.keys > 0 {
+                results.parts.push((
+                    op,
+                    Part::Delete {
+                        prev: Vec::new(),
+                        deleted: delete.keys.into(),
+                    },
+                ));
+                self.large.push(delete);
+            }
+        }
+        self.plans.push(results);
+        Ok(self)
     }
 
     /// The keys that it creates.
@@ -87,16 +129,21 @@ impl Prepared {
 
     fn commit(mut self, context: &CoreContext, txn: &RunTxn) -> Result<Committed, Halt> {
         let firsts = self.plans.iter().filter_map(|plan| plan.changes.first());
-        let first_change = firsts.map(|planned| planned.op).min();
+        let first_change = firsts
+            .map(|planned| planned.op)
+            .chain(self.large.first().map(|it| it.op))
+            .min();
         let revision = match first_change {
             None => checked_last(context, txn),
             Some(_) if !may_have_stale_shards(context, txn) => {
-                Some(Parts::of(context, &mut self.plans)?.send(context))
+                Some(Parts::of(context, &mut self.plans, self.large)?.send(context))
             }
-            Some(_) => Parts::of(context, &mut self.plans)?.send_with(context, |parts| {
-                let mut tries = (0..TAKE_TRIES).map_while(|_| checked_last(context, txn));
-                tries.find_map(|last| context.order.take_after(last, parts))
-            }),
+            Some(_) => {
+                Parts::of(context, &mut self.plans, self.large)?.send_with(context, |parts| {
+                    let mut tries = (0..TAKE_TRIES).map_while(|_| checked_last(context, txn));
+                    tries.find_map(|last| context.order.take_after(last, parts))
+                })
+            }
         };
         let (revision, flat) = (
             revision.ok_or(Halt::StaleShardSet)?,

@@ -28,8 +28,8 @@ fn cut(values: &[usize]) -> Vec<usize> {
 fn parts_are_split_by_op_count() {
     assert_eq!(cut(&[]), [0usize; 0]);
     assert_eq!(cut(&[10]), [1]);
-    assert_eq!(cut(&[0; BATCH_OPS_MAX]), [BATCH_OPS_MAX]);
-    assert_eq!(cut(&[0; BATCH_OPS_MAX + 1]), [BATCH_OPS_MAX, 1]);
+    assert_eq!(cut(&[0; PART_CHANGES_MAX]), [PART_CHANGES_MAX]);
+    assert_eq!(cut(&[0; PART_CHANGES_MAX + 1]), [PART_CHANGES_MAX, 1]);
 }
 
 #[test]
