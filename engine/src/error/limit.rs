@@ -17,4 +17,6 @@ pub enum Limit {
     Passwords,
     #[error("there is no room for another watcher")]
     Watchers,
+    #[error("writes come faster than the cluster takes them, and would miss their deadlines")]
+    WriteQueue,
 }

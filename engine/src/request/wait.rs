@@ -20,6 +20,8 @@ pub enum Wait {
     ReadIndex,
     /// Other heavy requests, to free a permit.
     Permit,
+    /// Earlier writes, to make room in the core's window.
+    WriteQueue,
     /// A write, to be evaluated and become durable on a quorum.
     Commit,
     /// Any other work of the shards or of core 0, such as reading keys.

@@ -30,6 +30,24 @@ pub(super) fn of(method: Method, message: &[u8]) -> Cost {
     }
 }
 
+/// The size of a write that clients may send in any number, plus bytes that stand for its CPU time.
+pub(super) fn write_bytes(method: Method, message: &[u8]) -> Option<usize> {
+    const CALL_BYTES: usize = 512;
+    const OPERATION_BYTES: usize = 384;
+    /// A compare and two branches cost little more than a put.
+    const SWAP_FIELDS: usize = 3;
+    let operations = match method {
+        Method::KvTxn => fields(message).count().saturating_sub(SWAP_FIELDS),
+        Method::KvPut
+        | Method::KvDeleteRange
+        | Method::LeaseGrant
+        | Method::LeaseRevoke
+        | Method::ElectionProclaim => 0,
+        _ => return None,
+    };
+    Some(CALL_BYTES + OPERATION_BYTES * operations + message.len())
+}
+
 /// Whether a read-only call reads keys linearizably.
 pub(super) fn is_linearizable(method: Method, message: &[u8]) -> bool {
     let of_range = |range| !fields(range).any(|field| field.is(SERIALIZABLE));

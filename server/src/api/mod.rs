@@ -270,6 +270,10 @@ impl Service for Api {
         cost::is_read_only(method, message)
     }
 
+    fn write_bytes(&self, method: Method, message: &[u8]) -> Option<usize> {
+        cost::write_bytes(method, message)
+    }
+
     fn needs_confirmation(&self, method: Method, message: &[u8]) -> bool {
         !self.is_alone()
             && cost::is_linearizable(method, message)

@@ -24,6 +24,7 @@ use super::service::Service;
 use super::status::{Code, Status, UNDECODABLE};
 use super::stream::{self, Inbound, Outbound};
 use super::transport::Gone;
+use super::write_queue::Ticket;
 
 pub(super) async fn run<S: Service, T: Time>(context: Rc<Context<S, T>>, id: u32, head: Head) {
     let (method, mut meta) = match head {
@@ -106,12 +107,14 @@ impl<S, T: Time> Context<S, T> {
             {
                 return Poll::Ready(Err(engine::error::Error::Stopped.into()));
             }
-            let text = "context deadline exceeded";
-            let expired = |()| Err(Status::new(Code::DeadlineExceeded, text));
-            deadline.poll(cx).map(expired)
+            deadline.poll(cx).map(|()| Err(deadline_exceeded()))
         })
         .await
     }
+}
+
+fn deadline_exceeded() -> Status {
+    Status::new(Code::DeadlineExceeded, "context deadline exceeded")
 }
 
 async fn unary<S: Service, T: Time>(
@@ -200,11 +203,35 @@ async fn answer<S: Service, T: Time>(
     if confirmed_ns != Some(context.deadlines.now()) {
         phases.restart(context.deadlines.now());
     }
+    if meta
+        .deadline_ns
+        .is_some_and(|end_ns| end_ns <= context.deadlines.now())
+    {
+        return Err(deadline_exceeded());
+    }
+    let mut ticket = None;
+    if !wanted.is_read
+        && let Some(bytes) = service.write_bytes(method, message)
+    {
+        let ticket = ticket.insert(context.node.writes.enter(
+            &context.writes,
+            bytes,
+            context.deadlines.now(),
+        ));
+        if ticket.is_queued() {
+            Box::pin(wait_in_queue(context, ticket, meta, id, message.len())).await?;
+        }
+    }
     let mut repeats = 0;
     let reply = loop {
-        let bytes = match service.unary(method, message.clone(), meta).await? {
-            reply if wanted.admits(&room, reply.len()) => break reply,
-            discarded => discarded.len(),
+        let bytes = match service.unary(method, message.clone(), meta).await {
+            answer if let Some(ticket) = ticket.take() => {
+                ticket.end(answer.is_ok(), context.deadlines.now());
+                break answer?;
+            }
+            Err(status) => return Err(status),
+            Ok(reply) if wanted.admits(&room, reply.len()) => break reply,
+            Ok(discarded) => discarded.len(),
         };
         repeats += 1;
         room.learn(bytes);
@@ -226,6 +253,27 @@ async fn answer<S: Service, T: Time>(
         link.shared.check_room(reply.len())?;
     }
     Ok((reply, room))
+}
+
+/// Waits until a write whose request has `bytes` may begin.
+async fn wait_in_queue<S, T>(
+    context: &Context<S, T>,
+    ticket: &mut Ticket<'_>,
+    meta: &Metadata,
+    id: u32,
+    bytes: usize,
+) -> Result<(), Status> {
+    let _held = context.node.waiting_writes.hold(Some(bytes))?;
+    let _waiting = Wait::WriteQueue.begin();
+    poll_fn(|cx| {
+        if context.link.poll_gone(id, cx).is_ready() {
+            return Poll::Ready(Err(Gone.into()));
+        }
+        ticket
+            .poll_begin(context.deadlines.now(), meta.deadline_ns, cx)
+            .map_err(Status::from)
+    })
+    .await
 }
 
 /// Runs a streaming call. Streams can last forever, so a drain ends them and clients reconnect

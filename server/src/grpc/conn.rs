@@ -9,14 +9,15 @@ use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
 use engine::env::task::boxed;
+use engine::env::turn;
 use futures::stream::{FuturesUnordered, StreamExt};
-use http2::{Code as H2Code, ConnectionError, poll_send_paced};
+use http2::{Code as H2Code, Connection, ConnectionError, poll_send_paced};
 use runtime::seam::{Time, ns};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::call;
 use super::context::{Client, Context, Deadlines, Node, next_connection};
-use super::fairness::{Pace, TURN_WORK};
+use super::fairness::{Pace, STEP_WORK, TURN_WORK};
 use super::http_request::Pages;
 use super::limits::{Limits, STALLED_WRITE_TIMEOUT};
 use super::liveness::{Liveness, Pings};
@@ -63,6 +64,7 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
         node,
         link,
         deadlines,
+        writes: Rc::default(),
         drain,
         client,
         pages,
@@ -95,6 +97,29 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
 
 fn protocol(broken: ConnectionError) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, broken)
+}
+
+fn has_read_enough(h2: &Connection<Receiving>) -> bool {
+    h2.work() >= TURN_WORK || h2.work() >= STEP_WORK && turn::is_over()
+}
+
+/// Processes as many of `bytes` as fit in this turn, and returns their number.
+fn receive_in_steps(
+    h2: &mut Connection<Receiving>,
+    bytes: &[u8],
+    incoming: &mut Incoming<'_>,
+) -> Result<usize, ConnectionError> {
+    let mut taken = 0;
+    loop {
+        taken += h2.receive_some(
+            &bytes[taken..],
+            TURN_WORK.min(h2.work() + STEP_WORK),
+            incoming,
+        )?;
+        if taken == bytes.len() || has_read_enough(h2) {
+            return Ok(taken);
+        }
+    }
 }
 
 struct Driver<'a, S, T: Time, IO, F, B> {
@@ -170,6 +195,10 @@ where
             cx.waker().wake_by_ref();
         }
         self.take_counts();
+        let is_over_share = self
+            .limits
+            .is_over_write_share(self.context.writes.waiting_bytes());
+        link.h2.borrow_mut().withhold_credit(is_over_share);
         let sent = self.poll_send(cx);
         if self.is_held_back && link.h2.borrow().output().len() < UNSENT_BYTES {
             // The socket was not polled, and so does not wake this task.
@@ -213,7 +242,7 @@ where
             if self.is_held_back {
                 break;
             }
-            if h2.work() >= TURN_WORK || poll_pace(h2.work(), cx).is_pending() {
+            if has_read_enough(h2) {
                 cx.waker().wake_by_ref();
                 break;
             }
@@ -239,7 +268,7 @@ where
                 has_pages: self.context.pages.is_some(),
                 opened: &mut self.opened,
             };
-            match h2.receive_some(bytes, TURN_WORK, &mut incoming) {
+            match receive_in_steps(h2, bytes, &mut incoming) {
                 Ok(taken) => self.pace.keep(&bytes[taken..]),
                 Err(broken) => {
                     h2.go_away(broken.code);

@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Poll, Waker};
 
+use engine::node::resources::in_flight::Load;
 use engine::request::connection::ConnectionId;
 
 use super::budgets::Shared;
@@ -16,6 +17,7 @@ use super::fairness::BufferedInput;
 use super::http_request::Pages;
 use super::limits::Limits;
 use super::transport::Transport;
+use super::write_queue::{Flow, WriteQueue};
 use crate::metrics::Counters;
 use crate::net::drain::Drain;
 
@@ -31,6 +33,9 @@ pub struct Node<S, T> {
     /// Bytes buffered for incomplete HTTP/1 bodies and websocket messages.
     pub bodies: Cell<usize>,
     pub(super) kept: BufferedInput,
+    pub writes: WriteQueue,
+    /// The memory of those that wait there.
+    pub(super) waiting_writes: Rc<Load>,
 }
 
 impl<S, T> Node<S, T> {
@@ -39,6 +44,8 @@ impl<S, T> Node<S, T> {
             service,
             time,
             shared: Shared::new(&limits),
+            writes: WriteQueue::new(limits.flooded_cores.clone()),
+            waiting_writes: Load::within(limits.core_waiting_writes_max, limits.memory.clone()),
             limits,
             counters: Arc::default(),
             heads: Cell::default(),
@@ -59,6 +66,7 @@ pub(super) struct Context<S, T> {
     pub node: Rc<Node<S, T>>,
     pub link: Rc<Transport>,
     pub deadlines: Deadlines,
+    pub writes: Rc<Flow>,
     pub drain: Drain,
     pub client: Client,
     /// Handler for non-gRPC requests, if this listener serves them.

@@ -2,10 +2,12 @@
 //! `conn`, `call` and `net` enforce them.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use engine::limits::REQUEST_BYTES_DEFAULT;
 use engine::memory::Ledger;
+use engine::node::options::LoadMax;
 use http2::Config;
 
 /// The allowance that etcd adds to `--max-request-bytes` for the gRPC envelope.
@@ -74,6 +76,9 @@ pub const PROGRESS_BYTES: usize = 64 << 10;
 /// Queued response bytes above which a stream blocks. One message may overshoot it.
 pub const STREAM_QUEUED_BYTES: usize = 256 << 10;
 
+/// A connection gets no more flow-control credit while this much of its writes waits.
+const WAITING_WRITE_BYTES: usize = 16 << 20;
+
 /// Largest header list of a request, decoded.
 const HEADER_BYTES_MAX: u32 = 1 << 20;
 
@@ -85,6 +90,10 @@ pub const STALLED_WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 pub struct Limits {
     /// The limits of the core are lower while this is short.
     pub memory: Arc<Ledger>,
+    /// The number of cores on which writes wait. They all share it.
+    pub flooded_cores: Arc<AtomicUsize>,
+    /// The writes that may wait on this core.
+    pub core_waiting_writes_max: LoadMax,
     /// Maximum message size. As in etcd, `--max-request-bytes` plus [`MESSAGE_OVERHEAD_BYTES`].
     pub message_bytes_max: usize,
     /// Limit on incomplete messages across all calls of the connection.
@@ -127,6 +136,8 @@ impl Limits {
         let message_bytes_max = request_bytes_max.saturating_add(MESSAGE_OVERHEAD_BYTES);
         Self {
             memory: Arc::default(),
+            flooded_cores: Arc::default(),
+            core_waiting_writes_max: LoadMax::of_core(1),
             message_bytes_max,
             partial_bytes_max: PARTIAL_BYTES_MAX.max(message_bytes_max),
             core_partial_bytes_max: NODE_PARTIAL_BYTES,
@@ -154,6 +165,11 @@ impl Limits {
         most.min(self.memory.limit() as usize / 8)
     }
 
+    /// Whether a connection is slowed if it has `bytes` of writes waiting.
+    pub(super) fn is_over_write_share(&self, bytes: usize) -> bool {
+        bytes > 0 && bytes > WAITING_WRITE_BYTES.min(self.memory.share() / 8)
+    }
+
     pub(super) fn http2(&self) -> Config {
         Config {
             streams_max: self.streams_max,
@@ -174,6 +190,7 @@ impl Limits {
             core_values_bytes_max: self.core_values_bytes_max.min(values),
             core_partial_bytes_max: partial.max(2 * self.message_bytes_max),
             core_unread_bytes_max: share(self.core_unread_bytes_max, CORE_UNREAD_BYTES),
+            core_waiting_writes_max: LoadMax::of_core(cores as u16),
             core_calls_max: (self.core_calls_max / cores).max(CORE_CALLS),
             ..self
         }

@@ -32,6 +32,8 @@ mod receiving;
 mod reservation;
 mod transport;
 mod usage;
+pub mod write_queue;
+mod write_window;
 
 pub use crate::rpc::{Code, Kind, Method, Status, method, status};
 #[cfg(test)]

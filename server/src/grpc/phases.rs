@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use engine::request::wait::Wait;
 
-const NAMES: [(Wait, &str); 9] = [
+const NAMES: [(Wait, &str); 10] = [
     (Wait::Client, "client"),
     (Wait::Password, "password"),
     (Wait::Election, "election"),
@@ -15,6 +15,7 @@ const NAMES: [(Wait, &str); 9] = [
     (Wait::CatchUp, "catch-up"),
     (Wait::ReadIndex, "read-index"),
     (Wait::Permit, "permit"),
+    (Wait::WriteQueue, "write-queue"),
     (Wait::Commit, "commit"),
     (Wait::Store, "store"),
 ];

@@ -44,6 +44,12 @@ pub trait Service: 'static {
         method == Method::KvRange
     }
 
+    /// What a call that is not read-only counts as in the queue of writes. `None` if it skips that.
+    fn write_bytes(&self, method: Method, message: &[u8]) -> Option<usize> {
+        let _ = (method, message);
+        None
+    }
+
     /// Whether a read waits for other members, and [`Service::confirm`] can do that first.
     fn needs_confirmation(&self, method: Method, message: &[u8]) -> bool {
         let _ = (method, message);

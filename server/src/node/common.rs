@@ -1,5 +1,6 @@
 //! State shared by all cores, created by the main thread before they start.
 
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 
 use engine::node::cores::shared::Shared;
@@ -23,6 +24,8 @@ use crate::tls::Tls;
 pub(super) struct Common {
     pub removal: Arc<Removal>,
     pub winners: Arc<RecentWinners>,
+    /// The number of cores on which writes wait.
+    pub flooded_cores: Arc<AtomicUsize>,
     pub failures: Failures,
     pub shared: Shared,
     /// The cores compare their times, so they share its origin.

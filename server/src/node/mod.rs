@@ -88,6 +88,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let common = Arc::new(Common {
         removal: Arc::default(),
         winners: Arc::default(),
+        flooded_cores: Arc::default(),
         failures: flume::bounded(1),
         peer_addresses,
         to_cores,

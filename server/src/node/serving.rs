@@ -45,7 +45,8 @@ impl Serving {
         let limits = options::call_limits(&common.config);
         let cores = usize::from(core.context().cores);
         let ledger = common.shared.memory.clone();
-        let limits = limits.shared_by(cores, ledger.clone());
+        let mut limits = limits.shared_by(cores, ledger.clone());
+        limits.flooded_cores = common.flooded_cores.clone();
         let time = LocalTime::default();
         let node = Node::new(api, time, limits);
         node.counters.time_all(flags.metrics == "extensive");

@@ -108,6 +108,7 @@ pub struct Connection<S> {
     /// Bytes the peer may still send, and bytes consumed since the last WINDOW_UPDATE.
     receive_window: i64,
     receive_owed: i64,
+    withholds_credit: bool,
     peer_payload_max: usize,
     peer_streams_max: u32,
     queued: usize,
@@ -169,6 +170,7 @@ impl<S> Connection<S> {
             send_window: WINDOW_DEFAULT,
             receive_window: i64::from(config.window_bytes).max(WINDOW_DEFAULT),
             receive_owed: 0,
+            withholds_credit: false,
             peer_payload_max: frame::PAYLOAD_BYTES_DEFAULT,
             peer_streams_max: u32::MAX,
             queued: 0,

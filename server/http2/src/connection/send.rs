@@ -218,6 +218,13 @@ impl<S> Connection<S> {
         }
     }
 
+    /// Stops or resumes opening the connection's receive window. Frames other than DATA, such as
+    /// resets and pings, arrive either way.
+    pub fn withhold_credit(&mut self, withholds: bool) {
+        self.withholds_credit = withholds;
+        self.consumed(0);
+    }
+
     /// Sends a keepalive PING.
     pub fn ping(&mut self) {
         self.write_ping(0, KEEPALIVE_PING);
@@ -374,7 +381,7 @@ impl<S> Connection<S> {
     /// Credits the connection's receive window. Sends WINDOW_UPDATE once half the window is owed.
     pub(super) fn consumed(&mut self, bytes: i64) {
         self.receive_owed += bytes;
-        if self.receive_owed * 2 >= i64::from(self.config.window_bytes) {
+        if !self.withholds_credit && self.receive_owed * 2 >= i64::from(self.config.window_bytes) {
             self.receive_window += self.receive_owed;
             let owed = std::mem::take(&mut self.receive_owed) as u32;
             frame::write_number(self.out.tail(), kind::WINDOW_UPDATE, 0, owed);
