@@ -31,10 +31,12 @@ use super::errno::RetryDelay;
 use super::task::run_blocking;
 
 mod alignment;
+mod depth;
 mod descriptor;
 mod durable;
 mod file;
 mod free_space;
+mod queue;
 
 pub use free_space::{size_in_memory, used_bytes};
 

@@ -5,8 +5,11 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::rc::Rc;
 use std::sync::{Arc, Once};
 
+use engine::env::turn;
+
 use super::alignment::use_page_cache;
 use super::named;
+use super::queue::Place;
 use crate::driver::{BlockingCall, Operation};
 use crate::errno::{self, RetryDelay};
 use crate::task::{run_blocking, with_helper};
@@ -54,21 +57,25 @@ impl Descriptor {
     where
         T: Send + Unpin + 'static,
     {
+        let is_transfer = matches!(operation, Operation::Read { .. } | Operation::Write { .. });
+        let class = turn::activity().class();
+        let _place = if is_transfer && class.is_background() {
+            Some(Box::pin(Place::wait(class)).await)
+        } else {
+            None
+        };
         let (result, hold) = match &**self {
             Self::Local(_) => {
+                let local = local::current();
+                let _urgent = (!class.is_background()).then(|| local.urgent_io.clone());
                 // SAFETY: the operation holds the memory and the descriptor.
-                let op = unsafe {
-                    local::current()
-                        .driver
-                        .start(operation, (hold, self.clone()))
-                };
+                let op = unsafe { local.driver.start(operation, (hold, self.clone())) };
                 let (result, (hold, _)) = op.await;
                 (result, hold)
             }
             // SAFETY: `hold` outlives the call. It is boxed to keep the other arm's future small.
             Self::Glommio(file) => (Box::pin(unsafe { file.perform(operation) }).await, hold),
         };
-        let is_transfer = matches!(operation, Operation::Read { .. } | Operation::Write { .. });
         match result.as_ref().err().and_then(io::Error::raw_os_error) {
             // No thread could be started for it.
             Some(libc::ECANCELED) => warn_of_thread_limit(),
