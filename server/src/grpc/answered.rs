@@ -12,15 +12,9 @@ use super::phases::Phases;
 use super::service::Service;
 use super::status::Code;
 use super::summary;
-use crate::log::throttle::RateLimit;
 use crate::metrics::activity::{Load, SlowRequest};
 use crate::metrics::slow_syncs;
 use crate::rpc::scan;
-
-thread_local! {
-    /// Under overload every request is slow, and a line for each would add to the load.
-    static LOGGED: RateLimit = const { RateLimit::new(20) };
-}
 
 pub(super) struct Answered<'a> {
     pub method: Method,
@@ -51,7 +45,7 @@ impl Answered<'_> {
         if is_slow_apply {
             counters.slow.inc();
         }
-        let is_logged = (is_slow_apply || is_slow) && LOGGED.with(RateLimit::admit);
+        let is_logged = (is_slow_apply || is_slow) && node.slow_log.admit(took, method.name());
         if !(is_logged || is_listed) {
             return;
         }

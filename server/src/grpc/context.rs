@@ -16,6 +16,7 @@ use super::budgets::Shared;
 use super::fairness::BufferedInput;
 use super::http_request::Pages;
 use super::limits::Limits;
+use super::slow_log::SlowLog;
 use super::transport::Transport;
 use super::write_queue::{Flow, WriteQueue};
 use crate::metrics::Counters;
@@ -33,6 +34,7 @@ pub struct Node<S, T> {
     /// Bytes buffered for incomplete HTTP/1 bodies and websocket messages.
     pub bodies: Cell<usize>,
     pub(super) kept: BufferedInput,
+    pub slow_log: SlowLog,
     pub writes: WriteQueue,
     /// The memory of those that wait there.
     pub(super) waiting_writes: Rc<Load>,
@@ -48,6 +50,7 @@ impl<S, T> Node<S, T> {
             waiting_writes: Load::within(limits.core_waiting_writes_max, limits.memory.clone()),
             limits,
             counters: Arc::default(),
+            slow_log: SlowLog::default(),
             heads: Cell::default(),
             bodies: Cell::default(),
             kept: BufferedInput::default(),

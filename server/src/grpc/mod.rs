@@ -30,6 +30,7 @@ mod liveness;
 mod phases;
 mod receiving;
 mod reservation;
+mod slow_log;
 mod transport;
 mod usage;
 pub mod write_queue;

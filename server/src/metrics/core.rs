@@ -4,6 +4,8 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use engine::env::activity::{ByClass, Class};
+
 use super::cell::{
     Counter, DISK_BOUNDS, FINE_BOUNDS, Gauge, HASH_BOUNDS, Histogram, INDEX_STEP_BOUNDS,
     STEP_BOUNDS, SWEEP_BOUNDS, Snapshot, TTL_BOUNDS,
@@ -31,6 +33,9 @@ macro_rules! core_metrics {
             pub peers: PeerMetrics,
             /// CPU time of the core's thread.
             pub cpu_ns: Counter,
+            pub run_ns: ByClass<Counter>,
+            pub wait_ns: ByClass<Counter>,
+            pub write_wait_ns: Counter,
             pub recent: Recent,
         }
 
@@ -41,6 +46,9 @@ macro_rules! core_metrics {
                     grpc: OnceLock::new(),
                     peers: PeerMetrics::default(),
                     cpu_ns: Counter::default(),
+                    run_ns: Default::default(),
+                    wait_ns: Default::default(),
+                    write_wait_ns: Counter::default(),
                     recent: Recent::default(),
                 }
             }
@@ -51,7 +59,7 @@ macro_rules! core_metrics {
             $(core_metrics!(
                 @$show $kind, page, cores, $field, $name, concat!($($doc),+) $(, $bounds)?
             );)+
-            render_cpu(cores, page);
+            render_times(cores, page);
         }
     };
     (@new Histogram $bounds:ident) => { Histogram::new(&$bounds) };
@@ -213,6 +221,12 @@ core_metrics! {
     /// Times that this core's event loop stalled for about 2 s or more, so that the watchdog woke
     /// it.
     watchdog_wakeups: Counter => each "stoa_core_watchdog_wakeups_total";
+    /// Times that one task kept this core for 100 ms or more. The log names it.
+    long_turns: Counter => each "stoa_core_long_turns_total";
+    /// Bytes of its clients' writes that this core lets into the cluster at once.
+    write_window: Gauge => each "stoa_core_write_window_bytes";
+    /// Bytes of writes that wait for room in that window.
+    write_queue: Gauge => each "stoa_core_write_queue_bytes";
 }
 
 impl CoreMetrics {
@@ -227,14 +241,43 @@ impl CoreMetrics {
     }
 }
 
-fn render_cpu(cores: &[&CoreMetrics], page: &mut Page) {
-    let name = "stoa_core_cpu_seconds_total";
-    page.head(name, "CPU time of this core's thread.", "counter");
-    for (i, core) in cores.iter().enumerate() {
-        page.sample(
-            name,
-            &[("core", &i.to_string())],
-            seconds(core.cpu_ns.get()),
-        );
-    }
+fn render_times(cores: &[&CoreMetrics], page: &mut Page) {
+    let mut by_core = |name, help, of: fn(&CoreMetrics) -> &Counter| {
+        page.head(name, help, "counter");
+        for (i, core) in cores.iter().enumerate() {
+            page.sample(name, &[("core", &i.to_string())], seconds(of(core).get()));
+        }
+    };
+    by_core(
+        "stoa_core_cpu_seconds_total",
+        "CPU time of this core's thread.",
+        |core| &core.cpu_ns,
+    );
+    by_core(
+        "stoa_core_write_queue_wait_seconds_total",
+        "Time that writes have waited for room in this core's window, added up.",
+        |core| &core.write_wait_ns,
+    );
+    let mut by_class = |name, help, of: fn(&CoreMetrics) -> &ByClass<Counter>| {
+        page.head(name, help, "counter");
+        for (i, core) in cores.iter().enumerate() {
+            for (class, ns) in Class::ALL.iter().zip(of(core)) {
+                page.sample(
+                    name,
+                    &[("class", class.name()), ("core", &i.to_string())],
+                    seconds(ns.get()),
+                );
+            }
+        }
+    };
+    by_class(
+        "stoa_core_class_run_seconds_total",
+        "Time that this core has given to a class of work: consensus, short, bulk or upkeep.",
+        |core| &core.run_ns,
+    );
+    by_class(
+        "stoa_core_class_wait_seconds_total",
+        "Time in which a class of work was ready on this core, but did not run.",
+        |core| &core.wait_ns,
+    );
 }

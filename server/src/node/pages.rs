@@ -85,7 +85,9 @@ impl Pages {
             self.publish_now();
             if let Some(block) = self.metrics.core(self.core.context().core.0) {
                 block.recent.push(block.reading());
+                publish::report_long_turns(&self.core, block);
             }
+            self.node.slow_log.sum_up();
             self.node.time.sleep(PUBLISH_EVERY).await;
         }
     }
@@ -96,6 +98,7 @@ impl Pages {
         if let Some(block) = self.metrics.core(id) {
             publish::publish_counts(core, block, calls, shared, &self.stalls);
             publish::publish_state(core, block, calls, shared);
+            publish::publish_queues(block, &self.node.writes);
             publish::publish_logs(core, block, self.applied_before);
         }
         self.metrics.integrity.publish(core);

@@ -5,6 +5,8 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, Instant, SystemTime};
 
+use engine::env::activity::Class;
+use engine::env::scheduler::Scheduler;
 use engine::env::task::sleep;
 use engine::error::Error;
 use engine::memory::Purpose;
@@ -16,6 +18,7 @@ use runtime::watchdog::StallCounts;
 use crate::Core;
 use crate::grpc::Method;
 use crate::grpc::budgets::Shared;
+use crate::grpc::write_queue::WriteQueue;
 use crate::metrics::peer::LogState;
 use crate::metrics::{CoreMetrics, Counters, Metrics, slow_syncs};
 
@@ -171,6 +174,38 @@ pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared:
     ] {
         gauge.set(value);
     }
+}
+
+pub fn publish_queues(block: &CoreMetrics, writes: &WriteQueue) {
+    for class in Class::ALL {
+        let usage = runtime::with_scheduler(|it| it.usage(class));
+        block.run_ns[class as usize].set(usage.run_ns);
+        block.wait_ns[class as usize].set(usage.wait_ns);
+    }
+    let writes = writes.stats();
+    block.write_window.set(writes.window_bytes as i64);
+    block.write_queue.set(writes.waiting_bytes as i64);
+    block.write_wait_ns.set(writes.waited_ns);
+}
+
+/// Logs what has held the core too long since the last call.
+pub fn report_long_turns(core: &Core, block: &CoreMetrics) {
+    let Some(long) = runtime::with_scheduler(Scheduler::take_long_turns) else {
+        return;
+    };
+    // Until then no client waits.
+    if !core.context().status.is_ready() {
+        return;
+    }
+    block.long_turns.add(long.count);
+    tracing::warn!(
+        core = core.context().core.0,
+        times = long.count,
+        longest = ?Duration::from_nanos(long.longest_ns),
+        work = long.activity.name(),
+        method = long.call,
+        "a task held a core too long, or the host withheld the CPU"
+    );
 }
 
 pub fn applied_entries(core: &Core) -> u64 {
