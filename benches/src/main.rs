@@ -9,12 +9,12 @@ mod large_store;
 mod markdown;
 mod mem_etcd;
 mod migration;
+mod neighbours;
 mod performance;
 mod played;
 mod rationed;
 mod repeat;
 mod requests;
-mod safeguards;
 mod scaling;
 mod schedstat;
 mod side_by_side;
@@ -49,7 +49,7 @@ enum Command {
     Performance(performance::Args),
     Played(played::Args),
     Rationed(rationed::Args),
-    Safeguards(safeguards::Args),
+    Neighbours(neighbours::Args),
     Scaling(scaling::Args),
     Soak(soak::Args),
     SideBySide(Box<side_by_side::args::Args>),
@@ -67,7 +67,7 @@ fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
         Command::Performance(args) => ("performance", performance::run(&args)),
         Command::Played(args) => ("played", played::run(&args)),
         Command::Rationed(args) => ("rationed", rationed::run(&args)),
-        Command::Safeguards(args) => ("safeguards", safeguards::run(&args)),
+        Command::Neighbours(args) => ("neighbours", neighbours::run(&args)),
         Command::Scaling(args) => ("scaling", scaling::run(&args)),
         Command::Soak(args) => ("soak", soak::run(&args)),
         Command::SideBySide(args) => {

@@ -3,7 +3,7 @@
 mod fail_over;
 mod idle;
 mod large_store;
-mod safeguards;
+mod neighbours;
 mod scaling;
 mod side_by_side;
 mod sizes;

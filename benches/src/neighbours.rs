@@ -1,0 +1,172 @@
+//! What a small steady client feels of each thing that another client or a member can do at scale.
+//! All servers stay up and take turns at each neighbour, so that noise affects them alike.
+
+mod canary;
+mod neighbour;
+mod pods;
+mod side;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ValueEnum, value_parser};
+use loadgen::report::{Table, number};
+use loadgen::span;
+use testkit::target::Kind;
+
+use crate::side_by_side::results::Spread;
+use crate::{Failure, markdown, wait};
+use canary::{CALLS, Canary, Latencies};
+use neighbour::Neighbour;
+use side::{Cpus, Side};
+
+/// Times a small client's puts, gets, renewals and events beside lists, floods and upkeep.
+#[derive(clap::Args)]
+pub struct Args {
+    /// Cluster sizes, separated by commas. A lone member has a CPU to itself. In a larger cluster,
+    /// the clients use a follower
+    #[arg(long, value_delimiter = ',', default_value = "1,3")]
+    #[arg(value_parser = value_parser!(u8).range(1..=7))]
+    members: Vec<u8>,
+    /// Neighbours, separated by commas [default: all]
+    #[arg(long, value_enum, value_delimiter = ',')]
+    only: Vec<Neighbour>,
+    /// Number of pods of 2,500 bytes in the store
+    #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u32).range(1..=10_000_000))]
+    pods: u32,
+    /// How long a neighbour runs, unless it makes a single call
+    #[arg(long, default_value = "3s", value_parser = crate::measured_time)]
+    duration: Duration,
+    /// Number of rounds, each on fresh servers
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=1000))]
+    rounds: u32,
+    /// Another build of Stoa to compare with
+    #[arg(long)]
+    before: Option<PathBuf>,
+    /// Leaves etcd out
+    #[arg(long)]
+    no_etcd: bool,
+    /// Round trip between members, such as 20ms, added by a relay in front of each
+    #[arg(long, value_parser = span::parse)]
+    distance: Option<Duration>,
+    /// Reads and writes a second that each member's disk allows, once the store is filled
+    #[arg(long, value_parser = value_parser!(u32).range(1..))]
+    iops: Option<u32>,
+    /// A flag for Stoa, such as --stoa-flag=--scrub-interval=1s; may be repeated
+    #[arg(long, allow_hyphen_values = true)]
+    stoa_flag: Vec<String>,
+}
+
+/// A name, a kind and a program.
+type Server = (String, Kind, Option<PathBuf>);
+
+/// All rounds of one server beside one neighbour.
+#[derive(Default)]
+struct Cell {
+    latencies: Latencies,
+    rates: Vec<f64>,
+    /// The members' CPU time, as a share of one CPU.
+    loads: Vec<f64>,
+}
+
+pub fn run(args: &Args) -> Result<(), Failure> {
+    let mut servers: Vec<Server> = vec![("stoa".to_owned(), Kind::StoaByDefault, None)];
+    if args.before.is_some() {
+        servers.push((
+            "before".to_owned(),
+            Kind::StoaByDefault,
+            args.before.clone(),
+        ));
+    }
+    if !args.no_etcd {
+        let [_, (name, kind)] = crate::fail_over::sides()?;
+        servers.push((name, kind, None));
+    }
+    let cpus = Cpus::available()?;
+    for &members in &args.members {
+        let is_chosen = |it: &Neighbour| {
+            (args.only.is_empty() || args.only.contains(it))
+                && (*it != Neighbour::Return || members >= 3)
+        };
+        let mut cells = BTreeMap::<_, Cell>::new();
+        for round in 0..args.rounds as usize {
+            let start = |server| Side::start(args, server, members.into(), &cpus);
+            let mut sides = Result::<Vec<_>, _>::from_iter(servers.iter().map(start))?;
+            for neighbour in Neighbour::value_variants()
+                .iter()
+                .copied()
+                .filter(is_chosen)
+            {
+                eprintln!(
+                    "round {} of {}: {}",
+                    round + 1,
+                    args.rounds,
+                    neighbour.describe().0
+                );
+                for at in (0..servers.len()).map(|at| (at + round) % servers.len()) {
+                    let cell = cells.entry((neighbour, at)).or_default();
+                    measure(args, &mut sides[at], neighbour, cell)
+                        .map_err(|why| format!("{}: {why}", servers[at].0))?;
+                }
+            }
+        }
+        println!("Members: {members}. The small client's p50 and p99, in ms.\n");
+        print!("{}", markdown::table(&table(&servers, cells)));
+    }
+    Ok(())
+}
+
+fn measure(
+    args: &Args,
+    side: &mut Side,
+    neighbour: Neighbour,
+    cell: &mut Cell,
+) -> Result<(), Failure> {
+    let options = side.options();
+    wait(neighbour.prepare(args, side))?;
+    let canary = Canary::start(options);
+    let (began, cpu_ns) = (std::time::Instant::now(), side.cpu_ns());
+    let done = wait(neighbour.run(args, side));
+    let took = began.elapsed().as_secs_f64();
+    cell.loads
+        .push(side.cpu_ns().saturating_sub(cpu_ns) as f64 / 1e9 / took);
+    cell.latencies.add(canary.stop()?);
+    cell.rates.push(done? / took);
+    side.wait_until_quiet();
+    Ok(())
+}
+
+fn table(servers: &[Server], cells: BTreeMap<(Neighbour, usize), Cell>) -> Table {
+    let median = |all: Vec<f64>| Spread::of(all).map_or(0.0, |it| it.median);
+    let row = |((neighbour, at), cell): ((Neighbour, usize), Cell)| {
+        let (name, unit) = neighbour.describe();
+        let mut row = vec![name.to_owned(), servers[at].0.clone()];
+        let failures = cell.latencies.failures.to_string();
+        row.extend(
+            cell.latencies
+                .percentiles_ms()
+                .map(|[p50, p99]| format!("{p50:.1}, {p99:.1}")),
+        );
+        let done = unit.map(|unit| format!("{} {unit}/s", number::plain(median(cell.rates))));
+        row.extend([
+            failures,
+            done.unwrap_or_default(),
+            format!("{:.2}", median(cell.loads)),
+        ]);
+        row
+    };
+    let [put, get, renewal, event] = CALLS;
+    let columns = [
+        "neighbour",
+        "server",
+        put,
+        get,
+        renewal,
+        event,
+        "failed",
+        "the neighbour got",
+        "CPUs",
+    ];
+    Table::new("", columns, cells.into_iter().map(row))
+}

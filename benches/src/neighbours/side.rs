@@ -1,0 +1,125 @@
+//! One server's cluster, with mutual TLS and a store of pods.
+
+use std::time::Duration;
+
+use loadgen::client::Options;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+use testkit::target::{Kind, Launch, Target};
+
+use super::{Args, Server};
+use crate::rationed::Disks;
+use crate::side_by_side::tls::Tls;
+use crate::{Failure, NO_QUOTA, wait};
+
+/// Members are quiet once they use under a tenth of a CPU for this long, which covers the interval
+/// at which they begin checkpoints.
+const QUIET: Duration = Duration::from_millis(600);
+const QUIET_TRIES: usize = 50;
+
+/// The CPUs of this process.
+pub struct Cpus(CpuSet);
+
+impl Cpus {
+    pub fn available() -> Result<Self, Failure> {
+        Ok(Self(sched_getaffinity(None)?))
+    }
+
+    /// Those for the servers, and those for the clients.
+    fn divide(&self, members: usize) -> [CpuSet; 2] {
+        let (mut own, mut rest) = (CpuSet::new(), self.0);
+        match (0..CpuSet::MAX_CPU).rfind(|cpu| self.0.is_set(*cpu)) {
+            Some(last) if members == 1 && self.0.count() > 1 => {
+                own.set(last);
+                rest.unset(last);
+                [own, rest]
+            }
+            _ => [self.0; 2],
+        }
+    }
+}
+
+pub struct Side {
+    members: Vec<Target>,
+    leader: usize,
+    tls: Tls,
+    _disks: Option<Disks>,
+}
+
+impl Side {
+    pub fn start(
+        args: &Args,
+        (_, kind, program): &Server,
+        count: usize,
+        cpus: &Cpus,
+    ) -> Result<Self, Failure> {
+        let launch = Launch {
+            program: program.clone(),
+            peer_delay: args.distance.map(|round_trip| round_trip / 2),
+            ..Launch::bound()
+        };
+        let mut flags = vec![NO_QUOTA];
+        if matches!(kind, Kind::StoaByDefault) {
+            flags.extend([
+                "--shards=8",
+                if count == 1 { "--cores=1" } else { "--cores=2" },
+            ]);
+            flags.extend(args.stoa_flag.iter().map(String::as_str));
+        }
+        let disks = args.iops.map(|iops| Disks::new(count, iops)).transpose()?;
+        let [of_servers, of_clients] = cpus.divide(count);
+        // Processes and threads inherit it.
+        sched_setaffinity(None, &of_servers)?;
+        let (mut members, tls) = Tls::cluster(kind, count, &flags, launch)?;
+        sched_setaffinity(None, &of_clients)?;
+        let leader = wait(Target::leader(&members));
+        wait(super::pods::fill(&tls.options(&[leader]), args.pods))?;
+        if let Some(disks) = &disks {
+            disks.ration(&mut members)?;
+        }
+        let mut side = Self {
+            members,
+            leader,
+            tls,
+            _disks: disks,
+        };
+        side.wait_until_quiet();
+        Ok(side)
+    }
+
+    /// For the member that the clients use.
+    pub fn options(&self) -> Options {
+        self.tls.options(&[(self.leader + 1) % self.members.len()])
+    }
+
+    /// A follower without clients, in a cluster of three or more.
+    pub fn bystander(&mut self) -> &mut Target {
+        let at = (self.leader + 2) % self.members.len();
+        &mut self.members[at]
+    }
+
+    /// Of the members that run.
+    pub fn cpu_ns(&mut self) -> u64 {
+        let of = |member: &mut Target| {
+            Some(
+                member
+                    .is_running()
+                    .then(|| member.process())?
+                    .activity()
+                    .ok()?
+                    .cpu_ns,
+            )
+        };
+        self.members.iter_mut().filter_map(of).sum()
+    }
+
+    /// Lets the upkeep end that a neighbour has left behind.
+    pub fn wait_until_quiet(&mut self) {
+        for _ in 0..QUIET_TRIES {
+            let before_ns = self.cpu_ns();
+            std::thread::sleep(QUIET);
+            if Duration::from_nanos(self.cpu_ns().saturating_sub(before_ns)) < QUIET / 10 {
+                return;
+            }
+        }
+    }
+}

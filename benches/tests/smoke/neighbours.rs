@@ -1,0 +1,31 @@
+//! Smoke test of `neighbours`: each neighbour gets something done, and the small client is timed.
+#![allow(clippy::unwrap_used)]
+
+use std::process::Command;
+
+#[test]
+#[ignore = "tests/run release"]
+fn neighbours_bench_times_the_small_client_beside_each() {
+    let output = Command::new(env!("CARGO_BIN_EXE_benches"))
+        .args([
+            "neighbours",
+            "--rounds=1",
+            "--duration=100ms",
+            "--pods=1000",
+        ])
+        .args(["--members=1", "--no-etcd"])
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{said}");
+    let shown = String::from_utf8_lossy(&output.stdout);
+    let rows = Vec::from_iter(shown.lines().filter(|row| row.contains("/s |")));
+    assert_eq!(rows.len(), 16, "{shown}");
+    for row in rows {
+        let cells = Vec::from_iter(row.split('|').map(str::trim));
+        assert!(
+            !row.contains("NaN") && cells[7] == "0" && !cells[8].starts_with("0 "),
+            "{row}"
+        );
+    }
+}
