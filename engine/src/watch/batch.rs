@@ -71,6 +71,10 @@ impl EventBatch {
             .clone()
     }
 
+    pub fn is_encoded(&self, prev_kv: bool) -> bool {
+        self.encoded[usize::from(prev_kv)].get().is_some()
+    }
+
     /// Whether any previous value that a `prev_kv` watcher needs is unknown.
     pub(super) fn lacks_prev(&self) -> bool {
         self.lacks_prev

@@ -126,7 +126,7 @@ impl Response {
     }
 
     /// Approximate encoded size.
-    pub(super) fn wire_bytes(&self) -> usize {
+    pub fn wire_bytes(&self) -> usize {
         const ENVELOPE_BYTES: usize = 64;
         match &self.kind {
             Kind::Events { batch, prev_kv, .. } => ENVELOPE_BYTES + batch.wire_bytes(*prev_kv),

@@ -40,6 +40,7 @@ use engine::error::Error;
 use engine::ids::MemberId;
 use engine::node::frontend::leader::CallFailure;
 use engine::node::resources::in_flight::Load;
+use futures::lock::Mutex;
 use prost::Message;
 use proto::etcdserverpb as pb;
 
@@ -70,6 +71,8 @@ pub struct Api {
     leader_watch: Rc<leader_watch::LeaderWatch>,
     /// The batches of renewals in flight on this core.
     renewal_batches: Rc<Load>,
+    /// Held by the one stream that may encode in steps. No budget counts its response meanwhile.
+    event_encoder: Rc<Mutex<()>>,
     metrics: Option<Arc<CoreMetrics>>,
     limits: RequestLimits,
 }
@@ -100,6 +103,7 @@ impl Api {
             auth,
             leader_watch: Rc::default(),
             renewal_batches: Load::new(keep_alive::CORE_BATCHES_MAX),
+            event_encoder: Rc::default(),
             metrics: None,
             limits: RequestLimits {
                 bytes: request_bytes_max,

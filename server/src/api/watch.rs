@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use engine::env::turn;
 use engine::error::Error;
+use engine::limits::STEP_BYTES;
 use engine::node::frontend::watches::WatchStream;
 use engine::watch::{CreateRequest, Response};
 use proto::etcdserverpb as pb;
@@ -24,6 +25,10 @@ trait Feed {
     fn cancel(&self, watch_id: i64);
     fn progress(&self);
     fn next(&self) -> impl Future<Output = Vec<Response>>;
+    /// Does in steps what would make the sending of a large `response` take long.
+    fn prepare(&self, _response: &Response) -> impl Future<Output = ()> {
+        std::future::ready(())
+    }
     /// Notes how long it took to encode and queue `responses`.
     fn sent(&self, _responses: &[Response], _took: Duration) {}
     /// Notes that no further request has arrived.
@@ -86,6 +91,12 @@ impl Feed for Permitted<'_> {
     async fn next(&self) -> Vec<Response> {
         let bytes_max = || self.outbound.message_bytes_max();
         self.stream.next_within(bytes_max).await
+    }
+
+    async fn prepare(&self, response: &Response) {
+        if let Some(_only) = self.api.event_encoder.try_lock() {
+            wire::encode_ahead(response).await;
+        }
     }
 
     fn sent(&self, responses: &[Response], took: Duration) {
@@ -175,6 +186,10 @@ async fn carry(
             Next::Output(responses) => {
                 output.set(feed.next());
                 let began = Instant::now();
+                // Only the last can be large.
+                if let Some(large) = responses.last().filter(|it| it.wire_bytes() > STEP_BYTES) {
+                    Box::pin(feed.prepare(large)).await;
+                }
                 responses.iter().try_for_each(&send)?;
                 feed.sent(&responses, began.elapsed());
                 if responses.len() > 1 {

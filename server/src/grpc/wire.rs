@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use engine::env::turn::pace;
 use engine::event::{Event, KeyValue, Previous};
 use engine::format::kv_wire::{KvFields, varint_len, write_varint};
 use engine::request::{DeleteReply, OpReply, PutReply, RangeReply, TxnReply};
@@ -175,9 +176,34 @@ pub fn watch(header: Header<'_>, response: &WatchResponse) -> Reply {
     rope.finish()
 }
 
+/// The events that [`encode_ahead`] encodes in one step.
+const STEP_EVENTS: usize = 8;
+
 /// Events as entries of `WatchResponse.events`.
 pub fn encode_events(events: &[Event], prev_kv: bool) -> Bytes {
     let mut out = Vec::new();
+    put_events(&mut out, events, prev_kv);
+    out.into()
+}
+
+/// Encodes the events of a response in steps, so that [`watch`] finds that done.
+pub async fn encode_ahead(response: &WatchResponse) {
+    let Kind::Events { batch, prev_kv, .. } = &response.kind else {
+        return;
+    };
+    let mut out = Vec::new();
+    for events in batch.events().chunks(STEP_EVENTS) {
+        if batch.is_encoded(*prev_kv) {
+            return;
+        }
+        out.reserve_exact(batch.wire_bytes(*prev_kv).saturating_sub(out.len()));
+        put_events(&mut out, events, *prev_kv);
+        pace().await;
+    }
+    batch.encoded(*prev_kv, |_| out.into());
+}
+
+fn put_events(out: &mut Vec<u8>, events: &[Event], prev_kv: bool) {
     for event in events {
         let prev = match &event.prev {
             Previous::Known(prev) if prev_kv => Some(&**prev),
@@ -186,14 +212,13 @@ pub fn encode_events(events: &[Event], prev_kv: bool) -> Bytes {
         let mut len = int_len(u64::from(event.delete)) + kv_len(&event.kv);
         len += prev.map_or(0, kv_len);
         out.reserve(field_len(len));
-        put_len(&mut out, EVENTS, len);
-        put_int(&mut out, EVENT_TYPE, u64::from(event.delete));
-        put_kv(&mut out, EVENT_KV, &event.kv);
+        put_len(out, EVENTS, len);
+        put_int(out, EVENT_TYPE, u64::from(event.delete));
+        put_kv(out, EVENT_KV, &event.kv);
         if let Some(prev) = prev {
-            put_kv(&mut out, EVENT_PREV_KV, prev);
+            put_kv(out, EVENT_PREV_KV, prev);
         }
     }
-    out.into()
 }
 
 fn put_body_len(header: &Header<'_>, reply: &PutReply) -> usize {
