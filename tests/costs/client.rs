@@ -23,6 +23,8 @@ pub struct Answer {
 pub struct Client {
     channel: Channel,
     pub token: Option<String>,
+    /// The `grpc-timeout` of its calls.
+    pub timeout: Option<&'static str>,
     /// The events after which a watcher counts as answered.
     pub events: usize,
 }
@@ -32,6 +34,7 @@ impl Client {
         Self {
             channel,
             token: None,
+            timeout: None,
             events: 0,
         }
     }
@@ -49,11 +52,22 @@ impl Client {
         answers
     }
 
+    /// Sends one request now, and returns its answer.
+    pub async fn ask(&self, method: Method, request: impl Message) -> Result<Bytes, String> {
+        let request = vec![(now(), request.encode_to_vec().into())];
+        self.clone().call(method, request).await.remove(0).result
+    }
+
     /// Dropping the future cancels the call.
     pub async fn call(self, method: Method, requests: Vec<Request>) -> Vec<Answer> {
         sleep(requests[0].0.saturating_sub(now())).await;
         let token = self.token.as_deref().map(|token| ("token", token));
-        let (mut body, response) = self.channel.open(method, token.as_slice()).await.unwrap();
+        let metadata = Vec::from_iter(
+            token
+                .into_iter()
+                .chain(self.timeout.map(|it| ("grpc-timeout", it))),
+        );
+        let (mut body, response) = self.channel.open(method, &metadata).await.unwrap();
         let is_bidi = method.kind() == Kind::Bidi;
         let sending = async {
             for together in requests.chunk_by(|one, next| one.0 == next.0) {

@@ -13,7 +13,9 @@ use engine::ids::MemberId;
 use engine::limits;
 use engine::node::startup::NodeOptions;
 use engine::request::ChangeMembers;
+use engine::request::{Op, PutRequest, TxnRequest};
 use testkit::random::Random;
+use testkit::random::mix;
 use tests::sim::boot::boot;
 use tests::sim::executor::Executor;
 use tests::sim::grpc::{Channel, Dial};
@@ -141,11 +143,47 @@ impl Cluster {
         self.settle();
     }
 
+    pub fn delay_syncs(&self, time: Duration) {
+        for disk in self.disks() {
+            disk.delay_syncs(Some(Rc::new(move || Box::pin(sleep(time)))));
+        }
+    }
+
+    /// Puts `keys` keys below `k/` in no order, with the lease 1.
+    pub fn fill(&self, keys: usize) {
+        let core = self.core_0(self.leader());
+        let put = |number: usize| {
+            Op::Put(PutRequest {
+                key: format!("k/{:016x}", mix(number as u64)).into(),
+                value: number.to_string().into(),
+                lease: 1,
+                ..PutRequest::default()
+            })
+        };
+        self.run_in(self.leader(), async move {
+            core.leases.grant(1, 3600).await.unwrap();
+            for first in (0..keys).step_by(1000) {
+                let success = (first..keys.min(first + 1000)).map(put).collect();
+                let plan = core
+                    .writes
+                    .plan(
+                        TxnRequest {
+                            success,
+                            ..TxnRequest::default()
+                        },
+                        1000,
+                    )
+                    .unwrap();
+                core.writes.run(&plan.into(), 0).await.unwrap();
+            }
+        });
+    }
+
     fn member(&self, id: u64) -> &Member {
         self.network.member(MemberId(id)).unwrap()
     }
 
-    fn core_0(&self, id: u64) -> SimCore {
+    pub fn core_0(&self, id: u64) -> SimCore {
         self.member(id).servers.borrow()[0].core.clone()
     }
 

@@ -7,6 +7,8 @@
 
 mod client;
 mod cluster;
+mod deletes;
+mod floods;
 mod locks;
 mod measure;
 mod row;
@@ -28,7 +30,8 @@ const RATES: [(f64, usize); 3] = [(0.1, 2), (3.0, 20), (20.0, 100)];
 /// A row's loads, the smaller first.
 fn loads(row: &Row) -> Vec<Load> {
     let mut loads = Vec::new();
-    for is_at_follower in [false, true] {
+    // A call at a follower also covers the turns of the leader.
+    for is_at_follower in [false, true].into_iter().skip(row.is_filled().into()) {
         let mut add = |calls, n, round_trip_ms, rate| {
             loads.push(Load {
                 is_at_follower,
@@ -38,7 +41,7 @@ fn loads(row: &Row) -> Vec<Load> {
                 rate,
             });
         };
-        let at_once = (!row.flags.contains(&Flag::Alone)).then_some(100);
+        let at_once = (!row.flags.contains(&Flag::Alone) && !row.is_filled()).then_some(100);
         for calls in [1].into_iter().chain(at_once) {
             for n in row.n.map_or(vec![0], |n| vec![n, 10 * n]) {
                 add(calls, n, 5, None);
@@ -68,20 +71,48 @@ fn every_rpc_has_a_row() {
     );
 }
 
+/// The items of most rows fit in one slice, so those say little about turns.
+#[test]
+fn every_rpc_with_items_is_measured_on_many_or_is_a_named_exception() {
+    let rows = Rows::read().rows;
+    let limits = std::fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../docs/reference/limits.md"
+    ))
+    .unwrap();
+    for (name, row) in rows.iter().filter(|it| it.1.n.is_some()) {
+        let covers = |other: &Row| {
+            other.call.method == row.call.method
+                && other.one_turn.is_none()
+                && other.n >= Some(1000)
+        };
+        match &row.one_turn {
+            Some(exception) => assert!(
+                limits.contains(&format!("| {exception} |")),
+                "limits.md lacks {exception}"
+            ),
+            None => assert!(
+                rows.values().any(covers),
+                "{name} needs a row with many items"
+            ),
+        }
+    }
+}
+
 #[test]
 #[ignore = "tests/run release"]
 fn costs_keep_the_rules_and_match_the_table() {
     let records = std::env::var("STOA_RECORD").is_ok_and(|it| it == "1");
-    check(|_| true, records);
+    check(|_, _| true, records);
 }
 
 #[test]
 #[ignore = "tests/run system"]
 fn single_calls_keep_the_rules_and_match_the_table() {
-    check(|load| load.calls == 1, false);
+    check(|row, load| load.calls == 1 && !row.is_filled(), false);
 }
 
-fn check(is_chosen: fn(&Load) -> bool, records: bool) {
+fn check(is_chosen: fn(&Row, &Load) -> bool, records: bool) {
     let (rows, mut table, mut faults) = (Rows::read(), Table::read(), Vec::new());
     let wanted = std::env::var("STOA_ROWS").unwrap_or_default();
     let is_wanted = |name: &str| wanted.split(',').any(|part| name.contains(part));
@@ -92,7 +123,7 @@ fn check(is_chosen: fn(&Load) -> bool, records: bool) {
     for (name, row) in rows.rows.iter().filter(|it| is_wanted(it.0)) {
         println!("{name}");
         let (mut costs, mut lines) = (Vec::new(), Vec::new());
-        for load in loads(row).into_iter().filter(is_chosen) {
+        for load in loads(row).into_iter().filter(|load| is_chosen(row, load)) {
             let Ok(cost) = catch_unwind(|| measure(&rows, row, load)) else {
                 faults.push(format!("{name} ({load}): it panicked"));
                 break;

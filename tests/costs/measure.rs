@@ -83,6 +83,9 @@ pub fn measure(rows: &Rows, row: &Row, load: Load) -> Cost {
         member: 0,
         revisions: vec![1],
     };
+    if row.is_filled() {
+        cluster.fill(load.n);
+    }
     let mut clients = vec![cluster.connect(member, 1)];
     clients.extend(load.rate.map(|_| cluster.connect(member, 0)));
     let login = row.user.iter().flat_map(|user| &rows.users[user]);

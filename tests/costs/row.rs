@@ -24,8 +24,15 @@ pub struct Row {
     pub expect: Option<String>,
     pub refusal: Option<String>,
     pub events: Option<String>,
+    pub one_turn: Option<String>,
     #[serde(default)]
     pub flags: Vec<Flag>,
+}
+
+impl Row {
+    pub fn is_filled(&self) -> bool {
+        self.flags.contains(&Flag::Filled)
+    }
 }
 
 #[derive(Deserialize, PartialEq, Eq)]
@@ -36,6 +43,7 @@ pub enum Flag {
     Uncached,
     StartsMember,
     MailPerItem,
+    Filled,
 }
 
 #[derive(Deserialize)]

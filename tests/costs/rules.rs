@@ -2,6 +2,7 @@
 
 use crate::measure::{Cost, Load};
 use crate::row::{Flag, Row};
+use crate::work::SLICE;
 
 /// What batching may add to a row's round trips.
 const TRIPS_SLACK: f64 = 0.3;
@@ -11,6 +12,9 @@ const GROWTH_MAX: u64 = 3;
 
 /// What it takes for more items to reach every shard, in messages for each call.
 const SPREAD_MESSAGES: u64 = 16;
+
+/// A turn may grow until it fills so many time slices: one, and the step that it has begun.
+const TURN_SLICES: u64 = 3;
 
 /// The rules that `cost` breaks. `others` has the row's costs under smaller loads.
 pub fn broken(row: &Row, load: Load, cost: Cost, others: &[(Load, Cost)]) -> Vec<String> {
@@ -32,16 +36,23 @@ pub fn broken(row: &Row, load: Load, cost: Cost, others: &[(Load, Cost)]) -> Vec
         n: load.n / 10,
         ..load
     }) {
-        for (what, count, base) in [
-            (
-                "the longest turn grows faster than the items",
-                counts.turn,
-                few.turn,
-            ),
-            ("work grows faster than the items", counts.work, few.work),
-        ] {
-            bound(what, count, base, 10 * GROWTH_MAX * base);
-        }
+        let turn_max = match row.one_turn {
+            Some(_) => 10 * GROWTH_MAX * few.turn,
+            // A step takes longer in a deeper index.
+            None => (few.turn * 3 / 2).max(TURN_SLICES * SLICE),
+        };
+        bound(
+            "the longest turn grows with the items",
+            counts.turn,
+            few.turn,
+            turn_max,
+        );
+        bound(
+            "work grows faster than the items",
+            counts.work,
+            few.work,
+            10 * GROWTH_MAX * few.work,
+        );
         for (what, count, base) in [
             (
                 "messages between members grow with the items",
@@ -54,7 +65,7 @@ pub fn broken(row: &Row, load: Load, cost: Cost, others: &[(Load, Cost)]) -> Vec
                 few.mail,
             ),
         ] {
-            if !row.flags.contains(&Flag::MailPerItem) {
+            if !row.flags.contains(&Flag::MailPerItem) && !row.is_filled() {
                 bound(
                     what,
                     count,
