@@ -29,7 +29,7 @@ use crate::error::Error;
 use crate::format::kv_wire::KvFields;
 use crate::ids::Revision;
 use crate::keys::KeyRange;
-use crate::limits::READ_TURN_BYTES;
+use crate::limits::{READ_TURN_BYTES, STEP_BYTES};
 
 /// The name of etcd's bucket, which its hash begins with.
 const BUCKET: &[u8] = b"key";
@@ -156,7 +156,7 @@ impl HashWalk {
             });
             self.queue.pop_front();
             bytes += len as usize;
-            if bytes >= READ_TURN_BYTES {
+            if bytes >= STEP_BYTES {
                 break;
             }
         }

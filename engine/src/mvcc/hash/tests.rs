@@ -310,12 +310,12 @@ fn hash_walk_holds_few_pages() {
         most = most.max(held.len());
     }
     assert_eq!(walk.finish().len(), 2000);
-    assert_eq!(most, READ_TURN_BYTES / 2 / crate::limits::PAGE_BYTES_MIN);
+    assert_eq!(most, STEP_BYTES / 2 / crate::limits::PAGE_BYTES_MIN);
 }
 
 #[test]
 fn hash_step_is_bounded_by_bytes() {
-    let (mut index, value) = (Index::new(), Bytes::from(vec![0; READ_TURN_BYTES / 2]));
+    let (mut index, value) = (Index::new(), Bytes::from(vec![0; STEP_BYTES / 2]));
     for n in 2..10 {
         let (revision, value) = (Revision::new(n, 0), Value::Staged(value.clone()));
         index.stage(

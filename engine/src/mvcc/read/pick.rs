@@ -9,7 +9,7 @@ use super::{Filter, Sort, SortTarget};
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
-use crate::limits::{READ_TURN_KEYS, key_weight};
+use crate::limits::{READ_TURN_KEYS, STEP_KEYS, key_weight};
 use crate::mvcc::index::Counter;
 use crate::mvcc::version::PageSlot;
 use crate::mvcc::{Index, Key};
@@ -303,7 +303,7 @@ impl<'a> Picker<'a> {
         if self.list.picks.len() > quota {
             self.list.keep_first(quota);
         }
-        let is_long = !is_sorted && self.list.picks.len() > READ_TURN_KEYS;
+        let is_long = !is_sorted && self.list.picks.len() > STEP_KEYS;
         if is_long || self.next.is_none() && !self.list.picks.is_empty() {
             if !is_sorted {
                 self.list.sort();
