@@ -2,6 +2,8 @@
 //! serve, and every key that it has with a lease has to have that lease. Acknowledged writes may be
 //! lost, so the model does not apply.
 
+use std::time::Duration;
+
 use engine::error::Error;
 use engine::keys::KeyRange;
 use engine::request::{PutRequest, RangeRequest};
@@ -11,7 +13,7 @@ use crate::sim::client::Recorder;
 use crate::sim::exec;
 use crate::sim::member::Member;
 use crate::sim::node::SimCore;
-use crate::sim::tasks::spawn_in;
+use crate::sim::tasks::{sleep, spawn_in};
 
 /// The number of the client whose requests the survivor partly misses.
 const CLIENT: u64 = 99;
@@ -55,6 +57,12 @@ impl Cluster {
         self.summary.borrow_mut().forced += 1;
         self.forces.set(true);
         self.start(survivor);
+        // A disk operation may last until the next timer, and nothing else may have one by now.
+        drop(spawn_in(survivor.life.get(), async {
+            loop {
+                sleep(Duration::from_millis(10)).await;
+            }
+        }));
         let (id, limit) = (survivor.id, START_TIMEOUTS * self.election_timeout());
         if !self.pass_until(limit, || survivor.leads())? {
             let state = self.describe();
