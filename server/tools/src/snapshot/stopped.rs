@@ -26,7 +26,7 @@ use engine::node::resources::space::reserve;
 use engine::node::startup::prepare::prepare;
 use engine::node::startup::{self, BootError, CoreEnv, NodeOptions};
 use runtime::clock::ThreadEntropy;
-use runtime::disk::DirectDisk;
+use runtime::disk::{DirectDisk, used_bytes};
 use runtime::mailbox::Mailboxes;
 use server::config::version;
 use server::fatal::boot::boot_exit;
@@ -72,6 +72,9 @@ pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
             wal.unwrap_or(dir).display()
         )));
     }
+    // The node copies files and replays its log into pages, before it knows the snapshot's size.
+    let store_bytes = used_bytes(&store_dir::of(dir)) + wal.map_or(0, used_bytes);
+    FileLimit::at(&parent).check(store_bytes).map_err(failed)?;
     let part = scratch.path().join("snapshot");
     let file = whole_file::create(&part).map_err(failed)?;
     remote::block_on(async {
