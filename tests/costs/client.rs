@@ -23,8 +23,8 @@ pub struct Answer {
 pub struct Client {
     channel: Channel,
     pub token: Option<String>,
-    /// The `grpc-timeout` of its calls.
-    pub timeout: Option<&'static str>,
+    /// Further metadata of its calls.
+    pub header: Option<(&'static str, &'static str)>,
     /// The events after which a watcher counts as answered.
     pub events: usize,
 }
@@ -34,7 +34,7 @@ impl Client {
         Self {
             channel,
             token: None,
-            timeout: None,
+            header: None,
             events: 0,
         }
     }
@@ -62,11 +62,7 @@ impl Client {
     pub async fn call(self, method: Method, requests: Vec<Request>) -> Vec<Answer> {
         sleep(requests[0].0.saturating_sub(now())).await;
         let token = self.token.as_deref().map(|token| ("token", token));
-        let metadata = Vec::from_iter(
-            token
-                .into_iter()
-                .chain(self.timeout.map(|it| ("grpc-timeout", it))),
-        );
+        let metadata = Vec::from_iter(token.into_iter().chain(self.header));
         let (mut body, response) = self.channel.open(method, &metadata).await.unwrap();
         let is_bidi = method.kind() == Kind::Bidi;
         let sending = async {

@@ -19,6 +19,7 @@ use testkit::random::mix;
 use tests::sim::boot::boot;
 use tests::sim::executor::Executor;
 use tests::sim::grpc::{Channel, Dial};
+use tests::sim::links;
 use tests::sim::member::{Member, Server};
 use tests::sim::network::{Network, OUTSIDE};
 use tests::sim::node::{self, RESERVE_BYTES, Shape, SimCore};
@@ -141,6 +142,15 @@ impl Cluster {
             }
         }
         self.settle();
+    }
+
+    /// Kills a member's process. Its host closes the connections.
+    pub fn kill(&self, id: u64) {
+        self.executor.kill(self.member(id).life.replace(0));
+        self.member(id).forget_process();
+        for other in FOUNDERS {
+            links::redial(&self.network, MemberId(other), MemberId(id));
+        }
     }
 
     pub fn delay_syncs(&self, time: Duration) {

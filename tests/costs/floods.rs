@@ -94,7 +94,7 @@ fn small_put_waits_for_few_bytes_however_deep_the_flood() {
 /// Begins `rate` puts a second, each with a deadline and two retries. Returns how many succeed in
 /// each of the `seconds`.
 async fn overload(mut client: Client, rate: u32, seconds: usize) -> Vec<u32> {
-    client.timeout = Some("1S");
+    client.header = Some(("grpc-timeout", "1S"));
     let (done, mut counts, mut calls) = (Rc::new(Cell::new(0)), Vec::new(), Vec::new());
     for _ in 0..seconds {
         for key in 0..rate as usize {
@@ -168,7 +168,7 @@ fn write_whose_deadline_has_passed_is_not_executed() {
     let cluster = cluster(1, 1);
     let client = cluster.connect(cluster.leader(), 0);
     let mut late = client.clone();
-    late.timeout = Some("0n");
+    late.header = Some(("grpc-timeout", "0n"));
     cluster.run(async move {
         assert!(
             put(late, 0, 1)

@@ -8,6 +8,7 @@
 mod client;
 mod cluster;
 mod deletes;
+mod fail_over;
 mod floods;
 mod locks;
 mod measure;

@@ -55,7 +55,9 @@ impl Api {
 
     /// The leader may know a token whose login this member has yet to apply.
     async fn wait_for_user(&self, meta: &Metadata) -> Result<(), Status> {
-        self.check_leader(meta)?;
+        if self.lacks_leader(meta) {
+            self.leader_watch.wait_for_leader(&self.core).await?;
+        }
         // A token that is ignored must not make a call wait for an election.
         if self.is_auth_enabled() || self.core.context().status.leader().is_some() {
             self.wait_for_login(meta).await?;

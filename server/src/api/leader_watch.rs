@@ -1,6 +1,9 @@
 //! Handles calls with `hasleader: true` metadata. As in etcd, a new call fails immediately if no
 //! leader is known. An open stream survives three election timeouts without a leader, to avoid the
 //! load of many clients reconnecting at once.
+//!
+//! But for the first election timeout, a new call waits. The clients of a crashed leader reconnect
+//! during the very election that replaces it, while etcd's members would still count on it.
 
 use std::cell::Cell;
 use std::pin::{Pin, pin};
@@ -24,9 +27,21 @@ pub(super) struct LeaderWatch {
     /// Incremented each time the streams are ended.
     ends: Cell<u64>,
     ended: Signal,
+    /// No leader has been known for an election timeout.
+    is_missing: Cell<bool>,
 }
 
 impl LeaderWatch {
+    /// Fails with `NoLeader`, unless an election that has just begun brings one.
+    pub(super) async fn wait_for_leader(&self, core: &Core) -> Result<(), Status> {
+        let context = core.context();
+        let outcome = || match context.status.leader() {
+            Some(_) => Some(Ok(())),
+            None => self.is_missing.get().then(|| Err(Error::NoLeader.into())),
+        };
+        context.leader_changed.until(outcome).await
+    }
+
     /// Runs a stream to completion, or fails it with `NoLeader` when the leader is missing too
     /// long.
     pub(super) async fn run(
@@ -47,16 +62,23 @@ impl LeaderWatch {
     pub(super) async fn watch(self: Rc<Self>, core: Rc<Core>) {
         let context = core.context();
         let changed = &context.leader_changed;
-        let patience = ELECTIONS_MAX * Duration::from_millis(context.timing.election_ms);
+        let election = Duration::from_millis(context.timing.election_ms);
         loop {
             changed
                 .until(|| context.status.leader().is_none().then_some(()))
                 .await;
             let found = Box::pin(changed.until(|| context.status.leader()));
-            let late = Box::pin(sleep(patience));
+            let late = Box::pin(async {
+                sleep(election).await;
+                self.is_missing.set(true);
+                changed.notify();
+                sleep((ELECTIONS_MAX - 1) * election).await;
+            });
             if let Either::Right(_) = select(found, late).await {
                 self.ends.update(|ends| ends + 1);
                 self.ended.notify();
+            } else {
+                self.is_missing.set(false);
             }
         }
     }

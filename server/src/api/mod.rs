@@ -286,7 +286,9 @@ impl Service for Api {
     }
 
     async fn confirm(&self, meta: &Metadata) -> Result<(), Status> {
-        self.check_leader(meta)?;
+        if self.lacks_leader(meta) {
+            Box::pin(self.leader_watch.wait_for_leader(&self.core)).await?;
+        }
         self.core.leader.catch_up().await?;
         meta.is_confirmed.set(true);
         Ok(())
@@ -311,7 +313,9 @@ impl Service for Api {
         outbound: Outbound,
         meta: &Metadata,
     ) -> Result<(), Status> {
-        self.check_leader(meta)?;
+        if self.lacks_leader(meta) {
+            Box::pin(self.leader_watch.wait_for_leader(&self.core)).await?;
+        }
         if self.links.is_some() && method != Method::Snapshot && self.is_learner() {
             return Err(cluster::not_for_learners());
         }
@@ -350,7 +354,9 @@ impl Api {
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
-        self.check_leader(meta)?;
+        if self.lacks_leader(meta) {
+            Box::pin(self.leader_watch.wait_for_leader(&self.core)).await?;
+        }
         if method == Method::KvRange {
             return self.range(message, meta).await;
         }
@@ -375,12 +381,9 @@ impl Api {
             .map_err(|it| proposal_lost(method, it))
     }
 
-    /// Rejects a `hasleader` call if no leader is known.
-    fn check_leader(&self, meta: &Metadata) -> Result<(), Status> {
-        match meta.require_leader && self.core.context().status.leader().is_none() {
-            true => Err(Error::NoLeader.into()),
-            false => Ok(()),
-        }
+    /// Whether the call has `hasleader`, and no leader is known.
+    fn lacks_leader(&self, meta: &Metadata) -> bool {
+        meta.require_leader && self.core.context().status.leader().is_none()
     }
 
     /// Ends a stream of events once this member gets none, so that its client turns to another.
