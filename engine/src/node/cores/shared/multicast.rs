@@ -47,6 +47,16 @@ impl<T> Multicast<T> {
             .collect()
     }
 
+    /// Takes the items for `core` up to the first one of the send `last`, if that has any.
+    pub(crate) fn take_through(&self, core: CoreId, last: i64) -> Queue<T> {
+        let mut queue = self.lock(core);
+        let len = queue
+            .iter()
+            .position(|it| it.0 == last)
+            .map_or(0, |at| at + 1);
+        queue.drain(..len).collect()
+    }
+
     fn lock(&self, core: CoreId) -> MutexGuard<'_, Queue<T>> {
         let queue = &self.0[usize::from(core.0)].0;
         queue.lock().unwrap_or_else(PoisonError::into_inner)

@@ -51,7 +51,7 @@ impl Participant {
 
     /// See [`EvaluateStep`].
     pub async fn evaluate(&self, step: &EvaluateStep) -> Result<Vec<Evaluated>, Halt> {
-        self.take_claims();
+        self.take_claims(step.write);
         let granted = self
             .held
             .borrow()
@@ -87,7 +87,7 @@ impl Participant {
 
     /// Stages the parts of `write`, if it has any here, and lets those behind it go on.
     pub fn release(&self, write: i64) {
-        self.take_claims();
+        self.take_claims(write);
         stage_sent(&self.shards);
         let held = self.held.borrow_mut().remove(&write);
         for (shard, key) in &held.expect("a write is released once").listed {
@@ -95,9 +95,13 @@ impl Participant {
         }
     }
 
-    fn take_claims(&self) {
+    /// Enters the claims in their order, through that of `last`. Each later one has a turn of its own.
+    fn take_claims(&self, last: i64) {
         let context = &self.shards.context;
-        for (write, footprint) in context.writes.claims.take(context.core, |_, _| true) {
+        if self.held.borrow().contains_key(&last) {
+            return;
+        }
+        for (write, footprint) in context.writes.claims.take_through(context.core, last) {
             let mut listed = Vec::new();
             for claimed in &footprint.0 {
                 if let (Resource::Keys(KeyRange::One(key)), Access::Write) = claimed {
