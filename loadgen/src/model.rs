@@ -3,10 +3,14 @@
 //! are in `docs/reference/loadgen.md`, and a test compares the figures with a real
 //! kube-apiserver's.
 
+mod inputs;
+
 use std::fmt;
 use std::time::Duration;
 
 use crate::shape::Written;
+
+pub use inputs::{Inputs, Release};
 
 pub const NODES_MAX: u32 = 100_000;
 pub const APISERVERS: u32 = 2;
@@ -14,7 +18,8 @@ pub const APISERVERS: u32 = 2;
 /// The p99 of writes and gets. Like the next two it is the default of a flag, and so is text.
 pub const WRITE_OBJECTIVE: &str = "1s";
 pub const LAG_OBJECTIVE: &str = "1s";
-pub const LIST_OBJECTIVE: &str = "30s";
+/// kube-apiserver waits this long for its caches before it gives up on becoming ready.
+pub const LIST_OBJECTIVE: &str = "1m";
 
 /// What a compaction discards at kube-apiserver's default interval.
 pub const HISTORY: Duration = Duration::from_secs(300);
@@ -206,7 +211,7 @@ impl Default for Sizes {
     fn default() -> Sizes {
         Sizes {
             node: 20_000,
-            pod: 2500,
+            pod: inputs::POD_BYTES as usize,
         }
     }
 }
@@ -233,6 +238,7 @@ pub struct Model {
     /// Pod creations and deletions per second.
     pub changes: f64,
     pub sizes: Sizes,
+    pub release: Release,
 }
 
 impl Model {
@@ -243,6 +249,7 @@ impl Model {
             pods: nodes * PODS_PER_NODE,
             changes: nodes as f64 * CHANGES_PER_NODE,
             sizes: Sizes::default(),
+            release: Release::default(),
         }
     }
 

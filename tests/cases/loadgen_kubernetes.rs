@@ -293,3 +293,50 @@ fn a_report_leads_with_few_figures_and_names_the_storms_that_never_ran() {
     );
     assert_eq!(found, (true, true, 2), "{said}");
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn play_writes_in_no_order_calls_every_endpoint_and_streams_periodic_lists() {
+    let (target, runtime) = (
+        Target::start(Kind::Stoa(2), &[]).unwrap(),
+        tokio::runtime::Runtime::new().unwrap(),
+    );
+    let recorders = [(); 3].map(|()| recorder::start(&runtime, target.addr()));
+    let endpoints = recorders.each_ref().map(|it| it.0.as_str()).join(",");
+    let flags =
+        "--duration 2s --apiservers 1 --list-every 1s --restart-apiserver-every 0s --keep-keys";
+    let json = Run::start(
+        &endpoints,
+        &format!("{SMALL} {LAX} {flags} --compact-every 0s"),
+    )
+    .end();
+    expect(
+        &json,
+        json!({"gaps": 0, "errors": 0, "kubernetes_version": "1.38", "pod_bytes": 4000}),
+        "1.38",
+    );
+    assert!(json["list_us"]["count"].as_u64() >= Some(2 * 56));
+    for (_, requests) in recorders {
+        let shapes = &requests.lock().unwrap().shapes;
+        for start in ["Txn compare", "RangeStream"] {
+            assert!(
+                shapes.keys().any(|it| it.starts_with(start)),
+                "{start}: {shapes:?}"
+            );
+        }
+    }
+    let pods = run(async {
+        Client::connect(target.addr())
+            .await
+            .unwrap()
+            .get("/registry/pods/", "/registry/pods0")
+            .await
+    });
+    let pods = pods.unwrap().kvs;
+    assert!(
+        pods.windows(2)
+            .filter(|it| it[0].create_revision > it[1].create_revision)
+            .count()
+            > pods.len() / 4
+    );
+}

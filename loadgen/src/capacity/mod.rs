@@ -96,6 +96,8 @@ pub struct Args {
     /// changes a second"
     #[arg(long, value_parser = question::parse)]
     question: Option<Model>,
+    #[command(flatten)]
+    inputs: model::Inputs,
     /// Operations per second to size the cluster for [default: what --question needs, or the
     /// highest rate found]
     #[arg(long, value_name = "RATE", conflicts_with = "question",
@@ -168,7 +170,8 @@ impl Args {
     }
 
     fn model(&self) -> Model {
-        self.question.unwrap_or_else(|| Model::of_nodes(5000))
+        self.inputs
+            .apply(self.question.unwrap_or_else(|| Model::of_nodes(5000)))
     }
 
     /// The keys of the planned store; for kubernetes, the most of one type.
@@ -243,7 +246,10 @@ pub fn main(args: &Args) -> ExitCode {
         &args.outputs,
         target,
         async |guard, stop| run::run(args, guard, stop).await,
-        |found| summary::report(args, found),
+        |found| match found.all.iter().any(|it| it.name == Name::Kubernetes) {
+            true => args.inputs.add_to(summary::report(args, found)),
+            false => summary::report(args, found),
+        },
         |found| Conclusion::of(args, found).verdict.exit_code(),
     )
 }

@@ -3,14 +3,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::Args;
 use super::demand::Demand;
 use super::driver::Driver;
-use super::footprint;
 use super::outage::{self, Absent, Outage};
 use super::sizing::Sizing;
 use super::trial::Trial;
 use super::workload::{KEY_BYTES, Name, Workload};
+use super::{Args, footprint};
 use crate::guard::{Guard, Shortage};
 use crate::judge::{Doubt, Verdict};
 use crate::kubernetes;
@@ -194,7 +193,7 @@ impl Case<'_> {
         let floor = objective.latencies().map(|it| it.1).max();
         let spans = [args.hold, floor.unwrap_or_default()];
         let play = kubernetes::Args::for_capacity(spans, args.apiservers, args.threads, args.seed);
-        kubernetes::try_out(&play, model, self.guard, self.stop)
+        kubernetes::try_out(&play, args.inputs.apply(model), self.guard, self.stop)
             .await
             .map(Some)
     }

@@ -34,7 +34,7 @@ impl Conclusion {
                     (model.nodes, model.pods, number::plain(model.changes));
                 let says =
                     format!("{nodes} nodes, {pods} pods, {changes} changes a second: {says}");
-                question = answer(&model, one, fits, &says);
+                question = answer(&args.model(), one, fits, &says);
                 sentences.insert(0, says);
             } else if one.sizing.demand.given || one.over_quota.is_some() {
                 sentences.push(format!("Plan for {}: {says}", one.name));
@@ -94,9 +94,15 @@ fn fits(args: &Args, one: &Found) -> (Verdict, String) {
     let open = |why: String| (Verdict::Inconclusive(Doubt::Incomplete), why);
     let asked = number::rate(demand.operations_per_second);
     let bound = one.searched.limit().map_or("", |_| "at least ");
+    let storms = if is_cluster {
+        ", not counting storms"
+    } else {
+        ""
+    };
+    let searched = one.searched.verdict(demand.operations_per_second);
     let headroom = match (spare(one) * 100.0).floor() {
         ..0.0 => " as played, but the search showed no headroom".to_owned(),
-        percent => format!(" with {bound}{percent}% to spare on its rate"),
+        percent => format!(" with {bound}{percent}% to spare on its rate{storms}"),
     };
     match (
         &one.over_quota,
@@ -105,14 +111,14 @@ fn fits(args: &Args, one: &Found) -> (Verdict, String) {
         (Some(shortage), _) => return (shortage.verdict, shortage.text.clone()),
         (_, Some((verdict, step))) if !verdict.is_within() => return (verdict, step.reason()),
         // The play has tested the rate too, by the same objective.
-        (_, Some((Verdict::Met, _))) if args.objective.is_none() => {
+        (_, Some((Verdict::Met, _))) if args.objective.is_none() && searched != Verdict::Missed => {
             return (Verdict::Met, headroom);
         }
         _ => {}
     }
     // With --keys the user asks for an extrapolation, which says nothing of a cluster's lists.
     let needs_keys = is_cluster || args.plan_keys.is_some() && args.keys.is_none();
-    match one.searched.verdict(demand.operations_per_second) {
+    match searched {
         Verdict::Met if needs_keys && !one.has_planned_keys() => open("too few keys".to_owned()),
         Verdict::Met if is_cluster && played.is_none() => {
             open(format!("over {NODES_MAX} nodes cannot be played"))

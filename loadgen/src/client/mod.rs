@@ -60,6 +60,11 @@ impl Channel {
         self.link.broken()
     }
 
+    /// Makes later calls of `path` fail while the member has no leader.
+    pub fn require_leader(&self, path: &'static str) {
+        self.link.require_leader(path);
+    }
+
     /// The same connection without its [`Gate`], for transactions that only read.
     pub fn ungated(self) -> Channel {
         Channel {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::case::ENTRY_BYTES;
-use crate::model::{APISERVERS, HISTORY, LIST_OBJECTIVE, Model, WRITE_OBJECTIVE};
+use crate::model::{APISERVERS, HISTORY, Inputs, LIST_OBJECTIVE, Model, WRITE_OBJECTIVE};
 
 /// Each rate is measured alone, while a server needs all of them at once.
 const MARGIN: f64 = 2.0;
@@ -13,6 +13,7 @@ const COPIES: f64 = 3.0;
 const SYNCS: f64 = 4.0;
 
 pub struct Demand {
+    pub nodes: u32,
     /// Writes a second.
     pub writes: f64,
     /// Their bytes, as entries of the size that is measured.
@@ -29,14 +30,15 @@ pub struct Demand {
 }
 
 impl Demand {
-    pub fn of(nodes: u32) -> Demand {
+    pub fn of(nodes: u32, inputs: Inputs) -> Demand {
         let seconds = |text| crate::span::parse(text).expect("it is valid").as_secs_f64();
-        let model = Model::of_nodes(nodes as usize);
+        let model = inputs.apply(Model::of_nodes(nodes as usize));
         let second = model.history(Duration::from_secs(1));
         let store = model.live(Duration::MAX) + model.history(2 * HISTORY);
         let lists = f64::from(APISERVERS) * model.live(Duration::ZERO).bytes;
         let busy_commit = seconds(WRITE_OBJECTIVE) * 1e3 / SYNCS;
         Demand {
+            nodes,
             writes: MARGIN * second.versions,
             entries: MARGIN * second.bytes / ENTRY_BYTES as f64,
             written: MARGIN * (COPIES * second.bytes + store.bytes / HISTORY.as_secs_f64()) / 1e6,

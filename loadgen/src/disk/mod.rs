@@ -44,6 +44,7 @@ use runtime::executor::{Runtime, check_io_uring};
 use verdict::Class;
 pub(crate) use verdict::metric_label;
 
+use crate::model::Inputs;
 use crate::progress::Stop;
 use crate::report::{self, Outputs};
 use crate::span;
@@ -69,6 +70,8 @@ pub struct Args {
     /// The server to measure and judge the disk for; with both, the lower rating counts
     #[arg(long, value_enum, default_value = "both")]
     server: case::Server,
+    #[command(flatten)]
+    inputs: Inputs,
     /// Also measures every block size, depth and number of logs; takes about three times as long
     #[arg(long)]
     survey: bool,
@@ -166,6 +169,7 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
         server: args.server,
         has_survey: args.survey,
         has_passed_power_cut: args.power_cut_passed,
+        inputs: args.inputs,
         exhaust: args.exhaust.then_some(args.exhaust_limit),
         stop: Stop::listen()?,
         is_realtime: args.realtime,
@@ -191,7 +195,9 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
     let is_early = settings.stop.is_set();
     if !disks.is_empty() {
         // Publish before returning any error, so that the results of a long run are not lost.
-        show::report(&disks, settings.runtime, is_early).publish(&args.outputs)?;
+        args.inputs
+            .add_to(show::report(&disks, settings.runtime, is_early))
+            .publish(&args.outputs)?;
     }
     failed?;
     if let Some(path) = &args.profile_out {

@@ -8,11 +8,11 @@ use tuning::device::Device;
 use tuning::{Choice, DurableWrites, Profile};
 
 use super::case::{Case, Pattern, Server};
-use super::doubt;
 use super::exhaust::Exhaustion;
 use super::measure::Measurement;
 use super::priority::CpuContention;
-use super::stalls;
+use super::{doubt, stalls};
+use crate::model::Inputs;
 
 /// A case that could not be measured.
 #[derive(Clone, Debug)]
@@ -94,6 +94,7 @@ pub struct Results {
     /// Whether `--exhaust` was given and did not finish.
     pub lacks_exhaustion: bool,
     pub has_passed_power_cut: bool,
+    pub inputs: Inputs,
     pub is_partial: bool,
     /// Whether the threads had real-time priority.
     pub is_realtime: bool,

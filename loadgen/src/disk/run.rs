@@ -12,6 +12,7 @@ use super::files::{self, WorkDir, named};
 use super::recorder::Interval;
 use super::results::{Failure, Results};
 use super::{exhaust, measure, plan, priority, verdict};
+use crate::model::Inputs;
 use crate::progress::{Progress, Stop};
 
 /// Filling one file may take `1 / SETUP_PARTS` of the duration.
@@ -29,6 +30,7 @@ pub struct Settings {
     pub exhaust: Option<Duration>,
     pub is_realtime: bool,
     pub has_passed_power_cut: bool,
+    pub inputs: Inputs,
     pub runtime: Runtime,
     pub stop: Stop,
 }
@@ -60,6 +62,7 @@ pub fn directory(dir: &Path, zero: Instant, settings: &Settings) -> io::Result<R
         server: settings.server,
         is_realtime: settings.is_realtime,
         has_passed_power_cut: settings.has_passed_power_cut,
+        inputs: settings.inputs,
         ..Results::default()
     };
     let mut survey = plan::survey(settings.server, settings.logs_max());

@@ -12,7 +12,7 @@ use super::doubt::{self, Doubt};
 use super::measure::Measurement;
 use super::plan::{self, GROUPED};
 use super::results::Results;
-use crate::model::NODES_MAX;
+use crate::model::{Inputs, NODES_MAX};
 
 /// The numbers of nodes that a disk is rated for. The estimate is too rough for finer steps.
 const SIZES: [u32; 13] = [
@@ -132,12 +132,19 @@ impl Judgement {
 
 /// A measured metric, or the name of a missing one.
 type Need = Result<Number, &'static str>;
-/// What a number of nodes needs of a metric.
-type Threshold = fn(u32) -> f64;
+/// What a cluster needs of a metric.
+type Threshold = fn(Demand) -> f64;
 
 /// A time in `ms` has to stay below its threshold, and a rate above.
-fn number(what: &'static str, unit: &'static str, need: Threshold, measured: Option<f64>) -> Need {
+fn number(
+    inputs: Inputs,
+    what: &'static str,
+    unit: &'static str,
+    need: Threshold,
+    measured: Option<f64>,
+) -> Need {
     let (measured, is_limit) = (measured.ok_or(what)?, unit == "ms");
+    let need = |nodes| need(Demand::of(nodes, inputs));
     let met = SIZES.partition_point(|nodes| (measured < need(*nodes)) == is_limit);
     let nodes = SIZES[..met].last().map_or(0, |nodes| *nodes);
     Ok(Number {
@@ -157,6 +164,7 @@ fn number(what: &'static str, unit: &'static str, need: Threshold, measured: Opt
 
 /// The p99, throughput or rate of one case, as `unit` says, and how firm that is.
 fn metric(
+    inputs: Inputs,
     what: &'static str,
     unit: &'static str,
     need: Threshold,
@@ -168,7 +176,7 @@ fn metric(
         "MB/s" => of.per_second() * of.case.block_bytes as f64 / 1e6,
         _ => of.per_second(),
     };
-    let mut one = number(what, unit, need, Some(measured))?;
+    let mut one = number(inputs, what, unit, need, Some(measured))?;
     one.doubt = one.missed.and_then(|(_, need)| match one.is_limit {
         true => Doubt::about_p99(of, Duration::from_secs_f64(need / 1e3)),
         false => Doubt::about_rate(of, measured / need),
@@ -195,12 +203,30 @@ pub fn by_etcd(results: &Results) -> Option<Judgement> {
     }
     let log = Case::new(Pattern::Etcd);
     let (alone, beside) = (results.get(log), results.get(log.with_background()));
-    let syncs = |nodes| Demand::of(nodes).writes.max(50.0 * tenfold(nodes));
-    let written = |nodes| Demand::of(nodes).written.max(10.0 * tenfold(nodes));
+    let syncs = |it: Demand| it.writes.max(50.0 * tenfold(it.nodes));
+    let written = |it: Demand| it.written.max(10.0 * tenfold(it.nodes));
     let needs = vec![
-        metric("synced writes, one at a time", "1/s", syncs, alone),
-        metric("sync of the log, p99", "ms", |_| 10.0, alone),
-        metric("sync beside a checkpoint, p99", "ms", |_| 25.0, beside),
+        metric(
+            results.inputs,
+            "synced writes, one at a time",
+            "1/s",
+            syncs,
+            alone,
+        ),
+        metric(
+            results.inputs,
+            "sync of the log, p99",
+            "ms",
+            |_| 10.0,
+            alone,
+        ),
+        metric(
+            results.inputs,
+            "sync beside a checkpoint, p99",
+            "ms",
+            |_| 25.0,
+            beside,
+        ),
     ];
     judgement(results, log, [syncs, written], needs)
 }
@@ -212,15 +238,33 @@ pub fn by_etcd(results: &Results) -> Option<Judgement> {
 pub fn by_stoa(results: &Results) -> Option<Judgement> {
     let log = Case::new(results.server_log());
     let (alone, beside) = (results.get(log), results.get(log.with_background()));
-    let busy = |nodes| Demand::of(nodes).busy_commit;
+    let busy = |it: Demand| it.busy_commit;
     // Once the burst credits are gone, the reads share what is left.
-    let sustained = |nodes| Demand::of(nodes).reads.max(25.0);
+    let sustained = |it: Demand| it.reads.max(25.0);
     let needs = vec![
-        metric("commits of one client", "1/s", |_| 25.0, alone),
-        metric("commit, p99", "ms", |n| Demand::of(n).commit, alone),
-        metric("commit beside a checkpoint, p99", "ms", busy, beside),
+        metric(
+            results.inputs,
+            "commits of one client",
+            "1/s",
+            |_| 25.0,
+            alone,
+        ),
+        metric(
+            results.inputs,
+            "commit, p99",
+            "ms",
+            |it: Demand| it.commit,
+            alone,
+        ),
+        metric(
+            results.inputs,
+            "commit beside a checkpoint, p99",
+            "ms",
+            busy,
+            beside,
+        ),
     ];
-    judgement(results, log, [sustained, |n| Demand::of(n).written], needs)
+    judgement(results, log, [sustained, |it: Demand| it.written], needs)
 }
 
 /// Adds what both servers need: the cluster's writes and reads, syncs faster than the default
@@ -235,13 +279,37 @@ fn judgement(
     let queued = |case: Case| results.get(case).or(results.get(case.depth(1)));
     let [stream, scan, reads] = plan::queued().map(queued);
     let longest = results.second_longest().map(|it| it.as_secs_f64() * 1e3);
-    let entries = |nodes| Demand::of(nodes).entries;
+    let entries = |it: Demand| it.entries;
     needs.extend([
-        metric("writes in order", "MB/s", written, stream),
-        metric("commits of 64 clients", "1/s", entries, grouped),
-        number("longest synced write but one", "ms", |_| 1e3, longest),
-        metric("sequential reads", "MB/s", |n| Demand::of(n).listed, scan),
-        metric("random reads", "1/s", |n| Demand::of(n).reads, reads),
+        metric(results.inputs, "writes in order", "MB/s", written, stream),
+        metric(
+            results.inputs,
+            "commits of 64 clients",
+            "1/s",
+            entries,
+            grouped,
+        ),
+        number(
+            results.inputs,
+            "longest synced write but one",
+            "ms",
+            |_| 1e3,
+            longest,
+        ),
+        metric(
+            results.inputs,
+            "sequential reads",
+            "MB/s",
+            |it: Demand| it.listed,
+            scan,
+        ),
+        metric(
+            results.inputs,
+            "random reads",
+            "1/s",
+            |it: Demand| it.reads,
+            reads,
+        ),
     ]);
     let synced = "synced writes in the long run";
     let streamed = "writes in order in the long run";
@@ -250,8 +318,14 @@ fn judgement(
     for phase in &results.exhaustion {
         let megabytes = phase.last_per_second * phase.block_bytes as f64 / 1e6;
         needs.push(match phase.is_synced {
-            true => number(synced, "1/s", syncs, Some(phase.last_per_second)),
-            false => number(streamed, "MB/s", written, Some(megabytes)),
+            true => number(
+                results.inputs,
+                synced,
+                "1/s",
+                syncs,
+                Some(phase.last_per_second),
+            ),
+            false => number(results.inputs, streamed, "MB/s", written, Some(megabytes)),
         });
     }
     let missing = needs.iter().filter_map(|need| need.as_ref().err().copied());

@@ -5,7 +5,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::{etcdserverpb as pb, mvccpb};
 
 use crate::client::calls::{self, op, prefix_end, unchanged};
-use crate::model::Verb;
+use crate::model::{Release, Verb};
 
 /// The key that an apiserver's health check reads.
 pub const HEALTH_KEY: &str = "/registry/health";
@@ -92,13 +92,13 @@ pub fn write(verb: Verb, key: &Bytes, value: &Bytes, revision: i64, lease: i64) 
 }
 
 /// Watches a resource for changes after `revision`.
-pub fn watch(prefix: &str, revision: i64) -> pb::WatchCreateRequest {
+pub fn watch(prefix: &str, revision: i64, release: Release) -> pb::WatchCreateRequest {
     pb::WatchCreateRequest {
         key: prefix.to_owned().into(),
         range_end: prefix_end(prefix),
         start_revision: revision + 1,
         progress_notify: true,
-        prev_kv: true,
+        prev_kv: release.watches_previous_values(),
         ..Default::default()
     }
 }

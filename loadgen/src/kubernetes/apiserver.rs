@@ -1,6 +1,6 @@
 //! One thread's part of a simulated kube-apiserver: its connections and its share of the caches.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -40,7 +40,8 @@ impl Apiserver {
         number: usize,
         share: Share,
     ) -> Apiserver {
-        let connect = || Rc::new(Connection::new(options, number));
+        let first = Cell::new(number);
+        let connect = || Rc::new(Connection::new(options, first.replace(first.get() + 1)));
         let connections = Resource::ALL.map(|_| connect());
         let written = Resource::ALL.into_iter().filter(|of| of.is_cached());
         let written = written.map(|of| (Some(of), cluster.args.key(of.prefix())));

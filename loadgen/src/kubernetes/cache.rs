@@ -10,22 +10,18 @@ use proto::etcdserverpb as pb;
 use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
 use tokio::sync::Notify;
-use tokio::time::timeout;
 
 use super::api;
 use super::cluster::Cluster;
 use super::connection::{Connection, RETRY_DELAY};
+use super::freshness::Freshness;
 use super::list::{List, hash, version};
 use super::record::Kind;
 use crate::client::Status;
 use crate::model::Resource;
 
-/// Interval between progress requests while a read waits.
-const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 /// kube-apiserver fails a consistent read whose cache has not caught up by then.
 pub const CONSISTENT_READ_LIMIT: Duration = Duration::from_secs(3);
-/// How long a cache is waited for.
-const CATCH_UP_LIMIT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy)]
 enum State {
@@ -43,7 +39,7 @@ pub struct Cache {
     prefix: String,
     cluster: Arc<Cluster>,
     state: Cell<State>,
-    wants_progress: Notify,
+    pub freshness: Arc<Freshness>,
     changed: Notify,
 }
 
@@ -62,13 +58,22 @@ impl Cache {
             prefix,
             cluster: cluster.clone(),
             state: Cell::new(State::Stopped),
-            wants_progress: Notify::new(),
+            freshness: match resource {
+                Some(Resource::Pods) => cluster.pods_freshness[apiserver].clone(),
+                _ => Arc::default(),
+            },
             changed: Notify::new(),
         }
     }
 
     fn set_state(&self, state: State) {
         self.state.set(state);
+        self.publish();
+    }
+
+    fn publish(&self) {
+        self.freshness
+            .set(self.is_watching().then(|| self.revision()));
         self.changed.notify_waiters();
     }
 
@@ -105,11 +110,7 @@ impl Cache {
         self.set_state(State::Listing { since });
         self.list.take();
         let list = loop {
-            let read = List::read(
-                &self.connection,
-                &self.prefix,
-                self.cluster.args.range_stream,
-            );
+            let read = List::read(&self.connection, &self.prefix, self.is_streamed(), 0);
             match self.cluster.counted(read).await {
                 Some(list) => break list,
                 None => tokio::time::sleep(RETRY_DELAY).await,
@@ -124,18 +125,38 @@ impl Cache {
         listed_at
     }
 
+    fn is_streamed(&self) -> bool {
+        self.cluster.args.range_stream || self.cluster.model.release.streams_lists()
+    }
+
+    /// Lists at the cache's revision, and counts a difference as a gap.
+    pub async fn check_against_store(&self, due: Instant) -> Option<()> {
+        let (revision, digest) = self
+            .is_watching()
+            .then(|| (self.revision(), self.list.borrow().digest()))?;
+        let listed =
+            match List::read(&self.connection, &self.prefix, self.is_streamed(), revision).await {
+                // The revision of an idle cache may be compacted.
+                Err(status) if status.code == Status::OUT_OF_RANGE => return None,
+                listed => listed,
+            };
+        let list = self.cluster.record().call(listed)?;
+        let (differs, mut record) = (list.digest() != digest, self.cluster.record());
+        record.latency(Kind::List, self.resource, due.elapsed());
+        record.measured.listed += list.objects.len() as u64;
+        record.measured.apiservers[self.apiserver].gaps += u64::from(differs);
+        Some(())
+    }
+
     /// Watches from the cache's revision. Returns `Ok` if a relist is needed.
     async fn follow(&self, listed_at: Instant, is_resumed: &mut bool) -> Result<(), Status> {
-        let request = api::watch(&self.prefix, self.revision());
-        let mut stream = self
-            .connection
-            .call(async |channel| channel.watch(request))
-            .await?;
+        let request = api::watch(&self.prefix, self.revision(), self.cluster.model.release);
+        let mut stream = self.connection.watch(request).await?;
         loop {
             let response = tokio::select! {
                 biased;
                 response = stream.next() => response?,
-                () = self.wants_progress.notified() => {
+                () = self.freshness.progress_wanted() => {
                     stream.send(&api::progress())?;
                     continue;
                 }
@@ -153,7 +174,7 @@ impl Cache {
                 self.cluster.record().call::<()>(Err(status));
                 return Ok(());
             }
-            self.changed.notify_waiters();
+            self.publish();
         }
     }
 
@@ -170,7 +191,11 @@ impl Cache {
         }
         for event in &response.events {
             let last = list.revision;
-            let (at, fits) = apply_event(list, event)?;
+            let (at, fits) = apply_event(
+                list,
+                event,
+                self.cluster.model.release.watches_previous_values(),
+            )?;
             let mut is_gap = !fits || at <= before || at < last || at > through;
             let mut record = self.cluster.record();
             if let Some(resource) = self.resource {
@@ -214,17 +239,6 @@ impl Cache {
         }
     }
 
-    /// Requests progress until the cache is at `revision`. False if it is too slow or stops.
-    pub async fn reaches(&self, revision: i64) -> bool {
-        let began = Instant::now();
-        let is_over = || !self.is_watching() || self.revision() >= revision;
-        while !is_over() && began.elapsed() < CATCH_UP_LIMIT {
-            self.wants_progress.notify_one();
-            let _ = timeout(PROGRESS_EVERY, self.until(is_over)).await;
-        }
-        self.is_watching() && is_over()
-    }
-
     /// Waits until the cache has caught up with the server. If the server's progress notifications
     /// are not trusted, reads a page from it instead.
     pub async fn consistent_read(&self, due: Instant) -> Option<()> {
@@ -237,7 +251,8 @@ impl Cache {
             .counted(self.connection.range(&request))
             .await?
             .header;
-        let is_done = !cluster.has_progress || self.reaches(api::revision(header.as_ref())).await;
+        let is_done =
+            !cluster.has_progress || self.freshness.reaches(api::revision(header.as_ref())).await;
         if is_done || due.elapsed() > CONSISTENT_READ_LIMIT {
             cluster
                 .record()
@@ -248,11 +263,11 @@ impl Cache {
 }
 
 /// Returns the event's revision, and whether it continues from what `list` held.
-fn apply_event(list: &mut List, event: &Event) -> Result<(i64, bool), Status> {
+fn apply_event(list: &mut List, event: &Event, has_previous: bool) -> Result<(i64, bool), Status> {
     let lacks = |what| Status::new(Status::DATA_LOSS, format!("a watch event lacks its {what}"));
     let kv = event.kv.as_ref().ok_or_else(|| lacks("key"))?;
     let is_create = kv.create_revision == kv.mod_revision;
-    if !is_create && event.prev_kv.is_none() {
+    if has_previous && !is_create && event.prev_kv.is_none() {
         // It was compacted. For kube-apiserver too this is an error that ends in a relist.
         return Err(lacks("previous value"));
     }
@@ -261,7 +276,8 @@ fn apply_event(list: &mut List, event: &Event) -> Result<(i64, bool), Status> {
         EventType::Put => list.objects.insert(hash(&kv.key), version(kv)),
     };
     list.revision = list.revision.max(kv.mod_revision);
-    let fits = held == event.prev_kv.as_ref().map(version) && is_create == held.is_none();
+    let fits = (!has_previous || held == event.prev_kv.as_ref().map(version))
+        && is_create == held.is_none();
     Ok((kv.mod_revision, fits))
 }
 
@@ -273,7 +289,7 @@ mod tests {
     use crate::kubernetes::Args;
 
     fn pods() -> Cache {
-        let args = Args::of("--list-objective 0s");
+        let args = Args::of("--list-objective 0s --kubernetes-version 1.34");
         let cluster = Arc::new(Cluster::new(&args, args.model(1), true));
         let connection = Rc::new(Connection::new(&cluster.args.client, 0));
         Cache::new(

@@ -33,7 +33,7 @@ pub async fn check(threads: &Threads<Worker>, found: &mut Vec<Checked>) -> Resul
         let connection = first.apiservers[0].connection(resource);
         let prefix = first.cluster.args.key(resource.prefix());
         for attempt in 1..=LISTS {
-            let list = retry(async || List::read(connection, &prefix, false).await);
+            let list = retry(async || List::read(connection, &prefix, false, 0).await);
             let list = Arc::new(list.await?);
             if attempt == 1 {
                 count_lost(first, resource, &list).await;
@@ -72,7 +72,7 @@ async fn compare(worker: &Worker, resource: Resource, list: &List) -> Result<Vec
         let mut difference = cache.list.borrow().difference(list);
         if difference.is_some() {
             let _ = tokio::time::timeout(CALL_LIMIT, cache.listed()).await;
-            if !cache.reaches(list.revision).await {
+            if !cache.freshness.reaches(list.revision).await {
                 let text = format!("a cache of {resource} has not caught up");
                 return Err(Status::new(Status::DEADLINE_EXCEEDED, text));
             }

@@ -3,13 +3,14 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicUsize};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use tokio::sync::watch;
 
 use super::Args;
 use super::connection::Connection;
+use super::freshness::Freshness;
 use super::objects::Objects;
 use super::record::Record;
 use crate::client::Status;
@@ -34,6 +35,8 @@ pub struct Cluster {
     /// Whether apiservers trust the server's progress notifications.
     pub has_progress: bool,
     pub objects: Objects,
+    /// Of each apiserver's cache of pods.
+    pub pods_freshness: Vec<Arc<Freshness>>,
     /// The nodes below this number are down.
     pub failed_nodes: AtomicUsize,
     record: Mutex<Record>,
@@ -54,6 +57,7 @@ impl Cluster {
             has_progress,
             objects: Objects::new(&Model { pods, ..model }),
             failed_nodes: AtomicUsize::new(0),
+            pods_freshness: (0..apiservers).map(|_| Arc::default()).collect(),
             record: Mutex::new(Record::new(apiservers)),
             routing: watch::Sender::new(Routing {
                 is_up: vec![false; apiservers],

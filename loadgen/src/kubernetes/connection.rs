@@ -1,29 +1,61 @@
-//! A connection that moves on to the next endpoint when its own fails.
+//! A client that sends each call to the next endpoint, as etcd's Go client does.
 
 use std::cell::Cell;
+use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
 use proto::etcdserverpb as pb;
 
-use crate::client::{Channel, Options, Slot, Status};
+use crate::client::calls::paths;
+use crate::client::{Channel, Options, Slot, Status, Stream};
 
 pub const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long an unmeasured call is retried after its first failure.
 const RETRY_LIMIT: Duration = Duration::from_secs(30);
 
+/// The pause between attempts to reach an endpoint that has failed.
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+
+struct Endpoint {
+    slot: Slot,
+    is_down: Cell<bool>,
+}
+
+/// Task that waits for an endpoint to serve again.
+async fn probe(endpoint: Weak<Endpoint>) {
+    loop {
+        tokio::time::sleep(PROBE_EVERY).await;
+        let Some(endpoint) = endpoint.upgrade() else {
+            return;
+        };
+        let status = endpoint
+            .slot
+            .call(async |it| it.status(&pb::StatusRequest {}).await)
+            .await;
+        if status.is_ok_and(|it| it.leader != 0) {
+            return endpoint.is_down.set(false);
+        }
+    }
+}
+
 pub struct Connection {
-    channels: Vec<Slot>,
-    current: Cell<usize>,
+    endpoints: Vec<Rc<Endpoint>>,
+    next: Cell<usize>,
 }
 
 impl Connection {
     /// Begins with the endpoint that `first` selects round-robin.
     pub fn new(options: &Options, first: usize) -> Connection {
         let count = options.parsed_endpoints().map_or(1, |all| all.len());
-        let channels = (first..first + count).map(|number| Slot::fixed(options, number));
+        let endpoint = |number| {
+            Rc::new(Endpoint {
+                slot: Slot::fixed(options, number),
+                is_down: Cell::new(false),
+            })
+        };
         Connection {
-            channels: channels.collect(),
-            current: Cell::new(0),
+            endpoints: (0..count).map(endpoint).collect(),
+            next: Cell::new(first),
         }
     }
 
@@ -31,17 +63,36 @@ impl Connection {
         &self,
         call: impl AsyncFnOnce(Channel) -> Result<T, Status>,
     ) -> Result<T, Status> {
-        let used = self.current.get();
-        let result = self.channels[used].call(call).await;
+        let (next, count) = (self.next.get(), self.endpoints.len());
+        let used = (next..next + count)
+            .find(|it| !self.endpoints[it % count].is_down.get())
+            .unwrap_or(next);
+        self.next.set(used + 1);
+        let endpoint = &self.endpoints[used % count];
+        let result = endpoint.slot.call(call).await;
         match result.as_ref().map_err(|status| status.code) {
-            Err(Status::UNAVAILABLE | Status::DEADLINE_EXCEEDED) if self.current.get() == used => {
-                self.current.set((used + 1) % self.channels.len());
+            Err(Status::UNAVAILABLE | Status::DEADLINE_EXCEEDED)
+                if count > 1 && !endpoint.is_down.replace(true) =>
+            {
+                tokio::task::spawn_local(probe(Rc::downgrade(endpoint)));
             }
             // A new connection replaces an expired token.
-            Err(Status::UNAUTHENTICATED) => self.channels[used].close(),
+            Err(Status::UNAUTHENTICATED) => endpoint.slot.close(),
             _ => {}
         }
         result
+    }
+
+    /// Like kube-apiserver's watches, it requires a leader.
+    pub async fn watch(
+        &self,
+        request: pb::WatchCreateRequest,
+    ) -> Result<Stream<pb::WatchResponse>, Status> {
+        self.call(async |channel| {
+            channel.require_leader(paths::WATCH);
+            channel.watch(request)
+        })
+        .await
     }
 
     pub async fn range(&self, request: &pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
@@ -77,10 +128,9 @@ impl Connection {
         }
     }
 
-    /// The next call connects anew, to the first endpoint.
+    /// The next calls connect anew.
     pub fn close(&self) {
-        self.channels.iter().for_each(Slot::close);
-        self.current.set(0);
+        self.endpoints.iter().for_each(|it| it.slot.close());
     }
 }
 

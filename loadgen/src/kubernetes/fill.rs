@@ -1,6 +1,5 @@
 //! Fills the store with an aged cluster, in large transactions and as fast as the server allows.
 
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -9,6 +8,9 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use proto::etcdserverpb as pb;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use rand::seq::{SliceRandom, index};
 
 use super::cluster::Cluster;
 use super::connection::{Connection, retry};
@@ -29,7 +31,7 @@ const BATCH_OPS: usize = 100;
 const BATCH_BYTES: usize = 512 << 10;
 
 pub enum Batch {
-    Objects(Resource, Range<usize>),
+    Objects(Vec<Id>),
     /// The events of one lease.
     Events {
         count: usize,
@@ -62,23 +64,55 @@ pub fn peak(args: &Args, model: &Model) -> Written {
     past(model).live(args.age) + if early > late { early } else { late }
 }
 
-/// All objects, and the history that the first compaction discards.
+/// All objects, in no order.
 pub fn objects(Cluster { args, model, .. }: &Cluster) -> Vec<Batch> {
-    let history = history(args).as_secs_f64();
-    let mut batches = Vec::new();
-    for resource in Resource::ALL
-        .into_iter()
-        .filter(|of| model.objects(*of) > 0)
-    {
-        let count = model.objects(resource);
-        let most = (BATCH_BYTES / model.sizes.of(resource)).clamp(1, BATCH_OPS);
-        let (mut done, puts) = (0, count + (past(model).rate(resource) * history) as usize);
-        while done < puts {
-            let first = done % count;
-            let len = most.min(count - first).min(puts - done);
-            batches.push(Batch::Objects(resource, first..first + len));
-            done += len;
-        }
+    shuffled(
+        model,
+        |of| model.objects(of),
+        &mut StdRng::seed_from_u64(args.seed),
+    )
+}
+
+/// The history that the first compaction discards.
+pub fn updates(Cluster { args, model, .. }: &Cluster) -> Vec<Batch> {
+    let mut random = StdRng::seed_from_u64(!args.seed);
+    let puts = |of| (past(model).rate(of) * history(args).as_secs_f64()) as usize;
+    let pass = |number| {
+        shuffled(
+            model,
+            |of| puts(of).saturating_sub(number * model.objects(of)),
+            &mut random,
+        )
+    };
+    (0..)
+        .map(pass)
+        .take_while(|it| !it.is_empty())
+        .flatten()
+        .collect()
+}
+
+/// One put each for up to `count` random objects of every resource.
+fn shuffled(model: &Model, count: impl Fn(Resource) -> usize, random: &mut StdRng) -> Vec<Batch> {
+    let mut ids = Vec::new();
+    for (resource, all) in Resource::ALL.map(|of| (of, model.objects(of))) {
+        ids.extend(
+            index::sample(random, all, count(resource).min(all))
+                .into_iter()
+                .map(|it| Id(resource, it)),
+        );
+    }
+    ids.shuffle(random);
+    let (mut rest, mut batches) = (&ids[..], Vec::new());
+    while !rest.is_empty() {
+        let mut bytes = 0;
+        let fits = |id: &&Id| {
+            bytes += model.sizes.of(id.0);
+            bytes <= BATCH_BYTES
+        };
+        let (batch, later) =
+            rest.split_at(rest.iter().take(BATCH_OPS).take_while(fits).count().max(1));
+        batches.push(Batch::Objects(batch.to_vec()));
+        rest = later;
     }
     batches
 }
@@ -133,9 +167,8 @@ impl Batch {
     async fn write(&self, worker: &Worker, connection: &Connection) -> Result<(), Status> {
         let cluster = &worker.cluster;
         match *self {
-            Batch::Objects(resource, ref numbers) => {
-                let new = |number| (Id(resource, number), worker.value(resource));
-                let objects: Vec<_> = numbers.clone().map(new).collect();
+            Batch::Objects(ref ids) => {
+                let objects: Vec<_> = ids.iter().map(|id| (*id, worker.value(id.0))).collect();
                 let puts = objects
                     .iter()
                     .map(|(id, value)| api::put(&id.key(cluster.args.root, 0), value, 0));

@@ -43,29 +43,34 @@ fn require(is_so: bool, fault: &str) -> Result<(), Status> {
 }
 
 impl List {
-    /// Streams the list if that is wanted and supported, and otherwise reads it in pages.
+    /// Streams the list if that is wanted and supported, and otherwise reads it in pages. A
+    /// `revision` of 0 is the newest.
     pub async fn read(
         connection: &Connection,
         prefix: &str,
         is_streamed: bool,
+        revision: i64,
     ) -> Result<List, Status> {
         if is_streamed {
-            match List::streamed(connection, prefix).await {
+            match List::streamed(connection, prefix, revision).await {
                 Err(status) if status.code == Status::UNIMPLEMENTED => {}
+                // A compaction has overtaken it.
+                Err(status) if status.code == Status::OUT_OF_RANGE && revision == 0 => {}
                 listed => return listed,
             }
         }
         loop {
-            match List::paged(connection, prefix).await {
+            match List::paged(connection, prefix, revision).await {
                 // The revision was compacted between two pages, so start over.
-                Err(status) if status.code == Status::OUT_OF_RANGE => {}
+                Err(status) if status.code == Status::OUT_OF_RANGE && revision == 0 => {}
                 listed => return listed,
             }
         }
     }
 
-    async fn paged(connection: &Connection, prefix: &str) -> Result<List, Status> {
+    async fn paged(connection: &Connection, prefix: &str, revision: i64) -> Result<List, Status> {
         let (mut list, mut request) = (List::default(), api::list(prefix, api::CACHE_PAGE));
+        request.revision = revision;
         loop {
             let page = connection.range(&request).await?;
             if list.revision == 0 {
@@ -82,12 +87,19 @@ impl List {
                 return Ok(list);
             }
             require(!page.kvs.is_empty(), "has an empty page")?;
-            request.revision = list.revision;
+            if revision == 0 {
+                request.revision = list.revision;
+            }
         }
     }
 
-    async fn streamed(connection: &Connection, prefix: &str) -> Result<List, Status> {
+    async fn streamed(
+        connection: &Connection,
+        prefix: &str,
+        revision: i64,
+    ) -> Result<List, Status> {
         let (mut list, mut request) = (List::default(), api::list(prefix, 0));
+        request.revision = revision;
         let mut parts = connection
             .call(async |channel| channel.range_stream(&request))
             .await?;
@@ -110,6 +122,13 @@ impl List {
             tokio::task::yield_now().await;
         }
         Ok(())
+    }
+
+    pub fn digest(&self) -> u64 {
+        let of = |(key, (revision, checksum)): (&u64, &Version)| {
+            (key ^ u64::from(*checksum)).wrapping_mul(*revision as u64)
+        };
+        self.objects.iter().map(of).fold(0, u64::wrapping_add)
     }
 
     /// How these objects differ from the `expected` ones, if they do.

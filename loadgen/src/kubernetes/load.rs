@@ -26,6 +26,7 @@ enum Work {
     ReplacePod,
     Read(usize, usize),
     Count(usize, usize),
+    List(usize, usize),
     CountEvents(usize),
     CheckHealth(usize),
 }
@@ -70,7 +71,7 @@ impl Load {
         }
         for (number, apiserver) in worker.apiservers.iter().enumerate() {
             for (index, cache) in apiserver.caches.iter().enumerate() {
-                all.push(Work::Count(number, index));
+                all.extend([Work::Count(number, index), Work::List(number, index)]);
                 all.extend(cache.resource.map(|_| Work::Read(number, index)));
             }
             if apiserver.is_main_part {
@@ -104,6 +105,7 @@ impl Load {
             Work::ReplacePod => ((1.0 - random).ln().abs() / self.replacements).min(NEVER_SECONDS),
             Work::Read(..) => args.read_every.as_secs_f64() * cached.count() as f64,
             Work::Count(..) | Work::CountEvents(_) => args.count_every.as_secs_f64(),
+            Work::List(..) => args.list_every.as_secs_f64() * (1.0 + random / 2.0),
             Work::CheckHealth(_) => HEALTH_SECONDS,
         })
     }
@@ -124,6 +126,9 @@ impl Load {
             Work::ReplacePod => Box::pin(self.rollouts.replace(worker, due)).await,
             Work::Read(number, cache) | Work::Count(number, cache) => {
                 Box::pin(up(number)?.caches[cache].consistent_read(due)).await
+            }
+            Work::List(number, cache) => {
+                Box::pin(up(number)?.caches[cache].check_against_store(due)).await
             }
             Work::CountEvents(number) => Box::pin(up(number)?.count_events()).await,
             Work::CheckHealth(number) => Box::pin(up(number)?.check_health()).await,

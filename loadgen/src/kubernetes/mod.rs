@@ -1,6 +1,7 @@
 //! `stoa-loadgen kubernetes`: simulates the etcd load of kube-apiservers serving many nodes.
 //!
-//! - `api`, `connection`, `write`, `list`, `cache`, `compactor`, `apiserver`: an apiserver's parts.
+//! - `api`, `connection`, `write`, `list`, `cache`, `freshness`, `compactor`, `apiserver`: an
+//!   apiserver's parts.
 //! - `objects`, `cluster`: what all threads share. `worker`: one thread and its writes.
 //! - `load`, `rollout`, `storm`: what kubelets and controllers do, and when.
 //! - `run`: one step for each node count, which is `fill`, `drive` and `check`.
@@ -17,6 +18,7 @@ mod connection;
 mod drive;
 mod fill;
 mod found;
+mod freshness;
 mod json;
 mod list;
 mod load;
@@ -40,7 +42,7 @@ pub(crate) use run::try_out;
 
 use crate::client::Options;
 use crate::guard::{CAPACITY, COMPACT_KEY, REGISTRY, Safety, Scope};
-use crate::model::{self, CHANGES_PER_NODE, Model, NODES_MAX, Resource, Sizes, Storm};
+use crate::model::{self, CHANGES_PER_NODE, Inputs, Model, NODES_MAX, Resource, Sizes, Storm};
 use crate::report::Outputs;
 use crate::threads::ThreadCount;
 use crate::{command, span};
@@ -77,7 +79,7 @@ pub struct Args {
     /// Pod creations and deletions per second [default: 20 per 5,000 nodes]
     #[arg(long, value_name = "PER_SECOND")]
     changes: Option<f64>,
-    /// Streams lists if the server supports it, like kube-apiserver 1.37
+    /// Streams lists if the server supports it, also for a --kubernetes-version before 1.37
     #[arg(long)]
     range_stream: bool,
     /// Compaction interval, the first within a quarter of --duration; 0s disables it
@@ -89,6 +91,9 @@ pub struct Args {
     /// Interval between each apiserver's consistent reads; 0s disables them
     #[arg(long, value_name = "SPAN", default_value = "1s", value_parser = span::parse)]
     read_every: Duration,
+    /// Least interval between the lists with which each cache checks itself; 0s disables them
+    #[arg(long, value_name = "SPAN", default_value = "5m", value_parser = span::parse)]
+    list_every: Duration,
     /// Interval between round-robin apiserver restarts; 0s disables them [default: half of
     /// --duration]
     #[arg(long, value_name = "SPAN", value_parser = span::parse)]
@@ -97,10 +102,8 @@ pub struct Args {
     #[arg(long, value_name = "BYTES", default_value_t = 20_000,
           value_parser = clap::value_parser!(u32).range(16..=1_000_000))]
     node_bytes: u32,
-    /// Size of a stored pod
-    #[arg(long, value_name = "BYTES", default_value_t = 2500,
-          value_parser = clap::value_parser!(u32).range(16..=1_000_000))]
-    pod_bytes: u32,
+    #[command(flatten)]
+    inputs: Inputs,
     /// Searches for the largest number of nodes that meets the objectives
     #[arg(long)]
     find_nodes: bool,
@@ -175,6 +178,7 @@ impl Args {
             self.compact_every,
             self.count_every,
             self.read_every,
+            self.list_every,
             self.restart(),
         ];
         if intervals
@@ -196,9 +200,10 @@ impl Args {
             nodes,
             pods: nodes * self.pods_per_node as usize,
             changes: nodes as f64 * self.changes_per_node(),
+            release: self.inputs.kubernetes_version,
             sizes: Sizes {
                 node: self.node_bytes as usize,
-                pod: self.pod_bytes as usize,
+                pod: self.inputs.pod_bytes as usize,
             },
         }
     }
@@ -223,7 +228,7 @@ impl Args {
             keys: u64::MAX,
             key_bytes: 64,
             // Half of the keys are events, which are small.
-            value_bytes: (self.pod_bytes.min(self.node_bytes) / 2).into(),
+            value_bytes: (self.inputs.pod_bytes.min(self.node_bytes) / 2).into(),
         };
         if self.compacts() {
             scope.add(COMPACT_KEY);
@@ -248,7 +253,7 @@ pub fn main(args: &Args) -> ExitCode {
         &args.outputs,
         (&args.client, &args.safety, args.scope()),
         async |guard, stop| run::run(args, guard, stop).await,
-        |found| summary::report(args, found),
+        |found| args.inputs.add_to(summary::report(args, found)),
         |found| found.verdict().exit_code(),
     )
 }

@@ -209,6 +209,12 @@ impl<'a> Run<'a> {
             fill::objects(cluster),
         )
         .await?;
+        // An aged cluster has been compacted since most of its objects were written.
+        if !self.args.age.is_zero() && self.args.compacts() && self.guard.may_compact().await {
+            let (revision, _) = self.count_events().await?;
+            retry(async || self.connection.compact(revision - 1, false).await).await?;
+        }
+        fill::write(threads, "creating past updates", fill::updates(cluster)).await?;
         step.fill_seconds = began.elapsed().as_secs_f64();
         let driver = Driver::new(threads);
         let is_started = driver.start().await;

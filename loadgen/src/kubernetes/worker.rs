@@ -124,18 +124,32 @@ impl Worker {
         .await;
     }
 
+    async fn get_pod(&self, id: Id, pod: &Object) -> Option<()> {
+        let (cluster, mut due) = (&self.cluster, Instant::now());
+        let apiserver = cluster.route(id.1, &mut due).await;
+        let range = async |request| {
+            cluster
+                .counted(self.apiservers[apiserver].connection(id.0).range(&request))
+                .await
+        };
+        let revision = if cluster.has_progress && cluster.model.release.gets_from_cache() {
+            let current = range(api::current_revision(&cluster.args.key(id.0.prefix()))).await?;
+            let revision = api::revision(current.header.as_ref());
+            cluster.pods_freshness[apiserver].reaches(revision).await;
+            revision
+        } else {
+            let found = range(api::get(id.key(cluster.args.root, pod.generation))).await?;
+            found.kvs.first().map_or(0, |kv| kv.mod_revision)
+        };
+        let mut record = cluster.record();
+        record.latency(Kind::Get, Some(id.0), due.elapsed());
+        record.measured.lost += u64::from(revision < pod.revision);
+        Some(())
+    }
+
     /// Reads a pod and writes its status, as the kubelet does.
     pub async fn report_status(&self, id: Id, pod: &mut Object) -> Option<()> {
-        let mut due = Instant::now();
-        let apiserver = &self.apiservers[self.cluster.route(id.1, &mut due).await];
-        let request = api::get(id.key(self.cluster.args.root, pod.generation));
-        let read = Box::pin(apiserver.connection(id.0).range(&request));
-        if let Some(found) = self.cluster.counted(read).await {
-            let mut record = self.cluster.record();
-            record.latency(Kind::Get, Some(id.0), due.elapsed());
-            let is_stale = found.kvs.iter().all(|kv| kv.mod_revision < pod.revision);
-            record.measured.lost += u64::from(is_stale);
-        }
+        Box::pin(self.get_pod(id, pod)).await;
         self.write(Verb::Update, id, pod, Instant::now()).await
     }
 }

@@ -36,6 +36,7 @@ pub struct Transport {
     authority: String,
     scheme: &'static str,
     token: RefCell<Option<String>>,
+    leader_path: Cell<Option<&'static str>>,
     /// The path and the headers of the last call.
     last_head: RefCell<(String, Encoded)>,
 }
@@ -171,6 +172,7 @@ pub fn open(
         authority,
         scheme,
         token: RefCell::new(None),
+        leader_path: Cell::new(None),
         last_head: RefCell::default(),
     });
     let task = serve(Rc::downgrade(&link), io);
@@ -201,6 +203,12 @@ impl Drop for Transport {
 }
 
 impl Transport {
+    /// Sends `hasleader` with later calls of `path`.
+    pub fn require_leader(&self, path: &'static str) {
+        self.leader_path.set(Some(path));
+        self.last_head.take();
+    }
+
     /// Sets the authentication token of later calls.
     pub fn set_token(&self, token: impl Into<Option<String>>) {
         *self.token.borrow_mut() = token.into();
@@ -290,6 +298,9 @@ impl Transport {
             block.common(b":authority", self.authority.as_bytes());
             block.common(b"content-type", b"application/grpc");
             block.common(b"te", b"trailers");
+            if self.leader_path.get() == Some(path) {
+                block.common(b"hasleader", b"true");
+            }
             if let Some(token) = &*token {
                 block.common(b"token", token.as_bytes());
             }

@@ -58,7 +58,9 @@ fn played_requests_match_those_of_kube_apiserver() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let (endpoint, requests) = recorder::start(&runtime, target.addr());
     let flags = "--duration 3s --apiservers 1 --restart-apiserver-every 0s --keep-keys";
-    Run::start(&endpoint, &format!("{SMALL} {flags}")).end();
+    // The real one has plain pods, and ends before its first periodic list.
+    let model = "--kubernetes-version 1.34 --pod-bytes 2500 --list-every 0s";
+    Run::start(&endpoint, &format!("{SMALL} {flags} {model}")).end();
     let mut played = requests.lock().unwrap().clone();
     // The fill and the guard are no part of the load.
     let own = ["Txn success", "keys_only", "Revoke", "MemberList"];

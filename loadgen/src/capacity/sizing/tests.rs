@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::capacity::footprint::{Growth, Memory, Sample};
-use crate::model::Model;
+use crate::model::{Inputs, Model};
 
 /// 1,000 writes of 1,000 bytes to a store of 1 MB.
 fn growth(revision: i64, store_bytes: i64) -> Growth {
@@ -97,4 +97,50 @@ fn a_kubernetes_cluster_keeps_an_hour_of_events() {
     let (model, mut demand) = (Model::of_nodes(5000), sizing(None).demand);
     demand.operations_per_second = model.operations_per_second();
     assert_eq!(demand.of_cluster(&model).keys as u64, 190_000 + 50 * 3600);
+}
+
+/// `STOA_RECORD=1` rewrites the table.
+#[test]
+fn sizing_table_of_the_manual_is_the_models() {
+    let mut rows = String::new();
+    for pod_bytes in [4000, 15_000] {
+        for nodes in [1000, 2000, 5000, 10_000, 30_000] {
+            let model = Inputs {
+                pod_bytes,
+                ..Inputs::default()
+            }
+            .apply(Model::of_nodes(nodes));
+            let mut plan = sizing(Some(Product::Stoa));
+            plan.demand.operations_per_second = model.operations_per_second();
+            (plan.demand, plan.footprint.growth) =
+                (plan.demand.of_cluster(&model), Growth::default());
+            let [_, quota, memory, disk, ..] = plan
+                .answers()
+                .map(|it| it.value.unwrap_or_default() / 1024.0 / MIB);
+            let [pod, nodes, writes] = [
+                pod_bytes.into(),
+                nodes as u64,
+                model.writes_per_second() as u64,
+            ]
+            .map(number::count);
+            let (objects, memory, disk) = (
+                plan.demand.live_bytes / 1024.0 / MIB,
+                (2.0 * memory).ceil() / 2.0,
+                disk.ceil(),
+            );
+            rows += &format!(
+                "| {pod} | {nodes} | {objects:.1} | {writes} | {memory} | {quota} | {disk} |\n"
+            );
+        }
+    }
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/install.md");
+    let page = std::fs::read_to_string(path).unwrap();
+    let (_, table) = page
+        .split_once("disk, GiB |\n|---|---|---|---|---|---|---|\n")
+        .unwrap();
+    let table = &table[..=table.find("\n\n").unwrap()];
+    match std::env::var("STOA_RECORD").as_deref() {
+        Ok("1") => std::fs::write(path, page.replace(table, &rows)).unwrap(),
+        _ => assert_eq!(table, rows),
+    }
 }
