@@ -1,7 +1,8 @@
 //! The member's one ledger of memory. The allocator counts every byte, whoever holds it, and what
 //! the kernel reports beyond that counts as overhead. All limits derive from what is left:
 //!
-//! 1. The page cache gets what leaves an eighth of the limit free, and so gives way first.
+//! 1. The page cache gets what keeps all allocations within two thirds of the limit, and leaves an
+//!    eighth of it free. So it gives way first, and sets off no alert at 80% of the limit.
 //! 2. A queue may hold a fraction of what is left, as in a switch with shared buffers. Its own
 //!    bytes lower that, so any number of queues together never take it all.
 //! 3. Large work reserves its bytes. It waits for them, and is then refused
@@ -151,7 +152,10 @@ impl Ledger {
     /// What the page caches may hold now.
     pub fn cache_bytes_max(&self) -> u64 {
         let spare = self.unclaimed().saturating_sub(self.limit() / 8);
-        spare.min(self.cache_max.load(Relaxed))
+        // Evicting turns allocations into overhead for a while, so the usual bound leaves that out.
+        let usual =
+            (self.limit() / 3 * 2 + self.balance(Purpose::Cache)).saturating_sub(self.allocated());
+        spare.min(usual).min(self.cache_max.load(Relaxed))
     }
 
     /// Whether caches and freed memory should be given back at once.

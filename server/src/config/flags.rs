@@ -129,7 +129,7 @@ pub struct Flags {
     #[arg(help_heading = TUNING)]
     pub runtime: Runtime,
     /// Maximum bytes of values cached in memory. The cache shrinks when memory is scarce [default:
-    /// a quarter of the memory available to this process, at most the quota, but at least 64 MiB]
+    /// what the rest leaves of two thirds of the memory]
     #[arg(long, value_name = "BYTES", value_parser = go_uint::<u64>, help_heading = TUNING)]
     pub page_cache_bytes: Option<u64>,
     /// Write-ahead log settings for a kind of disk: nvme-plp, nvme-consumer, virtio, cloud-volume,

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use engine::env::task::next_period;
 use engine::ids::CoreId;
-use engine::memory::{Heap, LITTLE_BYTES, Ledger};
+use engine::memory::{Heap, LITTLE_BYTES, Ledger, Purpose};
 
-use crate::config::Config;
 use crate::sizing;
+use crate::sizing::memory::Host;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The page cache defaults to 1/N of the memory. Other processes may need the rest.
-const CACHE_PARTS: u64 = 4;
+/// Without a memory limit, the page cache leaves 1/N of the host's memory available.
+const HOST_SPARE_PARTS: u64 = 4;
 
 /// How long the allocator keeps freed memory, with plenty of it and with little. With mimalloc's
 /// second, a loaded server releases and faults in hundreds of megabytes a second.
@@ -81,36 +81,23 @@ pub fn tune_allocator(limit: u64) {
     }
 }
 
-/// How the size of the page cache follows from the memory.
-#[derive(Clone, Copy)]
-pub(super) struct CacheSize {
-    asked: Option<u64>,
-    quota: Option<u64>,
+/// The most that the page cache may take, whatever the ledger has left. On a `host` that is shared,
+/// that depends on others: `own` is what this process has of it for the cache, or is giving back.
+fn cache_max(asked: Option<u64>, host: Option<Host>, own: u64) -> u64 {
+    let spare = |host: Host| (own + host.available).saturating_sub(host.total / HOST_SPARE_PARTS);
+    host.map_or(u64::MAX, spare)
+        .max(engine::limits::PAGE_CACHE_BYTES_MIN as u64)
+        .min(asked.unwrap_or(u64::MAX))
 }
 
-impl CacheSize {
-    pub fn of(config: &Config) -> Self {
-        Self {
-            asked: config.flags.page_cache_bytes,
-            quota: config.quota_bytes,
-        }
-    }
-
-    /// The flag's value, or else a fraction of the memory capped at the quota.
-    pub fn within(self, memory: u64) -> u64 {
-        let usual = (memory / CACHE_PARTS).min(self.quota.unwrap_or(u64::MAX));
-        self.asked
-            .unwrap_or(usual.max(engine::limits::PAGE_CACHE_BYTES_MIN as u64))
-    }
-}
-
-pub(super) fn ledger(cache: CacheSize) -> Arc<Ledger> {
+/// `cache` is `--page-cache-bytes`.
+pub(super) fn ledger(cache: Option<u64>) -> Arc<Ledger> {
     let process = Process(File::open("/proc/self/statm").ok());
     let (ledger, limit) = (
         Ledger::new(Some(Box::new(process))),
         sizing::memory::usable(),
     );
-    ledger.set_limit(limit, cache.within(limit));
+    ledger.set_limit(limit, cache_max(cache, Host::if_shared(), 0));
     ledger.measure();
     let ledger = Arc::new(ledger);
     let (followed, thread) = (
@@ -124,18 +111,22 @@ pub(super) fn ledger(cache: CacheSize) -> Arc<Ledger> {
 }
 
 /// Runs on a thread of its own, since reading the cgroups takes a lock that the whole host shares.
-fn follow_limit(ledger: &Ledger, cache: CacheSize) {
+fn follow_limit(ledger: &Ledger, cache: Option<u64>) {
     loop {
         std::thread::sleep(2 * POLL_INTERVAL);
-        if let Some(limit) = sizing::memory::try_usable().filter(|it| *it != ledger.limit()) {
+        let Some(limit) = sizing::memory::try_usable() else {
+            continue;
+        };
+        if limit != ledger.limit() {
             tracing::info!(
                 from = ledger.limit(),
                 to = limit,
                 "the memory limit has changed"
             );
-            ledger.set_limit(limit, cache.within(limit));
             tune_allocator(limit);
         }
+        let own = ledger.balance(Purpose::Cache) + ledger.used().saturating_sub(ledger.allocated());
+        ledger.set_limit(limit, cache_max(cache, Host::if_shared(), own));
     }
 }
 
@@ -155,16 +146,19 @@ pub(super) async fn release_freed(core: CoreId, ledger: Arc<Ledger>, evict: impl
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::tests::config;
 
     #[test]
-    fn page_cache_is_quarter_of_memory_capped_by_quota() {
-        let of = |flags: &str, memory: u64| CacheSize::of(&config(flags)).within(memory);
-        assert_eq!(of("", 6 << 30), 3 << 29);
-        assert_eq!(of("", 64 << 30), 2 << 30);
-        assert_eq!(of("--quota-backend-bytes 8589934592", 64 << 30), 8 << 30);
-        assert_eq!(of("--quota-backend-bytes=-1", 64 << 30), 16 << 30);
-        assert_eq!(of("", 1 << 20), 64 << 20);
-        assert_eq!(of("--page-cache-bytes 1000", 64 << 30), 1000);
+    fn cache_gives_way_on_a_shared_host_and_keeps_to_its_flag() {
+        let host = |gib: u64| {
+            Some(Host {
+                total: 16 << 30,
+                available: gib << 30,
+            })
+        };
+        assert_eq!(cache_max(None, host(10), 3 << 30), 9 << 30);
+        assert_eq!(cache_max(None, host(2), 3 << 30), 1 << 30);
+        assert_eq!(cache_max(None, host(0), 3 << 30), 64 << 20);
+        assert_eq!(cache_max(Some(1000), host(10), 0), 1000);
+        assert_eq!(cache_max(None, None, 0), u64::MAX);
     }
 }

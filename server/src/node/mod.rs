@@ -132,7 +132,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
 }
 
 fn shared_state(config: &Config, cores: u16) -> Shared {
-    let ledger = memory::ledger(memory::CacheSize::of(config));
+    let ledger = memory::ledger(config.flags.page_cache_bytes);
     Shared::new(cores, config.quota_bytes.unwrap_or(0), ledger)
 }
 
@@ -285,7 +285,7 @@ fn fit_to_host(
         segments = tuning.wal.segment_count,
         group_commit_delay_us = tuning.wal.group_commit_delay_us,
         spin_before_park_us = tuning.runtime.spin_before_park_us,
-        page_cache_bytes = memory::CacheSize::of(config).within(sizing::memory::usable()),
+        page_cache_bytes = config.flags.page_cache_bytes.unwrap_or(sizing::memory::usable() / 3 * 2),
         connections_max = connections_max,
         heartbeat_ms = timing.heartbeat_ms,
         election_ms = timing.election_ms,

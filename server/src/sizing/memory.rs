@@ -63,6 +63,29 @@ impl FileLimit {
     }
 }
 
+/// The machine's memory, in bytes.
+#[derive(Clone, Copy)]
+pub struct Host {
+    pub total: u64,
+    pub available: u64,
+}
+
+impl Host {
+    /// `None` if a limit sets memory aside for this process.
+    pub fn if_shared() -> Option<Self> {
+        let total = total().filter(|it| *it == machine())?;
+        let info = fs::read_to_string("/proc/meminfo").ok()?;
+        let line = info
+            .lines()
+            .find_map(|it| it.strip_prefix("MemAvailable:"))?;
+        let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
+        Some(Self {
+            total,
+            available: kib << 10,
+        })
+    }
+}
+
 fn without_files(total: u64) -> u64 {
     total - FILE_SYSTEM_BYTES.load(Relaxed).min(total / 2)
 }
