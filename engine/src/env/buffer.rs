@@ -7,6 +7,8 @@ use std::ops::{Deref, DerefMut};
 use std::ptr::NonNull;
 use std::slice;
 
+use bytes::Bytes;
+
 /// Address and length alignment that every disk accepts for direct I/O.
 pub const ALIGN_BYTES: usize = 4096;
 
@@ -87,6 +89,20 @@ impl DirectBuf {
     pub unsafe fn set_len(&mut self, len: usize) {
         debug_assert!(len <= self.capacity);
         self.len = len;
+    }
+
+    pub fn concat(pieces: &[Bytes]) -> Self {
+        let mut buf = Self::empty(pieces.iter().map(Bytes::len).sum());
+        for piece in pieces {
+            // SAFETY: the new allocation has room for all pieces.
+            unsafe {
+                buf.as_mut_ptr()
+                    .add(buf.len)
+                    .copy_from_nonoverlapping(piece.as_ptr(), piece.len())
+            };
+            buf.len += piece.len();
+        }
+        buf
     }
 
     /// Appends zeros until the buffer has `len` bytes.

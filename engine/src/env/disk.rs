@@ -7,6 +7,7 @@
 //! or sync cannot be retried: the file must not be written again. The exception is lack of space,
 //! after which the caller may repeat all writes since the last successful sync.
 
+use std::collections::VecDeque;
 use std::io;
 use std::rc::Rc;
 
@@ -97,6 +98,10 @@ pub fn none_if_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 pub trait FileBackend {
     /// Writes all of `buf`, extending the file if needed. Offset and length must be block-aligned.
     fn write(&self, offset: u64, buf: DirectBuf) -> IoFuture<()>;
+    /// The same for pieces of whole blocks. If they are aligned, it may need no copy.
+    fn write_pieces(&self, offset: u64, pieces: Vec<Bytes>) -> IoFuture<()> {
+        self.write(offset, DirectBuf::concat(&pieces))
+    }
     /// Like [`Self::write`], but returns the buffer, so that the write can be repeated. The
     /// default copies it.
     fn write_keeping(
@@ -117,4 +122,16 @@ pub trait FileBackend {
     /// Makes all completed writes and the file length durable.
     fn sync(&self) -> IoFuture<()>;
     fn len(&self) -> IoFuture<u64>;
+}
+
+/// Takes `len` bytes off the front of `pieces`, or all that they have.
+pub fn take_bytes(pieces: &mut VecDeque<Bytes>, mut len: usize) -> Vec<Bytes> {
+    let mut taken = Vec::new();
+    while let Some(first) = pieces.front_mut().filter(|_| len > 0) {
+        let piece = first.split_to(len.min(first.len()));
+        len -= piece.len();
+        taken.push(piece);
+        pieces.pop_front_if(|rest| rest.is_empty());
+    }
+    taken
 }

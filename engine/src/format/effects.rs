@@ -37,6 +37,8 @@ use crate::level;
 pub const VERSION: u16 = 1;
 
 pub const HEADER_BYTES: usize = 16;
+const LARGE_VALUE_BYTES: usize = 2 << 10;
+
 const TAG_CHANGES: u8 = 1;
 const TAG_META: u8 = 2;
 const TAG_FENCE: u8 = 3;
@@ -163,6 +165,9 @@ pub enum Record {
 #[derive(Debug)]
 pub struct BatchWriter {
     bytes: BytesMut,
+    /// Large values with their offsets in `bytes`. They are copied once the whole length is known.
+    values: Vec<(usize, Bytes)>,
+    value_bytes: usize,
     records: u32,
 }
 
@@ -176,7 +181,12 @@ impl BatchWriter {
     pub fn new() -> Self {
         let mut bytes = BytesMut::with_capacity(HEADER_BYTES + 496);
         bytes.put_bytes(0, HEADER_BYTES);
-        Self { bytes, records: 0 }
+        Self {
+            bytes,
+            values: Vec::new(),
+            value_bytes: 0,
+            records: 0,
+        }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -184,7 +194,7 @@ impl BatchWriter {
     }
 
     pub fn len(&self) -> usize {
-        self.bytes.len()
+        self.bytes.len() + self.value_bytes
     }
 
     pub fn records(&self) -> usize {
@@ -202,7 +212,15 @@ impl BatchWriter {
         let out = self.part_head(TAG_CHANGES, revision, (part, parts));
         out.put_u32_le(changes.len() as u32);
         for change in changes {
-            put_change(out, change);
+            put_change(&mut self.bytes, change);
+            match change.put.as_ref().map(|it| &it.value) {
+                Some(value) if value.len() >= LARGE_VALUE_BYTES => {
+                    self.value_bytes += value.len();
+                    self.values.push((self.bytes.len(), value.clone()));
+                }
+                Some(value) => self.bytes.put_slice(value),
+                None => {}
+            }
         }
     }
 
@@ -282,7 +300,17 @@ impl BatchWriter {
         self.bytes[0..2].copy_from_slice(&VERSION.to_le_bytes());
         self.bytes[4..8].copy_from_slice(&self.records.to_le_bytes());
         self.bytes[8..16].copy_from_slice(&epoch.to_le_bytes());
-        self.bytes.freeze()
+        if self.values.is_empty() {
+            return self.bytes.freeze();
+        }
+        let (mut whole, mut from) = (Vec::with_capacity(self.len()), 0);
+        for (at, value) in &self.values {
+            whole.extend_from_slice(&self.bytes[from..*at]);
+            whole.extend_from_slice(value);
+            from = *at;
+        }
+        whole.extend_from_slice(&self.bytes[from..]);
+        whole.into()
     }
 }
 
@@ -299,10 +327,11 @@ pub fn put_bytes(key_len: usize, value_len: usize) -> usize {
     CHANGES_BYTES + PUT_BYTES + key_len + value_len
 }
 
+/// All but its value.
 fn put_change(out: &mut BytesMut, change: &Change) {
     match &change.put {
         Some(put) => {
-            out.reserve(PUT_BYTES + change.key.len() + put.value.len());
+            out.reserve(PUT_BYTES + change.key.len());
             out.put_u8(0);
             out.put_u32_le(change.sub);
             out.put_i64_le(put.create_revision);
@@ -311,7 +340,6 @@ fn put_change(out: &mut BytesMut, change: &Change) {
             out.put_u32_le(change.key.len() as u32);
             out.put_u32_le(put.value.len() as u32);
             out.put_slice(&change.key);
-            out.put_slice(&put.value);
         }
         None => {
             out.reserve(DELETE_BYTES + change.key.len());

@@ -197,7 +197,7 @@ impl Decoder {
     fn make_room(&mut self, more: usize, len: usize) {
         let have = self.partial.len();
         if self.partial.capacity() - have < more {
-            let room = (2 * have).max(have + more).min(len);
+            let room = (2 * (have + more)).min(len);
             // `reserve` would over-allocate.
             let mut grown = BytesMut::with_capacity(room);
             grown.put_slice(&self.partial);

@@ -57,7 +57,10 @@ impl Descriptor {
     where
         T: Send + Unpin + 'static,
     {
-        let is_transfer = matches!(operation, Operation::Read { .. } | Operation::Write { .. });
+        let is_transfer = matches!(
+            operation,
+            Operation::Read { .. } | Operation::Write { .. } | Operation::WritePieces { .. }
+        );
         let class = turn::activity().class();
         let _place = if is_transfer && class.is_background() {
             Some(Box::pin(Place::wait(class)).await)

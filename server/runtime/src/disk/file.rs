@@ -2,12 +2,15 @@
 //! backend.
 
 use std::cell::Cell;
-use std::io::{self, ErrorKind};
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, IoSlice};
 use std::os::fd::AsFd;
 use std::rc::Rc;
+use std::slice;
 use std::time::Instant;
 
 use bytes::Bytes;
+use engine::env::disk::take_bytes;
 use engine::env::{ALIGN_BYTES, DirectBuf, FileBackend, IoFuture, write_zeros};
 use futures::future::LocalBoxFuture;
 
@@ -175,6 +178,31 @@ impl DirectFile {
         }
     }
 
+    /// Writes aligned pieces from where they are, in one operation if all goes well.
+    async fn write_in_place(&self, offset: u64, pieces: Vec<Bytes>) -> io::Result<()> {
+        // SAFETY: the slices are used only while `pieces`, which are held with them, own their bytes.
+        let slice =
+            |it: &Bytes| IoSlice::new(unsafe { slice::from_raw_parts(it.as_ptr(), it.len()) });
+        let slices: Vec<IoSlice<'static>> = pieces.iter().map(slice).collect();
+        let operation = Operation::WritePieces {
+            fd: self.fd.raw(),
+            pieces: slices.as_ptr(),
+            count: slices.len() as u32,
+            offset,
+        };
+        // SAFETY: moving the vectors moves neither their items nor the bytes.
+        let (written, (_, pieces)) = unsafe { self.fd.run(operation, (slices, pieces)) }.await;
+        match written {
+            Ok(len) if len as usize == pieces.iter().map(Bytes::len).sum::<usize>() => Ok(()),
+            Err(e) if !errno::is_transient(&e) => Err(self.error("writing", offset, &e)),
+            _ => {
+                self.write_whole(offset, DirectBuf::concat(&pieces), 0)
+                    .await
+                    .0
+            }
+        }
+    }
+
     /// Preallocates `from..to`. Returns false if the file system does not support `fallocate`.
     async fn allocate(&self, from: u64, to: u64) -> io::Result<bool> {
         let mut patience = RetryDelay::default();
@@ -228,6 +256,32 @@ impl FileBackend for DirectFile {
             };
             this.poison_on_failure(&written);
             (written, buf)
+        })
+    }
+
+    fn write_pieces(&self, mut offset: u64, pieces: Vec<Bytes>) -> IoFuture<()> {
+        let is_aligned = |it: &Bytes| (it.as_ptr().addr() | it.len()).is_multiple_of(ALIGN_BYTES);
+        if self.is_adaptive
+            || matches!(*self.fd, Descriptor::Glommio(_))
+            || !pieces.iter().all(is_aligned)
+        {
+            return self.write(offset, DirectBuf::concat(&pieces));
+        }
+        let (this, mut rest) = (self.clone(), VecDeque::from(pieces));
+        Box::pin(async move {
+            while !rest.is_empty() {
+                this.check_not_poisoned()?;
+                let most = this
+                    .write_bytes
+                    .min(libc::UIO_MAXIOV as usize * ALIGN_BYTES);
+                let written = this
+                    .write_in_place(offset, take_bytes(&mut rest, most))
+                    .await;
+                this.poison_on_failure(&written);
+                written?;
+                offset += most as u64;
+            }
+            Ok(())
         })
     }
 

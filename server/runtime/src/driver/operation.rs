@@ -1,5 +1,6 @@
 //! The asynchronous operations that the driver supports.
 
+use std::io::IoSlice;
 use std::os::fd::RawFd;
 
 /// An I/O operation. Its result is that of the corresponding system call.
@@ -20,6 +21,13 @@ pub(crate) enum Operation {
         offset: u64,
         flags: i32,
     },
+    /// `pwritev`. Not on glommio.
+    WritePieces {
+        fd: RawFd,
+        pieces: *const IoSlice<'static>,
+        count: u32,
+        offset: u64,
+    },
     /// `fallocate`.
     Allocate { fd: RawFd, offset: u64, len: u64 },
     /// `fdatasync`.
@@ -35,6 +43,7 @@ impl Operation {
     pub(crate) fn on(mut self, other: RawFd) -> Self {
         let (Self::Read { fd, .. }
         | Self::Write { fd, .. }
+        | Self::WritePieces { fd, .. }
         | Self::Allocate { fd, .. }
         | Self::SyncData { fd }
         | Self::Poll { fd, .. }

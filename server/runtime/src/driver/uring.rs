@@ -164,6 +164,14 @@ fn entry(operation: Operation) -> Entry {
             .offset(offset)
             .rw_flags(flags)
             .build(),
+        Operation::WritePieces {
+            fd,
+            pieces,
+            count,
+            offset,
+        } => opcode::Writev::new(Fd(fd), pieces.cast(), count)
+            .offset(offset)
+            .build(),
         Operation::Allocate { fd, offset, len } => {
             opcode::Fallocate::new(Fd(fd), len).offset(offset).build()
         }

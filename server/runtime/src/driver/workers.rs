@@ -252,6 +252,16 @@ unsafe fn call(operation: Operation) -> Result<usize, Errno> {
                 _ => Err(Errno::INVAL),
             }
         }
+        Operation::WritePieces {
+            fd,
+            pieces,
+            count,
+            offset,
+        } => {
+            // SAFETY: the caller guarantees that the list and its pieces are readable.
+            let pieces = unsafe { std::slice::from_raw_parts(pieces, count as usize) };
+            rustix::io::pwritev(open(fd), pieces, offset)
+        }
         Operation::Allocate { fd, offset, len } => {
             rustix::fs::fallocate(open(fd), FallocateFlags::empty(), offset, len).map(|()| 0)
         }

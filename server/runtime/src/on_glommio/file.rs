@@ -101,8 +101,10 @@ impl File {
                 allocated.map(|()| 0)
             }
             Operation::SyncData { .. } => self.plain.fdatasync().await.map(|()| 0),
-            Operation::Poll { .. } | Operation::ReadEvent { .. } => {
-                unreachable!("not a file operation")
+            Operation::WritePieces { .. }
+            | Operation::Poll { .. }
+            | Operation::ReadEvent { .. } => {
+                unreachable!("not an operation on glommio's files")
             }
         };
         done.map(|bytes| bytes as u32).map_err(os_error)
