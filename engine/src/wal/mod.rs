@@ -20,6 +20,7 @@ mod bypass;
 mod bypass_writer;
 mod ends;
 mod error;
+mod extents;
 mod frame_reader;
 mod lane;
 mod names;
@@ -34,6 +35,7 @@ pub use bypass::FailedWrite;
 pub use bypass_writer::{BypassWriter, Bypassed};
 pub use ends::{check_begins, check_ends};
 pub use error::WalError;
+pub use extents::Extents;
 pub use frame_reader::FrameReader;
 pub use lane::{Lane, LaneStats, Observer, Stage};
 pub use recover::{

@@ -262,7 +262,8 @@ fn group_start(
         member: shard.context.member,
         timing: options.timing,
         lane: shard.lane.access.clone(),
-        reader: FrameReader::new(shard.disk.clone(), WAL_DIR),
+        reader: FrameReader::new(shard.disk.clone(), WAL_DIR)
+            .sharing(shard.context.log_extents.clone()),
         log,
         covered: base.applied,
         members,

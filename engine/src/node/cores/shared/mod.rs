@@ -27,6 +27,7 @@ use crate::node::cores::shared::order::Order;
 use crate::node::cores::shared::writes::SharedWrites;
 use crate::node::resources::index_memory::IndexMemory;
 use crate::node::resources::space::DiskSpace;
+use crate::wal::Extents;
 
 /// Handles to the node-wide state. Create one per node and clone it for each core.
 #[derive(Clone, Debug)]
@@ -44,6 +45,7 @@ pub struct Shared {
     pub deadlines: Arc<Deadlines>,
     pub writes: Arc<SharedWrites>,
     pub directories: Arc<Directories>,
+    pub log_extents: Arc<Extents>,
 }
 
 impl Shared {
@@ -58,6 +60,7 @@ impl Shared {
             order: Arc::new(Order::with_window(cores, window)),
             status: Arc::default(),
             space: Arc::new(DiskSpace::new(cores, quota_bytes)),
+            log_extents: Arc::new(Extents::new(memory.clone())),
             index_memory: Arc::new(IndexMemory::new(memory.clone())),
             memory,
             alarms: Arc::default(),
