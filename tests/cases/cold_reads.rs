@@ -2,6 +2,8 @@
 //! after a start, and no further defragmentation after one.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
+mod disorder;
+
 use std::fs::File;
 use std::io;
 use std::sync::Arc;

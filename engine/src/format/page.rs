@@ -118,7 +118,8 @@ impl PageLocation {
 
 /// A serialized page that has no location, and therefore no header, yet.
 pub struct PageDraft {
-    image: AlignedVec<ALIGN>,
+    /// It goes to the disk as it is.
+    image: AlignedVec<BLOCK_BYTES>,
     payload_len: u32,
     records: u32,
 }
@@ -128,19 +129,7 @@ impl PageDraft {
     /// may exceed [`PAGE_CAPACITY_BYTES`].
     pub fn new(records: &[Record<'_>]) -> Self {
         assert!(!records.is_empty(), "a page without records");
-        let bytes: usize = records
-            .iter()
-            .map(|r| record_bytes(r.key.len(), r.value.len()))
-            .sum();
-        assert!(
-            records.len() == 1 || bytes <= PAGE_CAPACITY_BYTES,
-            "records exceed the page capacity"
-        );
-        let room = (HEAD_BYTES + bytes + TAIL_BYTES).next_multiple_of(BLOCK_BYTES);
-        let mut image = AlignedVec::with_capacity(room);
-        image.resize(HEAD_BYTES, 0);
-        let mut image = rkyv::api::high::to_bytes_in::<_, rancor::Error>(&Body { records }, image)
-            .expect("writing to memory does not fail");
+        let mut image = archive::<BLOCK_BYTES>(records);
         let payload_len = image.len() - HEAD_BYTES;
         image.resize(image.len().next_multiple_of(BLOCK_BYTES), 0);
         assert!(
@@ -183,6 +172,7 @@ impl PageDraft {
             image: Bytes::from_owner(self.image),
             payload_len: self.payload_len as usize,
             records: self.records,
+            is_whole: true,
         }
     }
 }
@@ -269,11 +259,12 @@ impl PageHead {
 /// A validated page. Clones share its buffer.
 #[derive(Clone, Debug)]
 pub struct Page {
-    // Aligned to ALIGN, and its payload has passed rkyv's validation: `new` and `finish` are the
-    // only constructors, and `detached` copies.
+    // Aligned to ALIGN, and its payload has passed rkyv's validation: `new`, `finish` and `trimmed`
+    // are the only constructors, and `detached` copies.
     image: Bytes,
     payload_len: usize,
     records: u32,
+    is_whole: bool,
 }
 
 impl Page {
@@ -302,6 +293,7 @@ impl Page {
             payload_len: head.payload_len,
             records: head.records,
             image,
+            is_whole: true,
         })
     }
 
@@ -314,7 +306,43 @@ impl Page {
         }
     }
 
-    /// The page's on-disk bytes.
+    /// A copy for the cache, in which the records that `keeps` rejects have no key and no value.
+    /// `None` if that is all of them.
+    pub fn trimmed(&self, keeps: impl Fn(&Record<'_>) -> bool) -> Option<Self> {
+        let mut records = Vec::from_iter((0..self.records).filter_map(|slot| self.record(slot)));
+        let mut has_changed = false;
+        for record in records
+            .iter_mut()
+            .filter(|it| !it.key.is_empty() && !keeps(it))
+        {
+            (record.key, record.value, has_changed) = (&[], &[], true);
+        }
+        records.iter().find(|it| !it.key.is_empty())?;
+        if !has_changed {
+            return Some(self.clone());
+        }
+        let image = archive::<ALIGN>(&records);
+        Some(Self {
+            payload_len: image.len() - HEAD_BYTES,
+            image: Bytes::from_owner(image),
+            records: self.records,
+            is_whole: false,
+        })
+    }
+
+    /// False once it is [trimmed](Self::trimmed).
+    pub fn is_whole(&self) -> bool {
+        self.is_whole
+    }
+
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.body()
+            .iter()
+            .map(|it| &*it.key)
+            .filter(|it| !it.is_empty())
+    }
+
+    /// The bytes on the disk, if the page is whole.
     pub fn image(&self) -> &Bytes {
         &self.image
     }
@@ -342,22 +370,38 @@ impl Page {
     }
 
     /// Converts `value`, a slice of this page, to `Bytes` that keep the page's buffer alive.
+    #[inline]
     pub fn keep(&self, value: &[u8]) -> Bytes {
         self.image.slice_ref(value)
     }
 
+    #[inline]
     pub fn value_ref(&self, slot: u32) -> Option<&[u8]> {
         Some(&self.body().get(slot as usize)?.value)
     }
 
+    #[inline]
     fn body(&self) -> &[ArchivedRecord<'static>] {
         let payload = &self.image[HEAD_BYTES..HEAD_BYTES + self.payload_len];
-        // SAFETY: the only constructors are `PageDraft::finish`, whose payload is what rkyv has
-        // just written, and `Page::new`, which validated this very payload. `Bytes` is immutable
-        // and its buffer is aligned to ALIGN in both, more than the archive needs.
+        // SAFETY: `PageDraft::finish` and `Page::trimmed` take a payload that rkyv has just
+        // written, and `Page::new` has validated this very payload. `Bytes` is immutable and its
+        // buffer is aligned to ALIGN in all three, more than the archive needs.
         let body = unsafe { rkyv::access_unchecked::<ArchivedBody<'static>>(payload) };
         &body.records
     }
+}
+
+/// `records` behind a blank header, in a buffer whose address and capacity are multiples of `N`.
+fn archive<const N: usize>(records: &[Record<'_>]) -> AlignedVec<N> {
+    let bytes: usize = records
+        .iter()
+        .map(|r| record_bytes(r.key.len(), r.value.len()))
+        .sum();
+    let mut image =
+        AlignedVec::with_capacity((HEAD_BYTES + bytes + TAIL_BYTES).next_multiple_of(N));
+    image.resize(HEAD_BYTES, 0);
+    rkyv::api::high::to_bytes_in::<_, rancor::Error>(&Body { records }, image)
+        .expect("writing to memory does not fail")
 }
 
 /// Aligns `image` for the archive, copying it only if necessary.

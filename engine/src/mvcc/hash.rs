@@ -86,7 +86,7 @@ pub struct HashWalk {
 enum Phase {
     /// Scanning the keys. Holds the last key visited.
     Gather(Option<Key>),
-    /// Digesting the records in revision order, which is also their order in the pages.
+    /// Digesting the records in revision order.
     Digest,
 }
 

@@ -8,6 +8,7 @@ pub mod hash;
 mod history;
 pub mod index;
 mod key_lifetimes;
+mod list_place;
 mod merged;
 pub mod packed;
 pub(crate) mod page_cache;

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
+use crate::format::page::Page;
 use crate::ids::Revision;
 use crate::limits::PAGE_BYTES_MIN;
 
@@ -38,6 +39,15 @@ pub struct PageSlot {
     pub slot: u32,
     /// Value length in bytes.
     pub len: u32,
+}
+
+impl PageSlot {
+    /// The value, unless `page` has been trimmed of it, or is not the right one.
+    #[inline]
+    pub fn value_in<'a>(&self, page: &'a Page) -> Option<&'a [u8]> {
+        page.value_ref(self.slot)
+            .filter(|value| value.len() == self.len as usize)
+    }
 }
 
 /// The first of `slots`, until reading their pages would take about `bytes`.

@@ -137,6 +137,24 @@ impl Index {
             .filter_map(|change| self.change(*change))
     }
 
+    /// The changes from `from` through `upto`, as far as all before them are sealed. Each comes with
+    /// the slot of the value that it has superseded.
+    pub(in crate::mvcc) fn superseded(
+        &self,
+        from: Revision,
+        upto: i64,
+    ) -> impl Iterator<Item = (Revision, Option<PageSlot>)> {
+        let upto = self
+            .staged
+            .front()
+            .map_or(upto, |first| upto.min(first.main));
+        let slot = |it: &Change| self.tree.leaves.entries.get(it.id)?.at(it.main - 1)?.slot();
+        let changes = self.history.iter_from(self.history.seek(from));
+        changes
+            .take_while(move |it| it.main <= upto)
+            .map(move |it| (it.revision(), slot(it)))
+    }
+
     /// The key and version of a change, unless the version has been dropped.
     pub(in crate::mvcc) fn change(&self, change: Change) -> Option<(Key, Cow<'_, Version>)> {
         let version = self.version_at(change)?;

@@ -59,11 +59,4 @@ impl Pages {
             Err(_) => self.next_valid_page(page.file, page.block).await,
         }
     }
-
-    /// Makes sure that no more pages are appended to `file`.
-    pub async fn close(&self, file: u32) {
-        if self.inner.open_file.get() == Some(file) {
-            self.rotate().await;
-        }
-    }
 }

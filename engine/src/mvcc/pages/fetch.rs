@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::read::Reader;
 use super::warm::Warmer;
-use super::{Access, PageError, Pages};
+use super::{Access, ListPlace, PageError, Pages, Runs};
 use crate::env::turn::pace;
 use crate::format::page::Page;
 use crate::ids::ShardId;
@@ -24,6 +24,8 @@ pub struct Reading<'a> {
     /// Reads at once.
     pub depth: usize,
     pub held: Option<&'a HeldPages>,
+    /// For a long list in key order.
+    pub list: Option<&'a ListPlace>,
 }
 
 impl<T> Default for Fetch<T> {
@@ -54,9 +56,8 @@ impl<T> Fetch<T> {
     ) -> Result<Vec<T>, PageError> {
         let (inner, mut ids) = (&pages.inner, Vec::from_iter(self.wanted.keys().copied()));
         let (shard, mut moved, mut failure) = (inner.options.shard, Vec::new(), None);
-        let mut deliver = |id, page: &Result<Page, PageError>| {
-            let wanted = self.wanted.remove(&id).unwrap_or_default();
-            for (slot, target) in wanted {
+        let mut deliver = |wanted: Option<Vec<(PageSlot, T)>>, page: &Result<Page, PageError>| {
+            for (slot, target) in wanted.unwrap_or_default() {
                 match page
                     .as_ref()
                     .map_err(Clone::clone)
@@ -73,18 +74,31 @@ impl<T> Fetch<T> {
         }
         for id in std::mem::take(&mut ids) {
             let cached = inner.cache.borrow().get(id, how.access).cloned();
-            match cached.or_else(|| how.held?.get(shard, id)) {
-                Some(page) => deliver(id, &Ok(page)),
+            let has_all = |page: &Page| {
+                self.wanted[&id]
+                    .iter()
+                    .all(|it| it.0.value_in(page).is_some())
+            };
+            match cached.filter(has_all).or_else(|| how.held?.get(shard, id)) {
+                Some(page) => deliver(self.wanted.remove(&id), &Ok(page)),
                 None => ids.push(id),
             }
             pace().await;
         }
+        if how.list.is_some() {
+            ids.extend(Box::pin(Runs(pages).after(&ids)).await);
+            ids.sort();
+            ids.dedup();
+        }
         inner.reads.update(|reads| reads + ids.len() as u64);
         let mut loaded = |id, page| {
-            deliver(id, &page);
+            deliver(self.wanted.remove(&id), &page);
             let (Ok(page), mut cache) = (page, inner.cache.borrow_mut()) else {
                 return;
             };
+            if let Some(list) = how.list {
+                return cache.insert_listed(id, &page, list);
+            }
             let page = page.detached();
             if !inner.options.memory.ledger.is_scarce() {
                 how.held.inspect(|held| held.add(shard, id, &page));

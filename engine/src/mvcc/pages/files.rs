@@ -7,7 +7,7 @@ use std::rc::Rc;
 use futures::lock::Mutex;
 
 use super::error::PageError;
-use super::seal::Writer;
+use super::seal::{Order, Writer};
 use super::{Damage, Inner, PageFile, PageOptions, Pages, Referenced, weight};
 use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
 use crate::format::checkpoint::FileImage;
@@ -35,9 +35,12 @@ impl Pages {
         next_file: u32,
         files: &[FileImage],
     ) -> Result<Self, PageError> {
-        let mut known = BTreeMap::new();
+        let (mut known, mut tails) = (BTreeMap::new(), Vec::new());
         for image in files {
-            check_file(&disk, &options.dir, image).await?;
+            let tail = check_file(&disk, &options.dir, image).await?;
+            if tail > 0 || files.last() == Some(image) {
+                tails.push((tail, image.number, image.blocks));
+            }
             known.insert(image.number, PageFile::new(*image));
         }
         remove_unknown(&disk, &options.dir, &known).await?;
@@ -55,12 +58,16 @@ impl Pages {
             next_file: Cell::new(next_file.max(last)),
             reads: Cell::new(0),
             totals: Cell::new(None),
-            open_file: Cell::new(None),
-            writer: Mutex::new(Writer::new(None)),
+            open_files: Default::default(),
+            writers: Order::ALL.map(|order| Mutex::new(Writer::new(order, None))),
             warming: Mutex::new(()),
             scarce_read: Mutex::new(()),
         };
-        inner.go_on().await?;
+        // What was written after the checkpoint is written again, and must find its space.
+        tails.sort_unstable();
+        for (order, (_, number, blocks)) in Order::ALL.into_iter().zip(tails.into_iter().rev()) {
+            inner.go_on(order, number, blocks).await?;
+        }
         Ok(Self {
             inner: Rc::new(inner),
         })
@@ -80,6 +87,11 @@ impl Pages {
             let live = &mut file.image.live;
             debug_assert!(*live >= weight(slot.len), "more garbage than records");
             *live = live.saturating_sub(weight(slot.len));
+            let mut cache = self.inner.cache.borrow_mut();
+            match file.starts.release(slot.page.block) {
+                true => cache.remove(std::iter::once(slot.page)),
+                false => cache.outdate(slot),
+            }
             self.inner.totals.take();
         }
     }
@@ -162,24 +174,17 @@ impl Inner {
         }
     }
 
-    /// Resumes appending after the sealed blocks of the last file, unless it is full.
-    async fn go_on(&self) -> Result<(), PageError> {
-        let last = self
-            .files
-            .borrow()
-            .last_key_value()
-            .map(|(_, file)| file.image);
-        let Some(FileImage { number, blocks, .. }) = last else {
-            return Ok(());
-        };
+    /// Resumes appending after the sealed blocks of a file, unless it is full.
+    async fn go_on(&self, order: Order, number: u32, blocks: u32) -> Result<(), PageError> {
         if u64::from(blocks) * BLOCK_BYTES as u64 >= self.options.file_bytes {
             return Ok(());
         }
         let path = self.path(number);
         let opened = self.disk.open(&path, OpenMode::WRITE).await;
         let handle = opened.io_context("open", &path)?;
-        *self.writer.lock().await = Writer::new(Some((number, handle, blocks)));
-        self.open_file.set(Some(number));
+        *self.writers[order as usize].lock().await =
+            Writer::new(order, Some((number, handle, blocks)));
+        self.open_files[order as usize].set(Some(number));
         Ok(())
     }
 }
@@ -216,7 +221,8 @@ fn number(name: &str) -> Option<u32> {
     name.strip_suffix(SUFFIX)?.parse().ok()
 }
 
-async fn check_file(disk: &Disk, dir: &str, image: &FileImage) -> Result<(), Fault> {
+/// Returns the bytes that follow the sealed ones.
+async fn check_file(disk: &Disk, dir: &str, image: &FileImage) -> Result<u64, Fault> {
     let path = join(dir, &name(image.number));
     let opened = none_if_missing(disk.open(&path, OpenMode::READ).await);
     let Some(file) = opened.io_context("open", &path)? else {
@@ -228,7 +234,7 @@ async fn check_file(disk: &Disk, dir: &str, image: &FileImage) -> Result<(), Fau
         let what = format!("the file ends before its {sealed} sealed bytes");
         return Err(Fault::corrupt(&path, len, what));
     }
-    Ok(())
+    Ok(len - sealed)
 }
 
 async fn remove_unknown(

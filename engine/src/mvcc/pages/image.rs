@@ -19,7 +19,7 @@ pub fn cached_image(pages: &Pages, file: u32, range: Range<u64>) -> Vec<Bytes> {
         while at < end {
             let block = (0..=(at / BLOCK_BYTES as u64) as u32).rfind(|it| known.starts.has(*it))?;
             let (image, start) = (
-                cache.peek(PageId { file, block })?.image(),
+                cache.peek_whole(PageId { file, block })?.image(),
                 offset_of(block),
             );
             // It ends too early if the next page is garbage, whose start is unknown.

@@ -76,7 +76,7 @@ impl Pages {
         let (mut ids, mut failure) = (pages.to_vec(), None);
         ids.sort_unstable();
         ids.dedup();
-        let cached = |id| self.inner.cache.borrow().peek(id).cloned();
+        let cached = |id| self.inner.cache.borrow().peek_whole(id).cloned();
         ids.retain(|id| cached(*id).map(|page| pin(*id, page)).is_none());
         self.inner.reads.update(|reads| reads + ids.len() as u64);
         let mut take = |id, page: Result<Page, PageError>| match page {
@@ -94,7 +94,7 @@ impl Pages {
 
     /// Returns a page from the cache or the disk, without adding it to the cache.
     async fn page(&self, id: PageId) -> Result<Page, PageError> {
-        if let Some(page) = self.inner.cache.borrow().peek(id) {
+        if let Some(page) = self.inner.cache.borrow().peek_whole(id) {
             return Ok(page.clone());
         }
         let running = self

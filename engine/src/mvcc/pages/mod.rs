@@ -21,12 +21,15 @@ mod load;
 mod read;
 mod referenced;
 mod rewrite;
+mod runs;
 mod scan;
 mod seal;
+mod trim;
 mod warm;
 
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -47,6 +50,7 @@ use crate::limits::{
 };
 use crate::memory::ShardShare;
 
+pub use super::list_place::ListPlace;
 pub use super::page_cache::Access;
 pub use damage::Damage;
 pub use error::PageError;
@@ -57,8 +61,10 @@ pub use image::cached_image;
 pub use load::Pinned;
 pub use referenced::Referenced;
 pub use rewrite::{FileWork, RecordChunk};
+pub use runs::Runs;
 pub use scan::Scan;
 pub use seal::Source;
+pub use trim::Trimmer;
 pub use warm::warm;
 
 /// One version of a key with its value, as passed to sealing and read back for rewriting.
@@ -148,6 +154,7 @@ pub(super) struct PageFile {
     pub(super) retired: Option<u64>,
     /// Some records that are still referenced cannot be read.
     pub(super) damaged: bool,
+    sample: Option<runs::Sample>,
 }
 
 impl PageFile {
@@ -158,6 +165,7 @@ impl PageFile {
             handle: None,
             retired: None,
             damaged: false,
+            sample: None,
         }
     }
 }
@@ -177,9 +185,9 @@ struct Inner {
     reads: Cell<u64>,
     /// The sums over `files`, which every batch asks for, until they change.
     totals: Cell<Option<PageStats>>,
-    /// The file that the next seal appends to.
-    open_file: Cell<Option<u32>>,
-    writer: Mutex<Writer>,
+    /// The files that the next seals append to, by [`seal::Order`].
+    open_files: [Cell<Option<u32>>; 2],
+    writers: [Mutex<Writer>; 2],
     /// Held while an extent is loaded.
     warming: Mutex<()>,
     /// Held by a read for which memory is scarce.
@@ -274,10 +282,7 @@ impl Pages {
     }
 
     fn value_in<'a>(&self, page: &'a Page, slot: &PageSlot) -> Result<&'a [u8], PageError> {
-        let value = page
-            .value_ref(slot.slot)
-            .filter(|value| value.len() == slot.len as usize);
-        value.ok_or_else(|| self.mismatch(slot))
+        slot.value_in(page).ok_or_else(|| self.mismatch(slot))
     }
 
     fn mismatch(&self, slot: &PageSlot) -> PageError {
@@ -287,6 +292,7 @@ impl Pages {
         PageError::corrupt(&path, offset, &what)
     }
 
+    #[cold]
     fn note_mismatch(&self, slot: &PageSlot) {
         let error = self.mismatch(slot);
         self.inner.mismatch.borrow_mut().get_or_insert(error);
@@ -306,21 +312,40 @@ impl PagesView<'_> {
         self.find(slot).map(|(_, value)| value)
     }
 
-    fn find(&self, slot: &PageSlot) -> Option<(&Page, &[u8])> {
+    /// The same with its page.
+    #[inline(always)]
+    pub fn find(&self, slot: &PageSlot) -> Option<(&Page, &[u8])> {
         let page = self.cache.get(slot.page, self.access)?;
-        match page.value_ref(slot.slot) {
-            Some(value) if value.len() == slot.len as usize => Some((page, value)),
-            _ => {
-                self.pages.note_mismatch(slot);
-                None
-            }
+        let value = slot.value_in(page);
+        if value.is_none() && page.is_whole() {
+            self.pages.note_mismatch(slot);
         }
+        Some((page, value?))
     }
 }
 
 impl Inner {
     fn path(&self, file: u32) -> String {
         join(&self.options.dir, &files::name(file))
+    }
+
+    fn is_open(&self, file: u32) -> bool {
+        self.open_files.iter().any(|it| it.get() == Some(file))
+    }
+
+    /// The pages that begin in `blocks`, and have live records.
+    fn live(&self, file: u32, blocks: Range<u32>) -> Vec<PageId> {
+        let files = self.files.borrow();
+        let known = files.get(&file);
+        let live = blocks.filter(|block| known.is_some_and(|it| it.starts.is_live(*block)));
+        live.map(|block| PageId { file, block }).collect()
+    }
+
+    /// Those of them that are not cached.
+    fn lacking(&self, file: u32, blocks: Range<u32>) -> Vec<PageId> {
+        let mut pages = self.live(file, blocks);
+        pages.retain(|id| self.cache.borrow().peek(*id).is_none());
+        pages
     }
 
     /// Blocks sealed in a file; 0 if it is gone.

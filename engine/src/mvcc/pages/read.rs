@@ -69,7 +69,10 @@ impl Reader<'_> {
             .map(|run| self.read_run(run))
             .buffer_unordered(depth);
         while let Some(read) = reads.next().await {
-            read.into_iter().for_each(|(id, page)| take(id, page));
+            for (id, page) in read {
+                take(id, page);
+                pace().await;
+            }
         }
     }
 

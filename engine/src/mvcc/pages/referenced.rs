@@ -9,23 +9,35 @@ use crate::mvcc::page_cache::PageHasher;
 use crate::mvcc::version::PageSlot;
 
 /// Blocks of a file at which a page is known to begin. A page ends at the next one, or sooner.
+/// Each has 1 more than the number of its page's live records.
 #[derive(Default)]
-pub(super) struct Starts(Vec<u64>);
+pub(super) struct Starts(Vec<u16>);
 
 impl Starts {
     #[inline]
-    pub fn add(&mut self, block: u32) {
-        let word = block as usize / 64;
-        if word >= self.0.len() {
-            self.0.resize(word + 1, 0);
+    pub fn add(&mut self, block: u32, records: u16) {
+        let at = block as usize;
+        if at >= self.0.len() {
+            self.0.resize(at + 1, 0);
         }
-        self.0[word] |= 1 << (block % 64);
+        self.0[at] = self.0[at].max(1).saturating_add(records);
+    }
+
+    /// Takes off a record, and returns whether that was the last of its page.
+    pub fn release(&mut self, block: u32) -> bool {
+        let count = self.0.get_mut(block as usize).filter(|it| **it > 1);
+        count.is_some_and(|count| {
+            *count -= 1;
+            *count == 1
+        })
     }
 
     pub fn has(&self, block: u32) -> bool {
-        self.0
-            .get(block as usize / 64)
-            .is_some_and(|word| word >> (block % 64) & 1 == 1)
+        self.0.get(block as usize).is_some_and(|it| *it > 0)
+    }
+
+    pub fn is_live(&self, block: u32) -> bool {
+        self.0.get(block as usize).is_some_and(|it| *it > 1)
     }
 }
 
@@ -38,7 +50,7 @@ impl Referenced {
     pub fn add(&mut self, slot: &PageSlot) {
         let (live, starts) = self.0.entry(slot.page.file).or_default();
         *live += weight(slot.len);
-        starts.add(slot.page.block);
+        starts.add(slot.page.block, 1);
     }
 
     /// A referenced file that is not among the sorted `files`.

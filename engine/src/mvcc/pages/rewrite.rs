@@ -38,13 +38,13 @@ impl Pages {
     /// selects the open file, a retired file, or a damaged file that still has live records.
     pub fn garbage(&self, force: bool) -> Option<FileWork> {
         let files = self.inner.files.borrow();
-        let open = self.inner.open_file.get();
+
         let small = self.inner.options.file_bytes / 2 / BLOCK_BYTES as u64;
         let share = |work: &FileWork| work.live.saturating_mul(1000) / work.total.max(1);
         let closed = || {
             files.iter().filter(|(number, file)| {
                 let readable = !file.damaged || file.image.live == 0;
-                Some(**number) != open && file.retired.is_none() && readable
+                !self.inner.is_open(**number) && file.retired.is_none() && readable
             })
         };
         let work = |(&number, file): (&u32, &PageFile)| FileWork {
@@ -65,16 +65,11 @@ impl Pages {
         })
     }
 
-    /// Closes the open file if it has garbage, so that it can be rewritten. Closing it
-    /// unconditionally would create a small file per call.
+    /// Closes the open files that have garbage, so that they can be rewritten. Closing the others
+    /// would create a small file per call.
     pub async fn rotate_garbage(&self) {
-        let has_garbage = self.inner.open_file.get().is_some_and(|open| {
-            let files = self.inner.files.borrow();
-            let image = files.get(&open).map(|file| file.image);
-            image.is_some_and(|image| image.live < image.total)
-        });
-        if has_garbage {
-            self.rotate().await;
+        for file in self.files().iter().filter(|it| it.live < it.total) {
+            self.close(file.number).await;
         }
     }
 
@@ -105,14 +100,27 @@ impl Pages {
         file.damaged
     }
 
-    /// Reads the records of some pages from `block` on, without caching them. Start at block 0.
+    /// The first page from `block` on that has a live record.
+    pub fn next_live_page(&self, file: u32, block: u32) -> Option<u32> {
+        let files = self.inner.files.borrow();
+        let file = files.get(&file)?;
+        (block..file.image.blocks).find(|it| file.starts.is_live(*it))
+    }
+
+    /// Reads the records of some pages from `block` on, without caching them.
     ///
     /// The caller reseals the records that the index still references here, updates the index, and
     /// then calls [`Pages::retire`].
     pub async fn records(&self, file: u32, block: u32) -> Result<RecordChunk, PageError> {
-        let (pages, next) = Reader(&self.inner)
-            .read_onward(PageId { file, block })
-            .await?;
+        let first = PageId { file, block };
+        let cached = self.inner.cache.borrow().peek_whole(first).cloned();
+        let (pages, next) = match cached {
+            Some(page) => (
+                vec![(first, page.clone())],
+                block + (page.image().len() / BLOCK_BYTES) as u32,
+            ),
+            None => Reader(&self.inner).read_onward(first).await?,
+        };
         let records = pages.iter().flat_map(|&(page, ref content)| {
             (0..content.records()).filter_map(move |slot| {
                 let record = record_of(content, slot)?;

@@ -3,12 +3,14 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 
 use super::error::PageError;
+use super::runs::Sample;
 use super::{Access, Inner, PageFile, Pages, SealRecord, weight};
+use crate::env::disk::take_bytes;
 use crate::env::turn::pace;
-use crate::env::{DirectBuf, DiskFile, OpenMode};
+use crate::env::{DiskFile, OpenMode};
 use crate::error::Class;
 use crate::format::checkpoint::FileImage;
 use crate::format::fault::{Fault, IoContext};
@@ -18,8 +20,21 @@ use crate::mvcc::version::{PageId, PageSlot};
 
 const _: () = assert!(PAGE_FILE_BYTES / BLOCK_BYTES as u64 <= u32::MAX as u64 / 2);
 
-/// A shard's single page writer. Its lock is held for a whole seal.
+/// How a file's records are ordered across its pages. Within a page they go by revision.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    ByRevision,
+    /// See [`super::Runs`].
+    InRuns,
+}
+
+impl Order {
+    pub const ALL: [Self; 2] = [Self::ByRevision, Self::InRuns];
+}
+
+/// Writes a shard's files of one order. Its lock is held for a whole seal.
 pub(super) struct Writer {
+    order: Order,
     open: Option<OpenFile>,
     /// The fatal error of an earlier seal. All later seals return it.
     poison: Option<PageError>,
@@ -55,11 +70,26 @@ struct Collected<'a>(&'a [SealRecord]);
 
 impl Source for Collected<'_> {
     fn page(&mut self, make: &mut dyn FnMut(&[Record<'_>])) {
-        let (page, behind) = self.0.split_at(page_end(self.0));
+        let (page, behind) = self
+            .0
+            .split_at(page_end(self.0, |a, b| a.revision < b.revision));
         self.0 = behind;
         if !page.is_empty() {
             let borrowed: Vec<_> = page.iter().map(borrow).collect();
             make(&borrowed);
+        }
+    }
+}
+
+/// A source over records in key order, which sorts those of each page.
+struct ByKey<'a>(&'a mut [SealRecord]);
+
+impl Source for ByKey<'_> {
+    fn page(&mut self, make: &mut dyn FnMut(&[Record<'_>])) {
+        let len = page_end(self.0, |_, _| true);
+        if let Some(page @ [_, ..]) = self.0.split_off_mut(..len) {
+            page.sort_unstable_by_key(|it| it.revision);
+            make(&Vec::from_iter(page.iter().map(borrow)));
         }
     }
 }
@@ -91,8 +121,9 @@ struct Sealed {
 
 impl Writer {
     /// `open` is the file to append to, if any, as (number, handle, sealed blocks).
-    pub(super) fn new(open: Option<(u32, DiskFile, u32)>) -> Self {
+    pub(super) fn new(order: Order, open: Option<(u32, DiskFile, u32)>) -> Self {
         Self {
+            order,
             open: open.map(|(number, handle, blocks)| OpenFile::new(number, handle, blocks)),
             poison: None,
             in_doubt: false,
@@ -147,7 +178,23 @@ impl Pages {
     /// Nothing was sealed. After a full disk the records may be sealed again; any other error is
     /// permanent for this process.
     pub async fn seal_from(&self, source: &mut impl Source) -> Result<Vec<PageSlot>, PageError> {
-        let mut writer = self.inner.writer.lock().await;
+        self.seal_as(Order::ByRevision, source).await
+    }
+
+    /// Seals `records`, which are in key order, as one run, and puts them in the order of the slots.
+    ///
+    /// # Errors
+    /// See [`Pages::seal_from`].
+    pub async fn seal_run(&self, records: &mut [SealRecord]) -> Result<Vec<PageSlot>, PageError> {
+        self.seal_as(Order::InRuns, &mut ByKey(records)).await
+    }
+
+    async fn seal_as(
+        &self,
+        order: Order,
+        source: &mut dyn Source,
+    ) -> Result<Vec<PageSlot>, PageError> {
+        let mut writer = self.inner.writers[order as usize].lock().await;
         if let Some(error) = &writer.poison {
             return Err(error.clone());
         }
@@ -168,11 +215,21 @@ impl Pages {
         }
     }
 
-    /// Closes the open file so that it can be rewritten. The next seal starts a new one.
+    /// Makes sure that no more pages are appended to `file`, so that it can be rewritten.
+    pub async fn close(&self, file: u32) {
+        for (open, writer) in self.inner.open_files.iter().zip(&self.inner.writers) {
+            if open.get() == Some(file) {
+                writer.lock().await.open = None;
+                open.set(None);
+            }
+        }
+    }
+
+    #[cfg(test)]
     pub async fn rotate(&self) {
-        let mut writer = self.inner.writer.lock().await;
-        writer.open = None;
-        self.inner.open_file.set(None);
+        for file in self.files() {
+            self.close(file.number).await;
+        }
     }
 }
 
@@ -180,7 +237,7 @@ impl Inner {
     async fn seal(
         &self,
         writer: &mut Writer,
-        source: &mut impl Source,
+        source: &mut dyn Source,
     ) -> Result<Sealed, PageError> {
         let mut sealed = Sealed::default();
         loop {
@@ -266,22 +323,12 @@ impl Inner {
     /// Issues one write of up to [`WRITE_BYTES`] of pending data.
     async fn write(&self, open: &mut OpenFile) -> Result<(), PageError> {
         let len = open.pending_bytes.min(WRITE_BYTES);
-        let mut buf = DirectBuf::zeroed(len);
-        let mut room = &mut buf.as_mut()[..len];
-        while !room.is_empty() {
-            let image = open.pending.front_mut().expect("as many bytes are pending");
-            let taken = image.len().min(room.len());
-            let (filled, behind) = room.split_at_mut(taken);
-            filled.copy_from_slice(&image[..taken]);
-            image.advance(taken);
-            if image.is_empty() {
-                open.pending.pop_front();
-            }
-            room = behind;
-        }
         let offset = u64::from(open.written) * BLOCK_BYTES as u64;
         open.dirty = true;
-        let written = open.handle.write(offset, buf).await;
+        let written = open
+            .handle
+            .write_pieces(offset, take_bytes(&mut open.pending, len))
+            .await;
         written.map_err(|e| Fault::io(&self.path(open.number), "write", &e))?;
         open.written += (len / BLOCK_BYTES) as u32;
         open.pending_bytes -= len;
@@ -297,11 +344,17 @@ impl Inner {
                 number,
                 ..FileImage::default()
             };
-            files.insert(number, PageFile::new(image));
+            let sample = (writer.order == Order::InRuns).then_some(Sample::SORTED);
+            files.insert(
+                number,
+                PageFile {
+                    sample,
+                    ..PageFile::new(image)
+                },
+            );
             self.keep_handle(&mut files, number, handle);
         }
-        self.open_file
-            .set(writer.open.as_ref().map(|open| open.number));
+        self.open_files[writer.order as usize].set(writer.open.as_ref().map(|open| open.number));
         let mut cache = self.cache.borrow_mut();
         for (id, page, total) in sealed.pages {
             let blocks = (page.image().len() / BLOCK_BYTES) as u32;
@@ -311,8 +364,16 @@ impl Inner {
             file.image.blocks = id.block + blocks;
             file.image.total += total;
             file.image.live += total;
-            file.starts.add(id.block);
-            cache.insert(id, page, Access::Once);
+            file.starts.add(id.block, page.records() as u16);
+            match writer.order {
+                Order::ByRevision => cache.insert(id, page, Access::Once),
+                // Old values must not evict the history that watchers may need.
+                Order::InRuns if cache.room() < page.image().len() => {}
+                Order::InRuns => {
+                    cache.insert(id, page, Access::Once);
+                    cache.doubt(id);
+                }
+            }
         }
         self.totals.take();
         sealed.slots
@@ -322,7 +383,7 @@ impl Inner {
     /// the open file at its last sealed block and removes the files that the seal created.
     async fn abandon(&self, writer: &mut Writer) {
         writer.open = None;
-        self.open_file.set(None);
+        self.open_files[writer.order as usize].set(None);
         while let Some((number, _)) = writer.begun.pop() {
             // Best effort: the next startup removes any leftover file.
             let _ = self.disk.remove(&self.path(number)).await;
@@ -331,16 +392,13 @@ impl Inner {
     }
 }
 
-/// How many of `records` go into the next page: as many as fit while revisions ascend, at least
-/// one.
-///
-/// A rewrite seals records from several pages at once, and revisions may drop between those pages.
-fn page_end(records: &[SealRecord]) -> usize {
+/// How many of `records` go into the next page: as many as fit while each `may_follow` the last,
+/// and at least one.
+fn page_end(records: &[SealRecord], may_follow: fn(&SealRecord, &SealRecord) -> bool) -> usize {
     let mut bytes = 0;
     for (at, record) in records.iter().enumerate() {
         let more = record_bytes(record.key.len(), record.value.len());
-        let falls = at > 0 && record.revision <= records[at - 1].revision;
-        if falls || is_full(bytes, more) {
+        if at > 0 && !may_follow(&records[at - 1], record) || is_full(bytes, more) {
             return at;
         }
         bytes += more;

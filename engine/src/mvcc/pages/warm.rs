@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use super::read::Reader;
 use super::{Access, Inner, Pages};
+use crate::env::turn::pace;
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES};
 use crate::mvcc::version::PageId;
 
@@ -33,7 +34,8 @@ impl Warmer<'_> {
     pub async fn load_around(&self, pages: &[PageId]) {
         let lacking = pages.iter().filter(|id| self.lacks(**id));
         for extent in BTreeSet::from_iter(lacking.map(|id| (id.file, id.block / EXTENT_BLOCKS))) {
-            if !self.load(extent).await {
+            // The room that trimming keeps free would go to what was trimmed.
+            if self.0.cache.borrow().ample_room() < EXTENT_BYTES || !self.load(extent).await {
                 return;
             }
         }
@@ -46,23 +48,20 @@ impl Warmer<'_> {
         if self.0.cache.borrow().room() < EXTENT_BYTES + PAGE_BYTES {
             return false;
         }
-        let is_wanted = |id: &PageId| {
-            let files = self.0.files.borrow();
-            files.get(&file).is_some_and(|it| it.starts.has(id.block)) && self.lacks(*id)
-        };
-        let blocks = number * EXTENT_BLOCKS..(number + 1) * EXTENT_BLOCKS;
-        let ids = Vec::from_iter(blocks.map(|block| PageId { file, block }).filter(is_wanted));
+        let ids = self
+            .0
+            .lacking(file, number * EXTENT_BLOCKS..(number + 1) * EXTENT_BLOCKS);
         if ids.is_empty() {
             return true;
         }
         self.0.reads.update(|reads| reads + ids.len() as u64);
         for (id, page) in Reader(self.0).read_run(&ids).await {
             if let (Ok(page), true) = (page, self.0.files.borrow().contains_key(&file)) {
-                self.0
-                    .cache
-                    .borrow_mut()
-                    .insert(id, page.detached(), Access::Once);
+                let mut cache = self.0.cache.borrow_mut();
+                cache.insert(id, page.detached(), Access::Once);
+                cache.doubt(id);
             }
+            pace().await;
         }
         true
     }

@@ -34,7 +34,7 @@ pub(crate) async fn records(shard: &ShardData, ask: HashParams) -> Result<Vec<Ha
             }
             Step::Missing => {
                 pace().await;
-                scan.load_around(&pages, &missing).await?;
+                scan.load_by_revision(&pages, &missing).await?;
             }
         }
         pace().await;

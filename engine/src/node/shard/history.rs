@@ -49,6 +49,7 @@ pub struct PastEvents {
 pub(crate) async fn read(shard: &ShardData, wanted: &History) -> Result<PastEvents, Error> {
     let pages = shard.pages();
     let how = Reading {
+        list: None,
         access: Access::Once,
         depth: PAGE_READS_MAX,
         held: Some(&wanted.held),

@@ -131,6 +131,7 @@ impl UnusedStore {
             self.last = revision;
         }
         let how = Reading {
+            list: None,
             access: Access::Once,
             depth: PAGE_READS_MAX,
             held: None,

@@ -10,6 +10,9 @@ use crate::node::resources::space::DiskSpace;
 /// Delay between checkpoints on a full disk, as a multiple of the last one's duration.
 const BACKOFF_FACTOR: u64 = 4;
 
+/// Retired files may take a quarter of the live data, or this much. They count in `dbSize`.
+const OBSOLETE_BYTES_MIN: u64 = 8 << 20;
+
 /// Delay after a failed checkpoint.
 const FAILURE_BACKOFF_NS: u64 = 5_000_000_000;
 
@@ -38,7 +41,11 @@ impl ReclaimPace {
             obsolete > 0 || self.tried.get() != Some(found(order, space))
         } else {
             self.tried.set(None);
-            !is_held && obsolete > space.slack_bytes()
+            !is_held
+                && obsolete
+                    > space
+                        .slack_bytes()
+                        .min(OBSOLETE_BYTES_MIN.max(space.live_bytes() / 4))
         };
         is_due && now_ns >= self.backoff_until_ns.get()
     }

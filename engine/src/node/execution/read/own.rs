@@ -213,6 +213,7 @@ impl<'a> Encoder<'a> {
             RefCell::new(&mut self.runs),
         );
         let how = Reading {
+            list: None,
             access: self.access,
             depth: CORE_READS_MAX.div_ceil(lacking.len()),
             held: ask.held.as_ref(),

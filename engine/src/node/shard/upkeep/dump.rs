@@ -123,7 +123,7 @@ impl Dumps {
             )?;
             match batch {
                 Some(batch) => return Ok(batch),
-                None => scan.load_around(&pages, &missing).await?,
+                None => scan.load_by_revision(&pages, &missing).await?,
             }
         }
     }

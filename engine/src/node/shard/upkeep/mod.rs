@@ -1,6 +1,7 @@
 //! Background work on one shard: sealing staged versions into pages, sweeping after a
 //! compaction, rewriting page files full of garbage. All in bounded steps between other work.
 
+pub(crate) mod cache;
 pub(crate) mod checkpoint;
 pub(crate) mod coverage;
 pub(crate) mod dump;
@@ -9,7 +10,6 @@ pub(crate) mod reclaim;
 pub(crate) mod repair;
 pub(crate) mod sealing;
 pub(crate) mod verify;
-pub(crate) mod warm;
 
 #[cfg(test)]
 mod tests;

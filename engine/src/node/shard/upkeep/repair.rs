@@ -151,7 +151,7 @@ impl Repairer {
                 _ => stuck.push(moving.2.page.file),
             }
         }
-        let bytes = records.iter().map(|(slot, _)| u64::from(slot.len)).sum();
+        let bytes = records.iter().map(|it| it.value.len() as u64).sum();
         let written = async {
             Collector(&self.data).check_rewrite_room(bytes).await?;
             Collector(&self.data).rewrite(records).await
@@ -223,14 +223,13 @@ impl Repairer {
     }
 }
 
-fn record((key, version, slot): Moving, value: Bytes) -> (PageSlot, SealRecord) {
-    let record = SealRecord {
+fn record((key, version, _): Moving, value: Bytes) -> SealRecord {
+    SealRecord {
         key,
         revision: version.revision,
         create_revision: version.create_revision,
         version: version.version,
         lease: version.lease,
         value,
-    };
-    (slot, record)
+    }
 }
