@@ -82,6 +82,7 @@ impl<'a> KvFields<'a> {
     }
 
     /// Appends what [`Self::write`] emits after the value.
+    #[inline]
     pub fn write_after_value(&self, out: &mut Vec<u8>) {
         write_int_field(out, 0x30, self.lease);
     }
@@ -102,19 +103,37 @@ impl<'a> KvFields<'a> {
     /// [`Self::key`] followed by `suffix`.
     #[inline]
     pub fn begin_entry(&self, out: &mut Vec<u8>, suffix: &[u8], value_len: usize) {
-        let (mut head, mut numbers, key_len) =
-            (Fields::new(), Fields::new(), self.key.len() + suffix.len());
-        numbers.add(0x10, self.create_revision as u64);
-        numbers.add(0x18, self.mod_revision as u64);
-        numbers.add(0x20, self.version as u64);
-        numbers.add(0x2a, value_len as u64);
-        let len = bytes_field_len(key_len) + numbers.len + value_len + int_field_len(self.lease);
-        head.add(RANGE_KVS_TAG, len as u64);
-        head.add(0x0a, key_len as u64);
-        head.append_to(out);
+        if (self.create_revision | self.mod_revision | self.version) as u64 >> Field::BITS != 0 {
+            return self.begin_entry_slowly(out, suffix, value_len);
+        }
+        let key_len = self.key.len() + suffix.len();
+        let key = Field::new(0x0a, key_len as u64);
+        let numbers = [
+            Field::new(0x10, self.create_revision as u64),
+            Field::new(0x18, self.mod_revision as u64),
+            Field::new(0x20, self.version as u64),
+            Field::new(0x2a, value_len as u64),
+        ];
+        let heads = numbers
+            .iter()
+            .fold(usize::from(key.len), |all, it| all + usize::from(it.len));
+        let len = heads + key_len + value_len + int_field_len(self.lease);
+        Field::append_all::<2, 16>([Field::new(RANGE_KVS_TAG, len as u64), key], out);
         out.extend_from_slice(self.key);
         out.extend_from_slice(suffix);
-        numbers.append_to(out);
+        Field::append_all::<4, 32>(numbers, out);
+    }
+
+    #[cold]
+    fn begin_entry_slowly(&self, out: &mut Vec<u8>, suffix: &[u8], value_len: usize) {
+        let bare = KvFields {
+            key: &[self.key, suffix].concat(),
+            value: &[],
+            ..*self
+        };
+        write_int_field(out, RANGE_KVS_TAG, bare.encoded_len_with(value_len) as i64);
+        bare.write_before_value(out);
+        write_int_field(out, 0x2a, value_len as i64);
     }
 
     /// Parses an entry written by [`Self::write_entry`]; `None` if it is malformed. Not a general
@@ -148,37 +167,49 @@ impl<'a> KvFields<'a> {
     }
 }
 
-/// Up to four tags with their numbers. Byte by byte, a vector would take several times as long.
-struct Fields {
-    bytes: [u8; 64],
-    len: usize,
+/// A tag and its number, put together in a register. Byte by byte, a vector would take several
+/// times as long.
+#[derive(Clone, Copy)]
+struct Field {
+    word: u64,
+    len: u8,
 }
 
-impl Fields {
-    #[inline]
-    fn new() -> Self {
-        Self {
-            bytes: [0; 64],
-            len: 0,
-        }
-    }
+impl Field {
+    /// The numbers that fit beside their tag.
+    const BITS: u32 = 49;
 
     /// Leaves out a zero.
-    #[inline]
-    fn add(&mut self, tag: u8, mut number: u64) {
-        let mut at = self.len;
-        self.bytes[at] = tag;
-        while number > 0 {
-            at += 1;
-            self.bytes[at] = number as u8 | u8::from(number >= 0x80) << 7;
-            number >>= 7;
-            self.len = at + 1;
+    #[inline(always)]
+    fn new(tag: u8, number: u64) -> Self {
+        let low =
+            |bytes: u32| (0..bytes).fold(0, |all, at| all | (number & 0x7f << (7 * at)) << at);
+        let (word, len) = if number < 1 << 7 {
+            (number, if number == 0 { 0 } else { 2 })
+        } else if number < 1 << 14 {
+            (low(2) | 0x80, 3)
+        } else if number < 1 << 21 {
+            (low(3) | 0x8080, 4)
+        } else {
+            let len = varint_len(number);
+            (low(7) | 0x8080_8080_8080 >> (8 * (7 - len)), len as u8 + 1)
+        };
+        Self {
+            word: word << 8 | u64::from(tag),
+            len,
         }
     }
 
-    #[inline]
-    fn append_to(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.bytes[..self.len]);
+    #[inline(always)]
+    fn append_all<const N: usize, const BYTES: usize>(fields: [Self; N], out: &mut Vec<u8>) {
+        let (start, mut at) = (out.len(), 0);
+        out.extend_from_slice(&[0; BYTES]);
+        let room = out.last_chunk_mut::<BYTES>().expect("it has just grown");
+        for field in &fields {
+            room[at..at + 8].copy_from_slice(&field.word.to_le_bytes());
+            at += usize::from(field.len);
+        }
+        out.truncate(start + at);
     }
 }
 
@@ -199,6 +230,7 @@ pub const fn varint_len(value: u64) -> usize {
     ((64 - (value | 1).leading_zeros() as usize) * 9 + 64) / 64
 }
 
+#[inline]
 fn int_field_len(value: i64) -> usize {
     if value == 0 {
         0
@@ -207,6 +239,7 @@ fn int_field_len(value: i64) -> usize {
     }
 }
 
+#[inline]
 fn bytes_field_len(len: usize) -> usize {
     if len == 0 {
         0

@@ -13,8 +13,8 @@ const FLAG_BITS: u32 = 2;
 
 #[derive(Clone, Debug)]
 pub enum Packed {
-    /// LEB128 numbers: the sub-revision with the flags; for a put, the key's age, version, file,
-    /// block, slot and length; then the lease, if any.
+    /// LEB128 numbers: the sub-revision with the flags; for a put, the value's length, the key's
+    /// age, version, file, block and slot; then the lease, if any.
     Inline {
         main: i64,
         numbers: [u8; INLINE_BYTES],
@@ -74,6 +74,20 @@ impl Packed {
         }
     }
 
+    /// `None` for a delete.
+    #[inline(always)]
+    pub fn value_len(&self) -> Option<u32> {
+        match self {
+            Self::Inline { numbers, .. } => {
+                let numbers = &mut &numbers[..];
+                (take(numbers) & IS_PUT != 0).then(|| take(numbers) as u32)
+            }
+            Self::Boxed { version, .. } => {
+                (!version.is_delete()).then(|| version.value_len() as u32)
+            }
+        }
+    }
+
     pub fn lease(&self) -> i64 {
         match self {
             Self::Inline { numbers, .. } if u64::from(numbers[0]) & HAS_LEASE == 0 => 0,
@@ -113,9 +127,11 @@ impl Packed {
         let first = take(numbers);
         let mut version = Version::tombstone(Revision::new(main, (first >> FLAG_BITS) as i64));
         if first & IS_PUT != 0 {
+            let len = take(numbers) as u32;
             version.create_revision = main.wrapping_sub(take(numbers) as i64);
             version.version = take(numbers) as i64;
-            let [file, block, slot, len] = std::array::from_fn(|_| take(numbers) as u32);
+            let (file, block) = (take(numbers) as u32, take(numbers) as u32);
+            let slot = take(numbers) as u32;
             let page = PageId { file, block };
             version.value = Value::Sealed(PageSlot { page, slot, len });
         }
@@ -126,9 +142,23 @@ impl Packed {
     }
 }
 
-#[inline]
+#[inline(always)]
 fn take(numbers: &mut &[u8]) -> u64 {
-    varint::take(numbers).expect("the number was packed")
+    let number;
+    (number, *numbers) = match **numbers {
+        [one @ ..0x80, ref rest @ ..] => (one.into(), rest),
+        [low, high @ ..0x80, ref rest @ ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, rest),
+        _ => take_long(numbers),
+    };
+    number
+}
+
+#[inline(never)]
+fn take_long(mut numbers: &[u8]) -> (u64, &[u8]) {
+    (
+        varint::take(&mut numbers).expect("the number was packed"),
+        numbers,
+    )
 }
 
 #[inline]
@@ -151,9 +181,10 @@ fn inline(version: &Version) -> Option<[u8; INLINE_BYTES]> {
         Value::Deleted => put(first)?,
         Value::Sealed(PageSlot { page, slot, len }) => {
             put(first | IS_PUT)?;
+            put(len.into())?;
             put(main.wrapping_sub(version.create_revision) as u64)?;
             put(version.version as u64)?;
-            for number in [page.file, page.block, slot, len] {
+            for number in [page.file, page.block, slot] {
                 put(number.into())?;
             }
         }

@@ -1,12 +1,14 @@
 //! The parts of a range read: picking pairs from the indexes, and runs of encoded pairs, whose
 //! bytes are sent verbatim as `RangeResponse.kvs`.
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::Version;
 use crate::format::kv_wire::KvFields;
 
 mod extent;
+mod losers;
 mod pick;
 mod sort;
 
@@ -17,6 +19,12 @@ pub use sort::{Joining, Order, Ordered, Sort, SortTarget};
 /// Room for all of an entry but its key and value, unless its numbers are huge.
 pub const ENTRY_BYTES: usize = 40;
 
+/// A list sends values of this size from their pages. Smaller ones are cheaper to copy.
+pub const SHARED_BYTES_MIN: usize = 2 << 10;
+
+/// Room for a usual key.
+const KEY_BYTES: usize = 88;
+
 /// Pairs, each encoded as field 2 of etcd's `RangeResponse`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Run {
@@ -24,14 +32,29 @@ pub struct Run {
     pub bytes: Vec<u8>,
     /// The end offset of each entry.
     pub ends: SmallVec<[usize; 2]>,
+    /// The values that `bytes` lacks, each with its offset there. Such a run can only be sent.
+    pub shared: Vec<(usize, Bytes)>,
 }
 
 impl Run {
-    pub fn with_room_for(places: &[Place]) -> Self {
-        let bytes = places.iter().map(|it| it.bytes as usize + ENTRY_BYTES);
+    pub fn with_room_for(places: &[Place], shares: bool) -> Self {
+        let is_shared = |it: &Place| shares && it.bytes as usize >= SHARED_BYTES_MIN + KEY_BYTES;
+        let bytes = places.iter().map(|it| {
+            ENTRY_BYTES
+                + if is_shared(it) {
+                    KEY_BYTES
+                } else {
+                    it.bytes as usize
+                }
+        });
         Self {
             bytes: Vec::with_capacity(bytes.sum()),
             ends: SmallVec::with_capacity(places.len()),
+            shared: Vec::with_capacity(if places.first().is_some_and(is_shared) {
+                places.len()
+            } else {
+                0
+            }),
         }
     }
 
@@ -39,31 +62,85 @@ impl Run {
         let mut run = Self {
             bytes: Vec::with_capacity(entries.iter().map(|it| it.len()).sum()),
             ends: SmallVec::with_capacity(entries.len()),
+            shared: Vec::new(),
         };
         entries.iter().for_each(|entry| run.push_entry(entry));
         run
     }
 
-    /// Appends a pair. As in etcd, one without its value has no lease either.
+    /// Appends a pair whose key goes on with `suffix`.
     #[inline]
-    pub fn push(&mut self, [prefix, suffix]: [&[u8]; 2], version: &Version, value: Option<&[u8]>) {
-        let mut fields = fields(prefix, version, value.unwrap_or_default());
-        fields.lease = value.map_or(0, |_| version.lease);
+    pub fn push(&mut self, fields: &KvFields<'_>, suffix: &[u8]) {
         fields.begin_entry(&mut self.bytes, suffix, fields.value.len());
         self.bytes.extend_from_slice(fields.value);
+        self.end_entry(fields);
+    }
+
+    /// The same with `len` zeros for its value. Returns where they begin.
+    pub fn push_blank(&mut self, fields: &KvFields<'_>, suffix: &[u8], len: usize) -> usize {
+        fields.begin_entry(&mut self.bytes, suffix, len);
+        let at = self.bytes.len();
+        self.bytes.resize(at + len, 0);
+        self.end_entry(fields);
+        at
+    }
+
+    /// The same with a shared value, which has or will have `len` bytes. Returns its number.
+    #[inline(always)]
+    pub fn push_shared(
+        &mut self,
+        fields: &KvFields<'_>,
+        suffix: &[u8],
+        len: usize,
+        value: Bytes,
+    ) -> usize {
+        fields.begin_entry(&mut self.bytes, suffix, len);
+        let number = self.shared.len();
+        self.shared.push((self.bytes.len(), value));
+        self.end_entry(fields);
+        number
+    }
+
+    #[inline(always)]
+    fn end_entry(&mut self, fields: &KvFields<'_>) {
         fields.write_after_value(&mut self.bytes);
         self.ends.push(self.bytes.len());
     }
 
-    /// Appends a pair with zeros for its value, and returns where they begin.
-    pub fn push_blank(&mut self, [prefix, suffix]: [&[u8]; 2], version: &Version) -> usize {
-        let fields = fields(prefix, version, &[]);
-        fields.begin_entry(&mut self.bytes, suffix, version.value_len());
-        let at = self.bytes.len();
-        self.bytes.resize(at + version.value_len(), 0);
-        fields.write_after_value(&mut self.bytes);
-        self.ends.push(self.bytes.len());
-        at
+    /// Takes the next pair of `parts` for each of `turns`.
+    pub fn interleave(mut parts: Vec<Self>, turns: impl ExactSizeIterator<Item = usize>) -> Self {
+        let mut run = Self {
+            bytes: Vec::with_capacity(parts.iter().map(|it| it.bytes.len()).sum()),
+            ends: SmallVec::with_capacity(turns.len()),
+            shared: Vec::new(),
+        };
+        // For each part: its next pair, where that begins, and its next shared value.
+        let mut places = vec![(0, 0, 0); parts.len()];
+        for turn in turns {
+            let (part, (pair, start, shared)) = (&mut parts[turn], &mut places[turn]);
+            let end = part.ends[*pair];
+            if let Some((at, value)) = part.shared.get_mut(*shared).filter(|it| it.0 <= end) {
+                run.shared
+                    .push((run.bytes.len() + *at - *start, std::mem::take(value)));
+                *shared += 1;
+            }
+            run.push_entry(&part.bytes[*start..end]);
+            (*pair, *start) = (*pair + 1, end);
+        }
+        run
+    }
+
+    /// Adds its bytes to those of a response.
+    pub fn move_to(self, pieces: &mut Vec<Bytes>) {
+        let (mut rest, mut taken) = (Bytes::from(self.bytes), 0);
+        for (at, value) in self.shared {
+            pieces.push(rest.split_to(at - taken));
+            pieces.push(value);
+            taken = at;
+        }
+        if !rest.is_empty() {
+            pieces.push(rest);
+        }
     }
 
     pub fn push_entry(&mut self, entry: &[u8]) {
@@ -89,6 +166,7 @@ impl Run {
 
     /// Entry `place`, with its tag and length.
     pub fn entry(&self, place: usize) -> Option<&[u8]> {
+        debug_assert!(self.shared.is_empty(), "its entries are whole");
         let start = match place.checked_sub(1) {
             Some(before) => *self.ends.get(before)?,
             None => 0,
@@ -125,6 +203,20 @@ pub enum Step {
     Missing,
 }
 
+/// A pair in a response. As in etcd, one without its value has no lease either.
+#[inline(always)]
+pub(crate) fn listed<'a>(
+    key: &'a [u8],
+    version: &Version,
+    value: Option<&'a [u8]>,
+) -> KvFields<'a> {
+    KvFields {
+        lease: value.map_or(0, |_| version.lease),
+        ..fields(key, version, value.unwrap_or_default())
+    }
+}
+
+#[inline]
 pub(crate) fn fields<'a>(key: &'a [u8], version: &Version, value: &'a [u8]) -> KvFields<'a> {
     KvFields {
         key,

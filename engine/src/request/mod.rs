@@ -127,6 +127,7 @@ impl RangeRequest {
             sort,
             quota,
             keys_only: self.is_keys_only(),
+            counts: true,
         }
     }
 
@@ -275,7 +276,7 @@ pub struct RangeReply {
     /// The store's revision at the time of the read, for the response header.
     pub revision: i64,
     /// Consecutive buffers holding the pairs, encoded as repeated field 2 of `RangeResponse`.
-    /// In the response to a write, one pair may span several buffers.
+    /// One pair may span several buffers.
     pub kvs: Vec<Bytes>,
     /// How many pairs are in `kvs`.
     pub len: usize,

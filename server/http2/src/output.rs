@@ -77,17 +77,22 @@ impl Pieces {
     /// Moves the first `n` bytes to an output.
     pub(crate) fn move_to(&mut self, mut n: usize, out: &mut Output) {
         self.len -= n;
-        loop {
-            if n < self.first.len() {
-                out.put(&self.first.split_to(n));
+        if n < self.first.len() {
+            return out.put(self.first.split_to(n));
+        }
+        n -= self.first.len();
+        out.put(std::mem::take(&mut self.first));
+        let Some(rest) = self.rest.as_deref_mut() else {
+            return;
+        };
+        while let Some(mut piece) = rest.pop_front() {
+            if n < piece.len() {
+                out.put(piece.split_to(n));
+                self.first = piece;
                 return;
             }
-            n -= self.first.len();
-            out.put(&std::mem::take(&mut self.first));
-            match self.rest.as_mut().and_then(|rest| rest.pop_front()) {
-                Some(next) => self.first = next,
-                None => return,
-            }
+            n -= piece.len();
+            out.put(piece);
         }
     }
 }
@@ -132,10 +137,13 @@ impl Output {
                 slices[n] = IoSlice::new(bytes);
                 n += 1;
             }
+            n < slices.len()
         };
         for (at, piece) in &self.borrowed {
             add(&self.gathered[from..*at]);
-            add(piece);
+            if !add(piece) {
+                break;
+            }
             from = *at;
         }
         add(&self.gathered[from..]);
@@ -150,10 +158,10 @@ impl Output {
             self.sent += before;
             n -= before;
             let here = n.min(piece.len());
-            piece.advance(here);
             self.borrowed_len -= here;
             n -= here;
-            if !piece.is_empty() {
+            if here < piece.len() {
+                piece.advance(here);
                 break;
             }
             self.borrowed.pop_front();
@@ -180,14 +188,14 @@ impl Output {
         &mut self.gathered
     }
 
-    pub(crate) fn put(&mut self, piece: &Bytes) {
+    #[inline]
+    pub(crate) fn put(&mut self, piece: Bytes) {
         if piece.len() < BORROW_BYTES {
-            self.gathered.extend_from_slice(piece);
+            self.gathered.extend_from_slice(&piece);
             return;
         }
         self.borrowed_len += piece.len();
-        self.borrowed
-            .push_back((self.gathered.len(), piece.clone()));
+        self.borrowed.push_back((self.gathered.len(), piece));
     }
 }
 

@@ -1,23 +1,22 @@
 //! KV: reads, writes, transactions, compaction.
 
-use std::cell::Cell;
-
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use engine::env::activity::Activity;
 use engine::env::turn;
 use engine::error::Error;
-use engine::format::kv_wire::entry_key;
-use engine::keys::KeyRange;
+use engine::mvcc::read::ENTRY_BYTES;
+use engine::node::frontend::range_stream::RangeStream;
 use engine::request::{Order, RangeReply, RangeRequest, SortTarget, check};
 use proto::etcdserverpb as pb;
 
 use super::{Api, convert, cost, decode};
+use crate::grpc::reservation::Reservation;
 use crate::grpc::{Code, Inbound, Metadata, Method, Outbound, Reply, Status, wire};
 
 /// Size of etcd's proposal envelope, which counts towards the request size limit.
 const ENVELOPE_BYTES: usize = 18;
 
-const FIRST_PART_KEYS: i64 = 10;
+const FIRST_PART_KEYS: usize = 10;
 
 impl Api {
     pub(super) async fn range(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
@@ -32,7 +31,7 @@ impl Api {
         let store = self.store(meta).await?;
         let reply = store.range(&request).await?;
         self.recheck_token(&store, meta)?;
-        Ok(wire::range(self.header(reply.revision), &reply))
+        Ok(wire::range(self.header(reply.revision), reply))
     }
 
     pub(super) async fn put(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
@@ -118,31 +117,40 @@ impl Api {
     ) -> Result<(), Status> {
         let request = convert::range(decode(inbound.only().await?)?)?;
         let store = self.store(meta).await?;
-        // Hold the reservation from reading a part until it is sent.
-        let leave = Cell::new(None);
-        let activity = Cell::new(Activity::Request);
-        let fetch = async |mut request: RangeRequest| {
-            leave.set(None);
-            // No reservation is held for a round trip.
-            if !request.serializable && !self.is_alone() {
-                self.core.leader.catch_up().await?;
-                self.recheck_token(&store, meta)?;
-                request.serializable = true;
-            }
-            let measure = async || self.core.reads.measure(vec![request.clone()]).await;
-            let room = outbound.reserve(measure).await;
-            leave.set(Some(room.map_err(|_| Error::TooManyRequests)?));
+        check_streamed(&request)?;
+        let (mut list, mut keys, mut parts) = (store.stream(&request).await?, FIRST_PART_KEYS, 0);
+        self.recheck_token(&store, meta)?;
+        loop {
             // Only the first part is read as a short request.
-            let activity = activity.replace(Activity::LargeRead);
-            turn::scope(activity, store.range(&request)).await
-        };
-        let send = async |part: RangeReply, last: bool| {
-            let header = last.then(|| self.header(part.revision));
-            outbound.send_now(wire::range_part(header, &part))?;
-            leave.set(None);
-            Ok(())
-        };
-        parts(request, self.limits.bytes, fetch, send).await
+            let activity = if parts == 0 {
+                Activity::Request
+            } else {
+                Activity::LargeRead
+            };
+            let (part, is_last, _room) =
+                match turn::scope(activity, next_part(&mut list, keys, &outbound)).await {
+                    // A compaction has passed what was the newest revision.
+                    Err(Error::Compacted) if parts == 0 && request.revision <= 0 => {
+                        list = store.stream(&request).await?;
+                        continue;
+                    }
+                    read => read?,
+                };
+            store.check_read_locally(&request.range)?;
+            let bytes: usize = part.kvs.iter().map(Bytes::len).sum();
+            outbound.send_now(wire::range_part(
+                is_last.then(|| self.header(part.revision)),
+                part,
+            ))?;
+            if is_last {
+                return Ok(());
+            }
+            outbound.read_ahead_of(bytes);
+            (keys, parts) = (
+                next_part_keys(keys, bytes, self.limits.bytes),
+                parts + 1_u64,
+            );
+        }
     }
 
     /// The error for a write that [`Api::is_large`]. As in etcd, that of the token comes first.
@@ -160,68 +168,28 @@ impl Api {
     }
 }
 
-/// Reads a range in parts, all at the same revision, sending each before reading the next. The key
-/// count per part doubles or halves to keep parts near `part_bytes`. Only the last part carries
-/// `more`, the count and the revision, which is the store's revision at the first read.
-async fn parts(
-    request: RangeRequest,
-    part_bytes: usize,
-    fetch: impl AsyncFn(RangeRequest) -> Result<RangeReply, Error>,
-    send: impl AsyncFn(RangeReply, bool) -> Result<(), Status>,
-) -> Result<(), Status> {
-    check_streamed(&request)?;
-    if request.count_only {
-        return send(fetch(request).await?, true).await;
-    }
-    let mut left = if request.limit > 0 {
-        request.limit
-    } else {
-        i64::MAX
-    };
-    let mut keys = FIRST_PART_KEYS;
-    let mut first: Option<(i64, i64)> = None;
-    let target = request.target;
-    let mut ask = RangeRequest {
-        order: None,
-        target: SortTarget::Key,
-        ..request
-    };
-    loop {
-        ask.limit = keys.min(left);
-        let mut part = fetch(ask.clone()).await?;
-        let (revision, count) = *first.get_or_insert((part.revision, part.count));
-        if ask.revision <= 0 {
-            ask.revision = revision;
-        }
-        // The first read confirmed leadership and fixed the revision.
-        ask.serializable = true;
-        let last = last_key(&part);
-        // As in etcd, a sort target without a sort order sorts each part separately.
-        if target != SortTarget::Key
-            && let Some(last) = &last
-        {
-            let sorted = RangeRequest {
-                range: KeyRange::Span(ask.range.start().clone(), behind(last)),
-                order: Some(Order::Ascend),
-                target,
-                limit: 0,
-                ..ask.clone()
-            };
-            part.kvs = fetch(sorted).await?.kvs;
-        }
-        left -= i64::try_from(part.len).unwrap_or(left);
-        let Some(last) = last.filter(|_| part.more && left > 0) else {
-            (part.revision, part.count) = (revision, count);
-            return send(part, true).await;
-        };
-        ask.range = beyond(&ask.range, &last);
-        let bytes: usize = part.kvs.iter().map(Bytes::len).sum();
-        if bytes > part_bytes.saturating_mul(2) {
-            keys = (keys / 2).max(1);
-        } else if bytes < part_bytes / 2 {
-            keys = keys.saturating_mul(2);
-        }
-        send(part, false).await?;
+/// Also returns whether it is the last, and the reservation to hold until it is sent.
+async fn next_part(
+    list: &mut RangeStream,
+    keys: usize,
+    outbound: &Outbound,
+) -> Result<(RangeReply, bool, Reservation), Error> {
+    // The read will have the same error.
+    let measure = async || list.measure(keys).await.unwrap_or(0) as usize + keys * ENTRY_BYTES;
+    let room = outbound
+        .reserve(measure)
+        .await
+        .or(Err(Error::TooManyRequests))?;
+    let (part, is_last) = list.next(keys).await?;
+    Ok((part, is_last, room))
+}
+
+/// As in etcd, the keys of a part double or halve to keep its bytes near `target`.
+fn next_part_keys(keys: usize, bytes: usize, target: usize) -> usize {
+    match bytes {
+        _ if bytes > target.saturating_mul(2) => (keys / 2).max(1),
+        _ if bytes < target / 2 => 2 * keys,
+        _ => keys,
     }
 }
 
@@ -235,39 +203,3 @@ fn check_streamed(request: &RangeRequest) -> Result<(), Status> {
     };
     Err(Status::new(Code::Unimplemented, text))
 }
-
-/// Returns the part of `range` after `key`.
-fn beyond(range: &KeyRange, key: &[u8]) -> KeyRange {
-    let start = behind(key);
-    match range {
-        KeyRange::Span(_, end) => KeyRange::Span(start, end.clone()),
-        KeyRange::One(_) | KeyRange::From(_) => KeyRange::From(start),
-    }
-}
-
-/// Returns the smallest key greater than `key`.
-fn behind(key: &[u8]) -> Bytes {
-    let mut next = BytesMut::with_capacity(key.len() + 1);
-    next.put_slice(key);
-    next.put_u8(0);
-    next.freeze()
-}
-
-fn last_key(part: &RangeReply) -> Option<Bytes> {
-    let piece = part.kvs.iter().rev().find(|piece| !piece.is_empty())?;
-    let mut rest = &piece[..];
-    loop {
-        // Each entry is a tag of one byte, a length and that many bytes.
-        let mut body = rest.get(1..)?;
-        let len = prost::encoding::decode_varint(&mut body).ok()?;
-        let entry = rest;
-        rest = body.get(usize::try_from(len).ok()?..)?;
-        if rest.is_empty() {
-            let key = entry_key(entry);
-            return (!key.is_empty()).then(|| Bytes::copy_from_slice(key));
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests;

@@ -17,6 +17,7 @@ use engine::error::{AuthError, Error};
 use engine::keys::KeyRange;
 use engine::limits::RETRIES_MAX;
 use engine::node::cores::message::Vouch;
+use engine::node::frontend::range_stream::RangeStream;
 use engine::request::txn::plan::{FlatOp, TxnPlan};
 use engine::request::{
     DeleteReply, DeleteRequest, Lease, PutReply, PutRequest, RangeReply, RangeRequest, RevokeLease,
@@ -149,15 +150,15 @@ impl Store {
     /// meanwhile, so this member's own denial stands unless a leader soon tells it better.
     pub async fn check_watch(&self, range: &KeyRange) -> Result<(), Error> {
         let context = self.core.context();
-        if self.check_watch_locally(range).is_err() && context.status.leader().is_some() {
+        if self.check_read_locally(range).is_err() && context.status.leader().is_some() {
             let late = pin!(sleep(context.timing.election()));
             select(Box::pin(self.core.leader.catch_up()), late).await;
         }
-        self.check_watch_locally(range)
+        self.check_read_locally(range)
     }
 
     /// The same by the users and roles that this member has now.
-    pub fn check_watch_locally(&self, range: &KeyRange) -> Result<(), Error> {
+    pub fn check_read_locally(&self, range: &KeyRange) -> Result<(), Error> {
         Ok(self.permit().check(Read, range)?)
     }
 
@@ -176,6 +177,15 @@ impl Store {
             check(&self.permit())?;
         }
         Ok(reply)
+    }
+
+    /// Call [`Self::check_read_locally`] before each part is sent.
+    pub async fn stream(&self, request: &RangeRequest) -> Result<RangeStream, Error> {
+        self.authorize_read(request.serializable, |permit| {
+            permit.check(Read, &request.range)
+        })
+        .await?;
+        self.core.reads.stream(request).await
     }
 
     pub async fn put(&self, mut request: PutRequest) -> Result<PutReply, Error> {

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 #[derive(Debug)]
 pub struct Meter {
     bytes: Cell<usize>,
-    mark: usize,
+    mark: Cell<usize>,
     parent: Option<Rc<Meter>>,
     /// Keyed by stream, so that polling twice registers only one waker.
     waiting: RefCell<BTreeMap<u64, Waker>>,
@@ -23,10 +23,15 @@ impl Meter {
     pub fn new(mark: usize, parent: Option<Rc<Meter>>) -> Rc<Self> {
         Rc::new(Self {
             bytes: Cell::new(0),
-            mark,
+            mark: Cell::new(mark),
             parent,
             waiting: RefCell::default(),
         })
+    }
+
+    /// Only while no writer waits.
+    pub fn set_mark(&self, mark: usize) {
+        self.mark.set(mark);
     }
 
     pub fn bytes(&self) -> usize {
@@ -39,11 +44,11 @@ impl Meter {
 
     /// Whether there would be room with `more` bytes.
     pub fn has_room_with(&self, more: usize) -> bool {
-        self.bytes.get() + more <= self.mark
+        self.bytes.get() + more <= self.mark.get()
     }
 
     pub fn is_half_full(&self) -> bool {
-        self.bytes.get() > self.mark / 2
+        self.bytes.get() > self.mark.get() / 2
     }
 
     pub fn is_parent_full(&self) -> bool {
@@ -72,7 +77,7 @@ impl Meter {
     }
 
     pub(super) fn wake_next(&self) {
-        if self.bytes.get() <= self.mark {
+        if self.bytes.get() <= self.mark.get() {
             // End the borrow first: waking may run code that registers again.
             let next = self.waiting.borrow_mut().pop_first();
             if let Some((_, waker)) = next {
@@ -96,7 +101,7 @@ impl Meter {
         let before = self.bytes.get();
         debug_assert!(before >= n);
         self.bytes.set(before - n);
-        if before > self.mark {
+        if before > self.mark.get() {
             self.wake_next();
         }
     }

@@ -29,7 +29,7 @@ mod http_proxy;
 mod liveness;
 mod phases;
 mod receiving;
-mod reservation;
+pub(crate) mod reservation;
 mod slow_log;
 mod transport;
 mod usage;

@@ -154,6 +154,14 @@ impl Outbound {
         }
     }
 
+    /// Lets the next message be read while the last one, of `bytes`, is still queued, unless unread
+    /// messages take much memory.
+    pub fn read_ahead_of(&self, bytes: usize) {
+        self.0
+            .meter
+            .set_mark(STREAM_QUEUED_BYTES + bytes.min(self.message_bytes_max()));
+    }
+
     /// Waits for send capacity and for the memory to read a message from the store, whose size
     /// `measure` estimates. Hold the reservation until the message is sent.
     pub async fn reserve(

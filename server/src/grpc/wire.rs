@@ -8,8 +8,9 @@ use bytes::Bytes;
 use engine::env::turn::pace;
 use engine::event::{Event, KeyValue, Previous};
 use engine::format::kv_wire::{KvFields, varint_len, write_varint};
+use engine::limits::STEP_KEYS;
 use engine::request::{DeleteReply, OpReply, PutReply, RangeReply, TxnReply};
-use engine::watch::{Kind, Response as WatchResponse};
+use engine::watch::{EventBatch, Kind, Response as WatchResponse};
 use http2::Pieces;
 
 use super::message::{PREFIX_BYTES, Reply, put_prefix};
@@ -112,10 +113,9 @@ pub fn delete(header: Header<'_>, reply: &DeleteReply) -> Reply {
 }
 
 /// Encodes a `RangeResponse` without copying large key-value data.
-pub fn range(header: Header<'_>, reply: &RangeReply) -> Reply {
-    let mut rope = RopeWriter::new(range_body_len(&header, reply));
-    range_body(&mut rope, &header, reply);
-    rope.finish()
+pub fn range(header: Header<'_>, reply: RangeReply) -> Reply {
+    let rope = RopeWriter::new(range_body_len(&header, &reply));
+    finish_range(rope, Some(header), reply)
 }
 
 /// Encodes a `TxnResponse` without copying large key-value data.
@@ -126,23 +126,38 @@ pub fn txn(header: Header<'_>, reply: &TxnReply) -> Reply {
 }
 
 /// Encodes a `RangeStreamResponse`. Only the last one has a header, `more` and `count`.
-pub fn range_part(last: Option<Header<'_>>, reply: &RangeReply) -> Reply {
-    let Some(header) = last else {
-        let kvs: usize = reply.kvs.iter().map(Bytes::len).sum();
-        let mut rope = RopeWriter::new(field_len(kvs));
-        put_len(&mut rope.buf, RANGE_RESPONSE, kvs);
-        reply.kvs.iter().for_each(|piece| rope.piece(piece));
-        return rope.finish();
+pub fn range_part(last: Option<Header<'_>>, reply: RangeReply) -> Reply {
+    let len = match &last {
+        Some(header) => range_body_len(header, &reply),
+        None => reply.kvs.iter().map(Bytes::len).sum(),
     };
-    let len = range_body_len(&header, reply);
     let mut rope = RopeWriter::new(field_len(len));
     put_len(&mut rope.buf, RANGE_RESPONSE, len);
-    range_body(&mut rope, &header, reply);
+    finish_range(rope, last, reply)
+}
+
+/// A list has two pieces for each large value, which are taken over as they are.
+fn finish_range(mut rope: RopeWriter, header: Option<Header<'_>>, reply: RangeReply) -> Reply {
+    header.inspect(|it| it.put(&mut rope.buf));
+    match &reply.kvs[..] {
+        [] => {}
+        [one] => rope.piece(one),
+        _ => {
+            rope.done = reply.kvs.into();
+            rope.done.push_front(std::mem::take(&mut rope.buf).into());
+        }
+    }
+    if header.is_some() {
+        put_int(&mut rope.buf, MORE, u64::from(reply.more));
+        put_int(&mut rope.buf, COUNT, reply.count as u64);
+    }
     rope.finish()
 }
 
 /// Encodes a `WatchResponse`. Events are encoded once for all watchers that share a batch.
-pub fn watch(header: Header<'_>, response: &WatchResponse) -> Reply {
+/// `responses` are one, or the events of one watcher.
+pub fn watch(header: Header<'_>, responses: &[WatchResponse]) -> Reply {
+    let response = &responses[0];
     let mut buf = Vec::with_capacity(64);
     header.put(&mut buf);
     put_int(&mut buf, WATCH_ID, response.watch_id as u64);
@@ -160,20 +175,41 @@ pub fn watch(header: Header<'_>, response: &WatchResponse) -> Reply {
         put_len(&mut buf, CANCEL_REASON, reason.len());
         buf.extend_from_slice(reason.as_bytes());
     }
-    let mut events = Bytes::new();
-    if let Kind::Events {
-        batch,
-        prev_kv,
-        fragment,
-    } = &response.kind
-    {
-        put_int(&mut buf, FRAGMENT, u64::from(*fragment));
-        events = batch.encoded(*prev_kv, |events| encode_events(events, *prev_kv));
-    }
-    let mut rope = RopeWriter::new(buf.len() + events.len());
+    put_int(
+        &mut buf,
+        FRAGMENT,
+        u64::from(matches!(response.kind, Kind::Events { fragment: true, .. })),
+    );
+    let batches = responses.iter().filter_map(|it| match &it.kind {
+        Kind::Events { batch, prev_kv, .. } => Some((batch, *prev_kv)),
+        _ => None,
+    });
+    let mut rope = RopeWriter::new(
+        buf.len()
+            + batches
+                .clone()
+                .map(|(it, prev_kv)| it.wire_bytes(prev_kv))
+                .sum::<usize>(),
+    );
     rope.buf.extend_from_slice(&buf);
-    rope.piece(&events);
+    for (batch, prev_kv) in batches {
+        if !has_large_values(batch, prev_kv) {
+            rope.piece(&batch.encoded(prev_kv, |events| encode_events(events, prev_kv)));
+            continue;
+        }
+        for event in batch.events() {
+            let prev = begin_event(&mut rope.buf, event, prev_kv, |_, _| ());
+            rope.kv(EVENT_KV, &event.kv);
+            prev.inspect(|prev| rope.kv(EVENT_PREV_KV, prev));
+        }
+    }
     rope.finish()
+}
+
+/// Then it is cheaper to encode the rest for each watcher than to copy the values once.
+fn has_large_values(batch: &EventBatch, prev_kv: bool) -> bool {
+    batch.events().len() <= STEP_KEYS
+        && batch.wire_bytes(prev_kv) > batch.events().len() * 2 * PIECE_BYTES
 }
 
 /// The events that [`encode_ahead`] encodes in one step.
@@ -193,7 +229,7 @@ pub async fn encode_ahead(response: &WatchResponse) {
     };
     let mut out = Vec::new();
     for events in batch.events().chunks(STEP_EVENTS) {
-        if batch.is_encoded(*prev_kv) {
+        if batch.is_encoded(*prev_kv) || has_large_values(batch, *prev_kv) {
             return;
         }
         out.reserve_exact(batch.wire_bytes(*prev_kv).saturating_sub(out.len()));
@@ -205,20 +241,28 @@ pub async fn encode_ahead(response: &WatchResponse) {
 
 fn put_events(out: &mut Vec<u8>, events: &[Event], prev_kv: bool) {
     for event in events {
-        let prev = match &event.prev {
-            Previous::Known(prev) if prev_kv => Some(&**prev),
-            _ => None,
-        };
-        let mut len = int_len(u64::from(event.delete)) + kv_len(&event.kv);
-        len += prev.map_or(0, kv_len);
-        out.reserve(field_len(len));
-        put_len(out, EVENTS, len);
-        put_int(out, EVENT_TYPE, u64::from(event.delete));
+        let prev = begin_event(out, event, prev_kv, Vec::reserve);
         put_kv(out, EVENT_KV, &event.kv);
-        if let Some(prev) = prev {
-            put_kv(out, EVENT_PREV_KV, prev);
-        }
+        prev.inspect(|prev| put_kv(out, EVENT_PREV_KV, prev));
     }
+}
+
+/// Writes what comes before an event's pairs, and returns the previous one if that is to be sent.
+fn begin_event<'a>(
+    out: &mut Vec<u8>,
+    event: &'a Event,
+    prev_kv: bool,
+    reserve: impl Fn(&mut Vec<u8>, usize),
+) -> Option<&'a KeyValue> {
+    let prev = match &event.prev {
+        Previous::Known(prev) if prev_kv => Some(&**prev),
+        _ => None,
+    };
+    let len = int_len(u64::from(event.delete)) + kv_len(&event.kv) + prev.map_or(0, kv_len);
+    reserve(out, field_len(len));
+    put_len(out, EVENTS, len);
+    put_int(out, EVENT_TYPE, u64::from(event.delete));
+    prev
 }
 
 fn put_body_len(header: &Header<'_>, reply: &PutReply) -> usize {

@@ -95,3 +95,28 @@ fn mutated_entries_fail_or_round_trip() {
         }
     });
 }
+
+#[test]
+fn entry_in_parts_equals_the_whole_for_numbers_of_any_size() {
+    for number in (0..64).flat_map(|bits| [1 << bits, i64::MAX >> bits]) {
+        let value = vec![7; number as usize % 20_000];
+        let fields = KvFields {
+            key: b"key",
+            create_revision: number / 3,
+            mod_revision: number,
+            version: number / 200,
+            value: &value,
+            lease: number,
+        };
+        let (mut whole, mut parts) = (Vec::new(), Vec::new());
+        fields.write_entry(&mut whole);
+        KvFields {
+            key: b"k",
+            ..fields
+        }
+        .begin_entry(&mut parts, b"ey", value.len());
+        parts.extend_from_slice(&value);
+        fields.write_after_value(&mut parts);
+        assert!(parts == whole, "{number}");
+    }
+}

@@ -90,7 +90,7 @@ impl Entry {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn versions_upto(&self, upto: i64) -> &[Packed] {
         let versions = self.versions();
         match versions.last() {

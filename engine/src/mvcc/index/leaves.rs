@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use super::arena::Arena;
 use super::entry::Entry;
 use super::keys::{CAP, Keys, joined, separator};
+use crate::mvcc::packed::Packed;
 use crate::mvcc::version::Key;
 
 /// A leaf with this many bytes of keys is full, since an insert moves them.
@@ -75,7 +76,7 @@ impl Leaves {
     }
 
     /// The key of entry `id`, in two parts.
-    #[inline]
+    #[inline(always)]
     pub fn key_parts(&self, id: u32) -> [&[u8]; 2] {
         let entry = &self.entries[id];
         let leaf = &self.leaves[entry.leaf];
@@ -200,21 +201,23 @@ impl Leaves {
         f: &mut impl FnMut(u32, &[u8], &'a Entry) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
         let (prefix, mut buffer) = (leaf.keys.prefix(), Key::from_slice(leaf.keys.prefix()));
+        let mut room = &mut buffer[..];
         for from in places.clone().step_by(PREFETCH_ENTRIES) {
             let ids = &leaf.ids[from..places.end.min(from + PREFETCH_ENTRIES)];
+            let mut entries = [&self.entries[ids[0]]; PREFETCH_ENTRIES];
             // Entries are scattered in memory. A tight loop lets their cache misses overlap.
-            std::hint::black_box(
-                ids.iter()
-                    .filter(|id| self.entries[**id].is_alive())
-                    .count(),
-            );
-            for (place, id) in (from..).zip(ids) {
-                let (suffix, entry) = (leaf.keys.suffix(place), &self.entries[*id]);
+            for (entry, id) in entries.iter_mut().zip(ids) {
+                *entry = &self.entries[*id];
+                std::hint::black_box(entry.versions().last().map(Packed::main));
+            }
+            for ((place, id), entry) in (from..places.end).zip(ids).zip(&entries) {
+                let suffix = leaf.keys.suffix(place);
                 let len = prefix.len() + suffix.len();
-                if buffer.len() < len {
+                if room.len() < len {
                     buffer.resize(len, 0);
+                    room = &mut buffer[..];
                 }
-                let key = &mut buffer[..len];
+                let key = &mut room[..len];
                 key[prefix.len()..].copy_from_slice(suffix);
                 f(*id, key, entry)?;
             }

@@ -164,12 +164,15 @@ impl Index {
     ///
     /// # Errors
     /// A compaction above `rev` has started since, so that `id` may be another key's.
-    #[inline]
-    pub fn picked(&self, id: u32, rev: i64) -> Result<Cow<'_, Version>, Error> {
+    #[inline(always)]
+    pub fn picked(&self, id: u32, rev: i64) -> Result<&Packed, Error> {
         if rev < self.compacted {
             return Err(Error::Compacted);
         }
-        self.tree.leaves.entries[id].at(rev).ok_or(Error::Compacted)
+        let Some(version) = self.tree.leaves.entries[id].versions_upto(rev).last() else {
+            return Err(Error::Compacted);
+        };
+        Ok(version)
     }
 
     /// The key of a version that [`Index::picked`] has just returned, in two parts.

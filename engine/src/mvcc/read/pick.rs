@@ -5,12 +5,14 @@ use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 use std::ops::{ControlFlow, Range};
 
+use super::losers::Losers;
 use super::{Filter, Sort, SortTarget};
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
 use crate::limits::{READ_TURN_KEYS, STEP_KEYS, key_weight};
 use crate::mvcc::index::Counter;
+use crate::mvcc::packed::Packed;
 use crate::mvcc::version::PageSlot;
 use crate::mvcc::{Index, Key};
 
@@ -26,12 +28,29 @@ pub struct Search {
     /// A shard's first pairs in that order are enough. With 0 it only counts.
     pub quota: usize,
     pub keys_only: bool,
+    /// Whether the keys beyond the quota are counted too.
+    pub counts: bool,
 }
 
 impl Search {
     /// Whether it takes all that it finds, in key order, so that nothing has to be ranked.
     pub fn takes_all(&self) -> bool {
         self.sort == Sort::BY_KEY && self.quota == usize::MAX
+    }
+
+    /// The number by which a version is sorted, unless it is filtered out.
+    #[inline(never)]
+    fn number(&self, version: &Packed, Place { shard, id, .. }: Place) -> Option<i64> {
+        let version = version.unpack();
+        self.filter
+            .admits(&version)
+            .then(|| match (self.sort.target, version.slot()) {
+                (SortTarget::Value, Some(PageSlot { page, .. })) => {
+                    i64::from(shard.0) << 52 | i64::from(page.file) << 20 | i64::from(page.block)
+                }
+                (SortTarget::Value, None) => -1 - i64::from(id),
+                _ => self.sort.number(0, &version),
+            })
     }
 
     /// Does such a search on one shard in one step, and takes each key that it examines off
@@ -120,8 +139,9 @@ struct List {
 impl List {
     #[inline]
     fn push(&mut self, number: i64, key: &[u8], place: Place) {
+        let start = self.keys.len();
         self.keys.extend_from_slice(key);
-        let key = self.keys.len() - key.len()..self.keys.len();
+        let key = start..self.keys.len();
         self.picks.push(Pick { number, key, place });
     }
 
@@ -200,6 +220,38 @@ impl Picks {
         })
     }
 
+    /// For a search in key order: the last key up to which all pairs are among the candidates.
+    /// `None` if all of the range's are.
+    pub fn horizon(&self) -> Option<&[u8]> {
+        self.horizon.as_deref()
+    }
+
+    /// The places of such a search up to that key. It merges with a tree of losers, which takes half
+    /// the comparisons of a heap.
+    pub fn through_horizon(&self) -> impl Iterator<Item = Place> {
+        let is_sure = |key: &[u8]| self.horizon().is_none_or(|horizon| key <= horizon);
+        let sure = |list: &List| {
+            list.picks
+                .partition_point(|it| is_sure(&list.keys[it.key.clone()]))
+        };
+        let mut rests: Vec<_> = self
+            .lists
+            .iter()
+            .map(|it| (&it.keys[..], &it.picks[..sure(it)]))
+            .collect();
+        let mut tree = Losers::new(
+            rests
+                .iter()
+                .map(|(keys, picks)| Some(&keys[picks.first()?.key.clone()])),
+        );
+        std::iter::from_fn(move || {
+            let (keys, picks) = &mut rests[tree.winner()?];
+            let place = picks.split_off_first()?.place;
+            tree.replace_winner(picks.first().map(|it| &keys[it.key.clone()]));
+            Some(place)
+        })
+    }
+
     fn lower_horizon(&mut self, key: Option<Key>) {
         self.horizon = self.horizon.take().into_iter().chain(key).min();
     }
@@ -266,35 +318,47 @@ impl<'a> Picker<'a> {
         let (search, from) = (self.search, self.next.take());
         let (range, sort) = (&search.range, search.sort);
         self.list.keys_descend = sort.descends && sort.target == SortTarget::Key;
-        let start = from.as_deref().unwrap_or(range.start());
+        let quota = if sort == Sort::BY_KEY {
+            search.quota
+        } else {
+            usize::MAX
+        };
+        let is_plain = sort == Sort::BY_KEY && search.filter == Filter::default();
+        let (start, mut end) = (from.as_deref().unwrap_or(range.start()), None);
         index.entries_from(range, start, search.rev, |id, key, entry| {
             if *budget == 0 {
-                self.next = Some(Key::from_slice(key));
-                return ControlFlow::Break(());
+                return stop_at(key, &mut self.next);
             }
             *budget = budget.saturating_sub(key_weight(key));
-            let version = entry.at(search.rev).inspect(|_| self.live += 1);
-            let Some(version) = version.filter(|it| search.filter.admits(it)) else {
+            let version = entry.versions_upto(search.rev).last();
+            let Some((version, len)) = version.and_then(|it| Some((it, it.value_len()?))) else {
                 return ControlFlow::Continue(());
             };
-            let bytes = key.len() + usize::from(!search.keys_only) * version.value_len();
-            let (shard, bytes) = (self.shard, bytes as u32);
-            picks.bytes += u64::from(bytes);
-            let number = match (sort.target, version.slot()) {
-                (SortTarget::Value, Some(PageSlot { page, .. })) => {
-                    i64::from(shard.0) << 52 | i64::from(page.file) << 20 | i64::from(page.block)
-                }
-                (SortTarget::Value, None) => -1 - i64::from(id),
-                _ => sort.number(0, &version),
+            self.live += 1;
+            let place = Place {
+                shard: self.shard,
+                id,
+                bytes: key.len() as u32 + if search.keys_only { 0 } else { len },
             };
-            self.list.push(number, key, Place { shard, id, bytes });
-            if sort == Sort::BY_KEY && self.list.picks.len() == search.quota {
-                picks.lower_horizon(Some(Key::from_slice(key)));
-                self.counter = Some(Counter::new(range.clone(), search.rev));
-                return ControlFlow::Break(());
+            if let Some(number) = if is_plain {
+                Some(0)
+            } else {
+                search.number(version, place)
+            } {
+                picks.bytes += u64::from(place.bytes);
+                self.list.push(number, key, place);
+            }
+            if self.list.picks.len() == quota {
+                return stop_at(key, &mut end);
             }
             ControlFlow::Continue(())
         });
+        if end.is_some() {
+            picks.lower_horizon(end);
+            self.counter = search
+                .counts
+                .then(|| Counter::new(range.clone(), search.rev));
+        }
     }
 
     /// Drops what is outranked. A long list is handed over in parts, so that no step sorts much.
@@ -311,6 +375,12 @@ impl<'a> Picker<'a> {
             picks.lists.push(std::mem::take(&mut self.list));
         }
     }
+}
+
+#[cold]
+fn stop_at(key: &[u8], place: &mut Option<Key>) -> ControlFlow<()> {
+    *place = Some(Key::from_slice(key));
+    ControlFlow::Break(())
 }
 
 #[cfg(test)]

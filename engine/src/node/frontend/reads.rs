@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::range_stream::RangeStream;
 use crate::env::task::boxed;
 use crate::error::Error;
 use crate::ids::{ShardId, ShardMask};
@@ -79,13 +80,31 @@ impl Reads {
                 at: reads.read_revision(&request, current)?,
                 is_heavy: permit.is_some(),
                 held: None,
+                shares: true,
             };
-            Ok(read
-                .run()
-                .await?
-                .map(|it| reply(current, it.runs, it.more, it.count)))
+            Ok(match read.run().await? {
+                Ok(pairs) => Ok(pairs.into_reply(current).await),
+                Err(cost) => Err(cost),
+            })
         };
         self.permitted(is_serializable, bytes, read).await
+    }
+
+    /// Begins a list that is read in parts.
+    ///
+    /// # Errors
+    /// As for [`Self::range`].
+    pub async fn stream(&self, request: &RangeRequest) -> Result<RangeStream, Error> {
+        check::range(request)?;
+        self.context.check_running()?;
+        counts::add(&self.context.counts.ranges, 1);
+        let current = self.newest(request.serializable).await?;
+        Ok(RangeStream::new(
+            &self.shards,
+            request,
+            self.read_revision(request, current)?,
+            current,
+        ))
     }
 
     /// Runs a read-only transaction, with all compares and reads at one settled revision.
@@ -165,17 +184,23 @@ impl Reads {
             self.context.check_running()?;
             let current = self.newest(request.serializable).await?;
             let at = self.read_revision(request, current)?;
-            let found = match self
+            if let Some(Ok(it)) = self
                 .shards
                 .get(shard)
                 .map(|own| read::get(own, request, at))
             {
-                Some(Ok(found)) => Ok(found),
-                _ => {
-                    let request = request.clone();
-                    self.shards.ask(shard, GetInShard { request, at }).await
-                }
-            };
+                return Ok(reply(current, [it.run], false, it.count));
+            }
+            let found = self
+                .shards
+                .ask(
+                    shard,
+                    GetInShard {
+                        request: request.clone(),
+                        at,
+                    },
+                )
+                .await;
             match found {
                 Err(Error::Compacted) if request.revision <= 0 => {}
                 found => return found.map(|it| reply(current, [it.run], false, it.count)),

@@ -8,7 +8,7 @@ use crate::error::{Class, Error};
 use crate::ids::ShardMask;
 use crate::limits::READ_TURN_KEYS;
 use crate::mvcc::pages::{Access, Pages, Pinned};
-use crate::mvcc::read::{ENTRY_BYTES, Extent, Run, Sort, share};
+use crate::mvcc::read::{ENTRY_BYTES, Extent, Run, Sort, listed, share};
 use crate::mvcc::{PageId, Value};
 use crate::node::cores::message::ShardRun;
 use crate::node::shard::data::ShardData;
@@ -44,7 +44,7 @@ pub(crate) fn get(shard: &ShardData, request: &RangeRequest, at: i64) -> Result<
             ),
         };
         run.bytes = Vec::with_capacity(ENTRY_BYTES + key.len() + value.map_or(0, <[u8]>::len));
-        run.push([key, &[]], version, value);
+        run.push(&listed(key, version, value), &[]);
     }
     let count = i64::from(version.is_some());
     Ok(ShardRun { run, count })

@@ -25,7 +25,7 @@ fn output_keeps_order_at_any_write_size() {
         for n in 0..40usize {
             let piece = Bytes::from(vec![n as u8; n * n * 13 % 5000]);
             want.extend_from_slice(&piece);
-            out.put(&piece);
+            out.put(piece.clone());
             out.tail().push(0xaa);
             want.push(0xaa);
         }
@@ -74,11 +74,11 @@ fn body_splits_at_any_offset() {
 fn sent_bytes_are_freed_while_a_large_piece_is_always_queued() {
     let (small, large) = (Bytes::from(vec![1; 1000]), Bytes::from(vec![2; 4000]));
     let mut out = Output::default();
-    out.put(&small);
-    out.put(&large);
+    out.put(small.clone());
+    out.put(large.clone());
     for _ in 0..1000 {
-        out.put(&small);
-        out.put(&large);
+        out.put(small.clone());
+        out.put(large.clone());
         out.advance(small.len() + large.len());
         assert!(out.gathered.len() < 2 * COMPACT_BYTES);
     }

@@ -167,10 +167,10 @@ fn kv_responses_match_prost() {
     for _ in 0..500 {
         let (reply, mut want) = range_reply(&mut random);
         want.header = pb_header(reply.revision);
-        let got = range(base.at(reply.revision, 3), &reply);
+        let got = range(base.at(reply.revision, 3), reply.clone());
         assert_eq!(got.message(), want.encode_to_vec());
 
-        let part = range_part(Some(base.at(reply.revision, 3)), &reply);
+        let part = range_part(Some(base.at(reply.revision, 3)), reply.clone());
         let last = pb::RangeStreamResponse {
             range_response: Some(want.clone()),
         };
@@ -179,7 +179,7 @@ fn kv_responses_match_prost() {
             kvs: want.kvs,
             ..Default::default()
         };
-        let part = range_part(None, &reply);
+        let part = range_part(None, reply.clone());
         let first = pb::RangeStreamResponse {
             range_response: Some(bare),
         };
@@ -213,7 +213,7 @@ fn large_pairs_are_zero_copy() {
         kvs: vec![piece.clone()],
         ..RangeReply::default()
     };
-    let framed = range(base().at(1, 1), &reply);
+    let framed = range(base().at(1, 1), reply.clone());
     assert!(format!("{framed:?}").len() > 100_000);
     assert_eq!(framed.piece_at(1).unwrap().as_ptr(), piece.as_ptr());
 }
@@ -223,7 +223,10 @@ fn watch_responses_match_prost() {
     let base = base();
     let mut random = Random(5);
     let check = |response: WatchResponse, want: pb::WatchResponse| {
-        let got = watch(base.at(response.header_revision, 3), &response);
+        let got = watch(
+            base.at(response.header_revision, 3),
+            std::slice::from_ref(&response),
+        );
         assert_eq!(got.message(), want.encode_to_vec());
     };
     let of = |watch_id, header_revision, kind| WatchResponse {

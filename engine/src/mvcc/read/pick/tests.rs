@@ -33,6 +33,7 @@ fn indexes(keys: i64, shards: usize) -> Vec<Index> {
 
 fn all() -> Search {
     Search {
+        counts: true,
         range: KeyRange::From(Bytes::new()),
         rev: 10_000,
         filter: Filter::default(),
@@ -154,5 +155,5 @@ fn unborn_keys_use_up_a_step_and_a_compaction_ends_the_read() {
         picker.step(&index, &mut 5, &mut picks),
         Err(Error::Compacted)
     );
-    assert_eq!(index.picked(0, 2), Err(Error::Compacted));
+    assert_eq!(index.picked(0, 2).err(), Some(Error::Compacted));
 }

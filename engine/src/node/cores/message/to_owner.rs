@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::ids::ShardMask;
+use crate::keys::KeyRange;
 use crate::memory::Charge;
 use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search};
@@ -38,6 +39,10 @@ pub struct EncodePairs {
     pub is_heavy: bool,
     pub held: Option<HeldPages>,
     pub reserved: Option<Arc<Charge>>,
+    /// Whether the runs may [share](Run::shared) values.
+    pub shares: bool,
+    /// The range, if the pairs are those of a long list in key order.
+    pub list: Option<KeyRange>,
 }
 
 /// No more pairs than may be encoded without yielding.

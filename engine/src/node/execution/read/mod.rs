@@ -2,10 +2,11 @@
 //! keys pick candidates from their indexes. The asking core finds the cut among those, and only the
 //! pairs before it are loaded and encoded.
 //!
-//! With a limit, each shard offers its likely share, doubled while that proves too few. A few small
+//! With a limit, each shard offers its likely share, and more if that proves too few. A few small
 //! pairs come back with the candidates. Only a sort by value reads all values.
 
 pub(crate) mod batch;
+pub(crate) mod cursor;
 pub(crate) mod own;
 pub(crate) mod shares;
 mod sort;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 
+use self::cursor::Cursor;
 use crate::env::turn::pace;
 use crate::error::{Error, check_response_size};
 use crate::ids::{CoreId, ShardId};
@@ -35,6 +37,9 @@ const FEW_PAIRS: usize = 64;
 /// For the cache, a range of up to this many pairs counts as a get.
 const GET_PAIRS_MAX: usize = 8;
 
+/// From so many pairs on, it is a list that will probably go on.
+const LIST_PAIRS_MIN: usize = 256;
+
 /// What a pair takes beside its key and value while it is loaded and encoded.
 const PAIR_BYTES: u64 = 100;
 
@@ -47,6 +52,27 @@ pub(crate) struct Pairs {
     pub runs: Vec<Run>,
     pub more: bool,
     pub count: i64,
+}
+
+impl Pairs {
+    pub async fn into_reply(self, revision: i64) -> RangeReply {
+        let mut reply = reply(revision, [], self.more, self.count);
+        reply.kvs.reserve_exact(
+            self.runs
+                .iter()
+                .map(|it| 2 * it.shared.len() + 1)
+                .sum::<usize>()
+                + 2,
+        );
+        for run in self.runs {
+            if reply.len > 0 {
+                pace().await;
+            }
+            reply.len += run.len();
+            run.move_to(&mut reply.kvs);
+        }
+        reply
+    }
 }
 
 /// The order in which a range picks how many pairs, and how it sorts those afterwards.
@@ -86,7 +112,7 @@ impl Selection {
 }
 
 /// Pairs that cores have encoded, each core's by turn and in the order of the response.
-type Encoded = Vec<(CoreId, Vec<Run>)>;
+pub(super) type Encoded = Vec<(CoreId, Vec<Run>)>;
 
 /// One attempt at a range.
 pub(crate) struct RangeRead<'a> {
@@ -97,55 +123,109 @@ pub(crate) struct RangeRead<'a> {
     pub is_heavy: bool,
     /// For a response that has other ranges too.
     pub held: Option<&'a HeldPages>,
+    /// Whether the pairs are only sent, so that they may [share](Run::shared) their values.
+    pub shares: bool,
 }
 
 impl RangeRead<'_> {
     /// # Errors
     /// The revision is compacted, a page is damaged, or the response is too large.
     pub async fn run(&self) -> Result<Found<Pairs>, Error> {
-        let (request, context) = (self.request, &self.shards.context);
-        let _held = context.mailbox.hold(size::alone(&request.range))?;
-        let limit = request.pairs_max();
-        let Selection { order, len, resort } = Selection::of(request);
-        let Some((picks, mut encoded)) = self.pick().await? else {
-            return self.cost().await.map(Err);
+        let _held = self
+            .shards
+            .context
+            .mailbox
+            .hold(size::alone(&self.request.range))?;
+        let selection = Selection::of(self.request);
+        let pairs = match selection.order {
+            Sort::BY_KEY => self.by_key(&selection).await?,
+            _ => Box::pin(self.sorted(&selection)).await?,
+        };
+        match pairs {
+            Some(pairs) => Ok(Ok(pairs)),
+            None => self.cost().await.map(Err),
+        }
+    }
+
+    /// `None` if that needs a permit.
+    async fn by_key(&self, selection: &Selection) -> Result<Option<Pairs>, Error> {
+        let (mut cursor, len) = (Cursor::new(self.request.range.clone()), selection.len);
+        if !cursor.look_ahead(self, selection.wanted()).await?
+            || !self.is_heavy && self.needs_permit(cursor.known().min(len), cursor.bytes_of(len))
+        {
+            return Ok(None);
+        }
+        let (more, count) = (cursor.known() > self.request.pairs_max(), cursor.count());
+        let runs = self.next(&mut cursor, len, selection.resort).await?;
+        Ok(Some(Pairs { runs, more, count }))
+    }
+
+    /// Reads up to `pairs` that `cursor` has found.
+    ///
+    /// # Errors
+    /// As for [`Self::run`].
+    pub async fn next(
+        &self,
+        cursor: &mut Cursor,
+        pairs: usize,
+        resort: Option<Sort>,
+    ) -> Result<Vec<Run>, Error> {
+        let (bytes, (turns, encoded)) = (cursor.bytes_of(pairs), cursor.advance(pairs).await);
+        if turns.is_empty() {
+            return Ok(Vec::new());
+        }
+        let reserved = self.reserve(&turns, bytes, resort.map(|_| 0)).await?;
+        let runs = self.encode(turns, encoded, &reserved).await?;
+        let Some(mut sorter) = resort.map(|it| sort::Sorter::new(it, self.request.limit())) else {
+            return Ok(runs);
+        };
+        Box::pin(async {
+            sorter.add(runs).await;
+            Ok(vec![sorter.sorted(self.request.drops_values()).await])
+        })
+        .await
+    }
+
+    /// In any other order than that of the keys. `None` if that needs a permit.
+    async fn sorted(&self, selection: &Selection) -> Result<Option<Pairs>, Error> {
+        let (request, holders) = (
+            self.request,
+            self.shards.holders_since(&self.request.range, self.at)?,
+        );
+        let search = selection.search(request, self.at, || holders.len());
+        let Some((picks, mut encoded)) = self.search(&holders, &search, !self.is_heavy).await?
+        else {
+            return Ok(None);
         };
         if request.limit() == 0 {
             check_response_size(picks.bytes)?;
         }
-        let (count, more) = (picks.count as i64, picks.candidates() > limit);
-        let (mut places, is_by_page) = (
-            picks.in_order().take(len).peekable(),
-            order.target == SortTarget::Value,
-        );
-        let mut sorter = resort.map(|sort| sort::Sorter::new(sort, request.limit()));
-        let (mut runs, mut turns, mut bytes) = (Vec::new(), Vec::new(), 0);
-        let mut reserved = None;
-        let (mut all_pairs, mut all_bytes) = (0, 0);
+        let mut places = picks.in_order().take(selection.len).peekable();
+        let mut sorter = selection
+            .resort
+            .map(|sort| sort::Sorter::new(sort, request.limit()));
+        let (mut runs, mut turns, mut reserved) = (Vec::new(), Vec::new(), None);
+        let (mut pairs, mut bytes, mut loaded_bytes) = (0, 0, 0);
         while places.peek().is_some() {
-            let turn = next_turn(&mut places, is_by_page);
-            let turn_bytes = turn.iter().map(|place| u64::from(place.bytes)).sum::<u64>();
-            bytes += turn_bytes;
-            all_bytes += turn_bytes;
-            all_pairs += turn.len();
+            let turn = next_turn(&mut places, sorter.is_some());
+            bytes += turn.iter().map(|place| u64::from(place.bytes)).sum::<u64>();
+            pairs += turn.len();
             turns.push(turn);
-            let has_more = places.peek().is_some();
-            let is_large =
-                all_pairs > READ_TURN_KEYS || has_more && all_bytes >= READ_TURN_BYTES as u64;
-            if !self.is_heavy && (is_large || !context.memory.fits(2 * all_bytes)) {
-                return self.cost().await.map(Err);
+            if self.needs_permit(pairs, bytes) {
+                return Ok(None);
             }
-            if has_more {
-                // What came with the picks is not divided by turn.
-                encoded.clear();
-                pace().await;
-            }
+            pace().await;
             // Turns that may share pages are loaded together.
-            if !has_more || is_by_page && (turns.len() * STEP_KEYS >= READ_TURN_KEYS) {
-                let sorted = sorter.as_ref().map(sort::Sorter::bytes);
+            if places.peek().is_none()
+                || sorter.is_some() && turns.len() * STEP_KEYS >= READ_TURN_KEYS
+            {
                 reserved.take();
                 reserved = self
-                    .reserve(&turns, std::mem::take(&mut bytes), sorted)
+                    .reserve(
+                        &turns,
+                        bytes - loaded_bytes,
+                        sorter.as_ref().map(sort::Sorter::bytes),
+                    )
                     .await?;
                 runs = self
                     .encode(
@@ -154,17 +234,25 @@ impl RangeRead<'_> {
                         &reserved,
                     )
                     .await?;
+                loaded_bytes = bytes;
             }
             if let Some(sorter) = &mut sorter {
                 sorter.add(std::mem::take(&mut runs)).await;
             }
         }
         if let Some(sorter) = sorter {
-            let run = sorter.sorted(request.drops_values()).await;
-            runs.push(run);
+            runs.push(sorter.sorted(request.drops_values()).await);
         }
-        check_response_size(runs.iter().map(|run| run.bytes.len() as u64).sum())?;
-        Ok(Ok(Pairs { runs, more, count }))
+        Ok(Some(Pairs {
+            runs,
+            more: picks.candidates() > request.pairs_max(),
+            count: picks.count as i64,
+        }))
+    }
+
+    fn needs_permit(&self, pairs: usize, bytes: u64) -> bool {
+        let is_large = pairs > READ_TURN_KEYS || pairs > 1 && bytes > READ_TURN_BYTES as u64;
+        !self.is_heavy && (is_large || !self.shards.context.memory.fits(2 * bytes))
     }
 
     /// Reserves the memory for `turns`, whose keys and values have `bytes`, and for sorting them
@@ -193,29 +281,8 @@ impl RangeRead<'_> {
         Box::pin(self.shards.weigh(vec![self.request.clone()])).await
     }
 
-    /// Finds the candidates. `None` if that is heavy.
-    async fn pick(&self) -> Result<Option<(Picks, Encoded)>, Error> {
-        let request = self.request;
-        let holders = self.shards.holders_since(&request.range, self.at)?;
-        let selection = Selection::of(request);
-        let wanted = selection.wanted();
-        let mut search = selection.search(request, self.at, || holders.len());
-        let mut is_eager = !self.is_heavy;
-        loop {
-            match self
-                .search(&holders, &search, std::mem::take(&mut is_eager))
-                .await?
-            {
-                Some((picks, _)) if !picks.has_first(wanted) => {
-                    search.quota = wanted.min(2 * search.quota)
-                }
-                found => return Ok(found),
-            }
-        }
-    }
-
     /// With `is_eager`, other cores encode a few pairs unasked, which saves a round trip.
-    async fn search(
+    pub(super) async fn search(
         &self,
         holders: &[ShardId],
         search: &Search,
@@ -262,7 +329,19 @@ impl RangeRead<'_> {
         reserved: &Option<Arc<Charge>>,
     ) -> Result<Vec<Run>, Error> {
         let context = &self.shards.context;
-        let is_get = !self.is_heavy && turns.iter().map(Vec::len).sum::<usize>() <= GET_PAIRS_MAX;
+        let (pairs, is_by_key) = (
+            turns.iter().map(Vec::len).sum::<usize>(),
+            matches!(self.request.way(), ReadStrategy::ByKey),
+        );
+        let is_get = !self.is_heavy && pairs <= GET_PAIRS_MAX;
+        let is_list =
+            is_by_key && self.held.is_none() && (self.is_heavy || pairs >= LIST_PAIRS_MIN);
+        // A shared value keeps its whole page in memory until it is sent.
+        let shares = self.shares && is_by_key && !is_get && !context.memory.is_scarce();
+        if turns.len() > 1 {
+            // What came with the picks is not divided by turn.
+            encoded.clear();
+        }
         let ask = async |(core, turns): (CoreId, Vec<Vec<Place>>)| {
             let turn = |places| Turn {
                 places,
@@ -275,6 +354,8 @@ impl RangeRead<'_> {
                 is_heavy: self.is_heavy,
                 held: self.held.cloned(),
                 reserved: reserved.clone(),
+                shares,
+                list: is_list.then(|| self.request.range.clone()),
             };
             let runs = match core == context.core {
                 true => own::encode(self.shards, &encode).await,
@@ -284,7 +365,9 @@ impl RangeRead<'_> {
         };
         let owner = |place: &Place| self.shards.owner(place.shard);
         let first = owner(&turns[0][0]);
-        if encoded.is_empty() && turns.iter().flatten().all(|place| owner(place) == first) {
+        if encoded.is_empty()
+            && (context.cores == 1 || turns.iter().flatten().all(|place| owner(place) == first))
+        {
             return Ok(ask((first, turns)).await?.1);
         }
         let mut parts = vec![Vec::<Vec<Place>>::new(); usize::from(context.cores)];
@@ -306,40 +389,27 @@ impl RangeRead<'_> {
             .filter(|(_, part)| !part.is_empty())
             .collect();
         encoded.extend(try_join_all(parts.into_iter().map(ask)).await?);
-        let mut runs = Vec::with_capacity(turns.len());
+        let (mut runs, mut part_of) = (
+            Vec::with_capacity(turns.len()),
+            vec![usize::MAX; usize::from(context.cores)],
+        );
+        for (part, (core, _)) in encoded.iter().enumerate() {
+            part_of[usize::from(core.0)] = part;
+        }
         for (turn, places) in turns.iter().enumerate() {
             if turn > 0 {
                 pace().await;
             }
             let parts = encoded
                 .iter_mut()
-                .map(|(core, runs)| (*core, std::mem::take(&mut runs[turn])));
-            runs.push(self.interleave(places, &Vec::from_iter(parts)));
+                .map(|(_, runs)| std::mem::take(&mut runs[turn]))
+                .collect();
+            runs.push(Run::interleave(
+                parts,
+                places.iter().map(|it| part_of[usize::from(owner(it).0)]),
+            ));
         }
         Ok(runs)
-    }
-
-    fn interleave(&self, places: &[Place], parts: &[(CoreId, Run)]) -> Run {
-        let mut entries: Vec<_> = self
-            .shards
-            .context
-            .mailbox
-            .all_cores()
-            .map(|_| None)
-            .collect();
-        for (core, run) in parts {
-            entries[usize::from(core.0)] = Some(run.entries());
-        }
-        let mut run = Run::with_room_for(places);
-        for place in places {
-            let entries = entries[usize::from(self.shards.owner(place.shard).0)].as_mut();
-            run.push_entry(
-                entries
-                    .and_then(Iterator::next)
-                    .expect("each place is encoded"),
-            );
-        }
-        run
     }
 }
 

@@ -4,16 +4,20 @@ use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use futures::future::try_join_all;
 
 use crate::env::activity::Activity;
 use crate::env::turn::{self, pace};
 use crate::error::Error;
+use crate::format::kv_wire::KvFields;
 use crate::ids::ShardId;
 use crate::limits::{READ_TURN_KEYS, STEP_KEYS};
-use crate::mvcc::pages::{Access, Fetch, PagesView, Reading};
-use crate::mvcc::read::{Picker, Picks, Place, Run};
-use crate::mvcc::{Index, Value, Version};
+use crate::mvcc::packed::Packed;
+use crate::mvcc::pages::{Access, Fetch, ListPlace, PagesView, Reading};
+use crate::mvcc::read::{Picker, Picks, Place, Run, SHARED_BYTES_MIN, listed};
+use crate::mvcc::version::PageSlot;
+use crate::mvcc::{Value, Version};
 use crate::node::cores::context::counts;
 use crate::node::cores::message::{EncodePairs, PickPairs, Picked, Turn};
 use crate::node::execution::shards::Shards;
@@ -34,6 +38,8 @@ const PREFETCH_BATCH: usize = 16;
 /// The CPU fetches the rest of a longer value by itself.
 const PREFETCH_LINES: usize = 6;
 const CACHE_LINE_BYTES: usize = 64;
+
+static EMPTY: Bytes = Bytes::new();
 
 /// See [`PickPairs`].
 pub(crate) async fn pick(shards: &Shards, ask: &PickPairs) -> Result<Option<Box<Picked>>, Error> {
@@ -63,7 +69,7 @@ pub(crate) async fn pick(shards: &Shards, ask: &PickPairs) -> Result<Option<Box<
     let mut run = None;
     if (1..=ask.encodes_max).contains(&picks.candidates()) && picks.bytes <= EAGER_BYTES_MAX {
         let places: Vec<_> = picks.in_order().map(|it| it.1).collect();
-        let mut encoder = Encoder::new(shards, Access::List);
+        let mut encoder = Encoder::new(shards, Access::List, false);
         encoder.encode(&Turn {
             places,
             rev: ask.search.rev,
@@ -80,7 +86,7 @@ pub(crate) async fn pick(shards: &Shards, ask: &PickPairs) -> Result<Option<Box<
 
 /// See [`EncodePairs`].
 pub(crate) async fn encode(shards: &Shards, ask: &EncodePairs) -> Result<Vec<Run>, Error> {
-    let mut encoder = Encoder::new(shards, ask.access);
+    let mut encoder = Encoder::new(shards, ask.access, ask.shares);
     for turn in &ask.turns {
         pace().await;
         encoder.encode(turn)?;
@@ -100,11 +106,54 @@ pub(crate) async fn encode(shards: &Shards, ask: &EncodePairs) -> Result<Vec<Run
     Ok(encoder.finish())
 }
 
+/// A pair as it lies in the index and the cache.
+struct Pair<'a> {
+    fields: KvFields<'a>,
+    /// The rest of its key.
+    suffix: &'a [u8],
+    /// What holds its value, or else where that has to be loaded from.
+    buffer: Result<&'a Bytes, PageSlot>,
+}
+
+impl<'a> Pair<'a> {
+    /// Without `pages`, it has no value.
+    #[inline(always)]
+    fn find(
+        [prefix, suffix]: [&'a [u8]; 2],
+        version: &'a Packed,
+        pages: Option<&'a PagesView<'_>>,
+    ) -> Self {
+        let version = version.unpack();
+        let (buffer, value) = match (pages, &version, version.slot()) {
+            (Some(pages), _, Some(slot)) if slot.len > 0 => pages
+                .find(&slot)
+                .map_or((Err(slot), &[][..]), |(page, value)| {
+                    (Ok(page.image()), value)
+                }),
+            (
+                _,
+                &Cow::Borrowed(Version {
+                    value: Value::Staged(value),
+                    ..
+                }),
+                _,
+            ) => (Ok(value), &value[..]),
+            _ => (Ok(&EMPTY), &[][..]),
+        };
+        Self {
+            fields: listed(prefix, &version, pages.map(|_| value)),
+            suffix,
+            buffer,
+        }
+    }
+}
+
 /// Where the value of a pair goes.
 struct Blank {
     place: Place,
     rev: i64,
     run: usize,
+    /// In its bytes, or among its shared values.
     offset: usize,
 }
 
@@ -113,16 +162,18 @@ struct Encoder<'a> {
     shards: &'a Shards,
     values: usize,
     access: Access,
+    shares: bool,
     runs: Vec<Run>,
     lacking: BTreeMap<ShardId, Fetch<Blank>>,
 }
 
 impl<'a> Encoder<'a> {
-    fn new(shards: &'a Shards, access: Access) -> Self {
+    fn new(shards: &'a Shards, access: Access, shares: bool) -> Self {
         Self {
             shards,
             values: 0,
             access,
+            shares,
             runs: Vec::new(),
             lacking: BTreeMap::new(),
         }
@@ -148,79 +199,102 @@ impl<'a> Encoder<'a> {
                 .iter()
                 .map(|it| (&it.index, it.pages.view(self.access))),
         );
-        let view_of = |place: &Place| &views[numbers[usize::from(place.shard.0)]];
-        let (mut run, mut versions) = (
-            Run::with_room_for(places),
+        let mut run = Run::with_room_for(places, self.shares);
+        let (mut versions, mut pairs) = (
+            Vec::with_capacity(PREFETCH_BATCH),
             Vec::with_capacity(PREFETCH_BATCH),
         );
+        // Each loop over a batch lets one kind of the CPU's cache misses overlap.
         for batch in places.chunks(PREFETCH_BATCH) {
             versions.clear();
+            pairs.clear();
             for place in batch {
-                versions.push(view_of(place).0.picked(place.id, turn.rev)?);
+                let (index, pages) = &views[numbers[usize::from(place.shard.0)]];
+                versions.push((
+                    pages,
+                    index.picked(place.id, turn.rev)?,
+                    index.picked_key(place.id),
+                ));
             }
-            self.encode_batch(turn, batch, &versions, view_of, &mut run);
+            pairs.extend(versions.iter().map(|&(pages, version, key)| {
+                Pair::find(key, version, Some(pages).filter(|_| !turn.keys_only))
+            }));
+            self.append(&pairs, batch, turn.rev, &mut run);
         }
         self.runs.push(run);
         Ok(())
     }
 
-    fn encode_batch<'v, 's: 'v>(
-        &mut self,
-        &Turn { rev, keys_only, .. }: &Turn,
-        places: &[Place],
-        versions: &[Cow<'_, Version>],
-        view_of: impl Fn(&Place) -> &'v (&'s Index, PagesView<'s>),
-        out: &mut Run,
-    ) {
-        let mut values = [None; PREFETCH_BATCH];
-        for ((value, version), place) in values.iter_mut().zip(versions).zip(places) {
-            *value = match &version.value {
-                _ if keys_only => None,
-                Value::Staged(value) => Some(&value[..]),
-                Value::Sealed(slot) if slot.len > 0 => view_of(place).1.peek(slot),
-                Value::Sealed(_) | Value::Deleted => Some(&[][..]),
-            };
+    fn append(&mut self, pairs: &[Pair<'_>], places: &[Place], rev: i64, out: &mut Run) {
+        let shared_min = self.shared_min();
+        for pair in pairs.iter().filter(|it| it.fields.value.len() < shared_min) {
+            let lines = pair
+                .fields
+                .value
+                .iter()
+                .step_by(CACHE_LINE_BYTES)
+                .take(PREFETCH_LINES);
+            std::hint::black_box(lines.fold(0, |touched, byte| touched ^ byte));
         }
-        let lines = values
-            .iter()
-            .flatten()
-            .flat_map(|value| value.iter().step_by(CACHE_LINE_BYTES).take(PREFETCH_LINES));
-        std::hint::black_box(lines.fold(0, |touched, byte| touched ^ byte));
-        for (at, &place) in places.iter().enumerate() {
-            let (key, version) = (view_of(&place).0.picked_key(place.id), &versions[at]);
-            match (values[at], version.slot()) {
-                (None, Some(slot)) if !keys_only => {
-                    let (run, offset) = (self.runs.len(), out.push_blank(key, version));
-                    self.lacking.entry(place.shard).or_default().add(
-                        slot,
-                        Blank {
-                            place,
-                            rev,
-                            run,
-                            offset,
-                        },
-                    );
+        for (
+            Pair {
+                fields,
+                suffix,
+                buffer,
+            },
+            &place,
+        ) in pairs.iter().zip(places)
+        {
+            match *buffer {
+                Ok(_) if fields.value.len() < shared_min => out.push(fields, suffix),
+                Ok(buffer) => {
+                    _ = out.push_shared(
+                        fields,
+                        suffix,
+                        fields.value.len(),
+                        buffer.slice_ref(fields.value),
+                    )
                 }
-                (value, _) => out.push(key, version, value),
+                Err(slot) => {
+                    let offset = match slot.len as usize {
+                        len if len < shared_min => out.push_blank(fields, suffix, len),
+                        len => out.push_shared(fields, suffix, len, Bytes::new()),
+                    };
+                    let blank = Blank {
+                        place,
+                        rev,
+                        run: self.runs.len(),
+                        offset,
+                    };
+                    self.lacking
+                        .entry(place.shard)
+                        .or_default()
+                        .add(slot, blank);
+                }
             }
         }
     }
 
     /// Afterwards only the values that have moved meanwhile are lacking.
     async fn fill(&mut self, ask: &EncodePairs) -> Result<(), Error> {
+        let (list, shared_min) = (self.list_place(ask), self.shared_min());
         let (lacking, runs) = (
             std::mem::take(&mut self.lacking),
             RefCell::new(&mut self.runs),
         );
         let how = Reading {
-            list: None,
+            list: list.as_ref(),
             access: self.access,
             depth: CORE_READS_MAX.div_ceil(lacking.len()),
             held: ask.held.as_ref(),
         };
         let fill = |blank: Blank, value: &[u8]| {
-            runs.borrow_mut()[blank.run].bytes[blank.offset..][..value.len()]
-                .copy_from_slice(value);
+            let run = &mut runs.borrow_mut()[blank.run];
+            match value.len() >= shared_min {
+                // The copy lets go of the read's buffer.
+                true => run.shared[blank.offset].1 = Bytes::copy_from_slice(value),
+                false => run.bytes[blank.offset..][..value.len()].copy_from_slice(value),
+            }
         };
         let fetch = async |(shard, fetch): (ShardId, Fetch<Blank>)| {
             let pages = self.shards.own(shard).pages();
@@ -239,6 +313,7 @@ impl<'a> Encoder<'a> {
                 .borrow()
                 .index
                 .picked(id, blank.rev)?
+                .unpack()
                 .slot();
             self.lacking
                 .entry(shard)
@@ -246,6 +321,32 @@ impl<'a> Encoder<'a> {
                 .add(slot.expect("a value stays sealed"), blank);
         }
         Ok(())
+    }
+
+    fn shared_min(&self) -> usize {
+        if self.shares {
+            SHARED_BYTES_MIN
+        } else {
+            usize::MAX
+        }
+    }
+
+    fn list_place(&self, ask: &EncodePairs) -> Option<ListPlace> {
+        let (end, place) = (
+            ask.list.as_ref()?.end().cloned(),
+            ask.turns.iter().rev().find_map(|it| it.places.last())?,
+        );
+        let last = self
+            .shards
+            .own(place.shard)
+            .store
+            .borrow()
+            .index
+            .key_by_id(place.id)?;
+        Some(ListPlace {
+            last: last[..].into(),
+            end,
+        })
     }
 
     fn finish(self) -> Vec<Run> {

@@ -123,6 +123,8 @@ impl Turns {
             is_heavy,
             held: Some(held.clone()),
             reserved: None,
+            shares: false,
+            list: None,
         }
     }
 }

@@ -126,6 +126,7 @@ impl TxnRead<'_> {
         let alone = RangeRead {
             shards,
             request: reads[0],
+            shares: false,
             at: reads[0].revision_or(current),
             is_heavy,
             held: (self.plan.compares.len() + self.plan.ops.len() > 1).then_some(held),
