@@ -6,6 +6,7 @@ mod fail_over;
 mod growth;
 mod idle;
 mod large_store;
+mod lists;
 mod markdown;
 mod mem_etcd;
 mod migration;
@@ -49,6 +50,7 @@ enum Command {
     Performance(performance::Args),
     Played(played::Args),
     Rationed(rationed::Args),
+    Lists(lists::Args),
     Neighbours(neighbours::Args),
     Scaling(scaling::Args),
     Soak(soak::Args),
@@ -66,6 +68,7 @@ fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
         Command::Migration(args) => ("migration", migration::run(&args)),
         Command::Performance(args) => ("performance", performance::run(&args)),
         Command::Played(args) => ("played", played::run(&args)),
+        Command::Lists(args) => ("lists", lists::run(&args)),
         Command::Rationed(args) => ("rationed", rationed::run(&args)),
         Command::Neighbours(args) => ("neighbours", neighbours::run(&args)),
         Command::Scaling(args) => ("scaling", scaling::run(&args)),

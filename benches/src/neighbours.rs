@@ -3,7 +3,7 @@
 
 mod canary;
 mod neighbour;
-mod pods;
+pub mod pods;
 mod side;
 
 use std::collections::BTreeMap;

@@ -37,14 +37,17 @@ pub struct Args {
     #[arg(long, value_parser = value_parser!(u16).range(1..))]
     executors: Option<u16>,
     /// Reads a second, and as many writes, that each member's disk allows; needs root
-    #[arg(long, value_parser = value_parser!(u32).range(1..), conflicts_with = "memory_mib")]
+    #[arg(long, value_parser = value_parser!(u32).range(1..))]
     iops: Option<u32>,
-    /// Each member's memory limit; needs root
+    /// Each member's memory limit; needs root, and with --iops cgroup v1
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     memory_mib: Option<u32>,
     /// Each member's quota
     #[arg(long, default_value_t = 1 << 20, value_parser = value_parser!(u32).range(1..))]
     quota_mib: u32,
+    /// Size of a stored pod [default: the model's]
+    #[arg(long)]
+    pod_bytes: Option<u32>,
     /// Uses mutual TLS for clients and peers
     #[arg(long)]
     tls: bool,
@@ -218,10 +221,7 @@ fn measure(args: &Args, server: Server, nodes: u32) -> Result<(bool, Vec<String>
     let options = tls.as_ref().map_or(plain(&members), |it| it.options(&all));
     let [json, log] = ["play.json", "play.log"].map(|name| members[0].home().join(name));
     let mut player = player(&options, nodes, args.duration)?;
-    if args.kill_leader {
-        // One for each member, or none might be connected to the leader.
-        player.arg(format!("--apiservers={}", args.members));
-    }
+    player.args(args.pod_bytes.map(|it| format!("--pod-bytes={it}")));
     let mut player = Process::spawn(player.args(["--keep-keys", "--json"]).arg(&json), &log)?;
     let killed = args
         .kill_leader

@@ -9,9 +9,6 @@ use testkit::client::{Client, Receiver, Sender, create, pb, put_op, range_op};
 use testkit::limit::WAIT_TIMEOUT;
 
 use crate::Failure;
-use crate::requests::SWAP_BYTES;
-
-static VALUE: [u8; SWAP_BYTES] = [b'v'; SWAP_BYTES];
 
 /// Go sends the microseconds that a call has left, so each call adds an entry to HPACK's table.
 /// These are more than that table holds, and long enough for a server under valgrind.
@@ -23,6 +20,7 @@ pub struct Apiserver {
     /// Each key with its `mod_revision`.
     objects: Vec<(Bytes, i64)>,
     calls: usize,
+    value: Bytes,
     /// Keeps the watch open.
     _requests: Sender<pb::WatchRequest>,
     events: Receiver<pb::WatchResponse>,
@@ -30,9 +28,14 @@ pub struct Apiserver {
 
 impl Apiserver {
     /// Writes `keys`, and watches their `prefix`.
-    pub async fn start(client: Client, prefix: &str, keys: &[String]) -> Result<Self, Failure> {
+    pub async fn start(
+        client: Client,
+        prefix: &str,
+        keys: &[String],
+        value: Bytes,
+    ) -> Result<Self, Failure> {
         let write = async |key: &String| {
-            let header = client.put_pair(key.as_str(), VALUE).await?.header;
+            let header = client.put_pair(key.as_str(), value.to_vec()).await?.header;
             let revision = header.unwrap_or_default().revision;
             Ok::<_, Failure>((Bytes::from(key.clone()), revision))
         };
@@ -52,6 +55,7 @@ impl Apiserver {
             client,
             objects,
             calls: 0,
+            value,
             _requests: requests,
             events,
         })
@@ -60,7 +64,8 @@ impl Apiserver {
     /// Swaps all objects at once, and waits for their events. Returns their number.
     pub async fn round(&mut self) -> Result<usize, Failure> {
         let numbered = self.objects.iter_mut().zip(self.calls..);
-        try_join_all(numbered.map(|(object, call)| swap(&self.client, object, call))).await?;
+        try_join_all(numbered.map(|(object, call)| swap(&self.client, object, &self.value, call)))
+            .await?;
         self.calls += self.objects.len();
         let mut received = 0;
         while received < self.objects.len() {
@@ -74,11 +79,16 @@ impl Apiserver {
     }
 }
 
-async fn swap(client: &Client, object: &mut (Bytes, i64), call: usize) -> Result<(), Failure> {
+async fn swap(
+    client: &Client,
+    object: &mut (Bytes, i64),
+    value: &Bytes,
+    call: usize,
+) -> Result<(), Failure> {
     let (key, revision) = object;
     let request = pb::TxnRequest {
         compare: vec![calls::unchanged(key, *revision)],
-        success: vec![put_op(calls::put(key.clone(), &VALUE[..]))],
+        success: vec![put_op(calls::put(key.clone(), value.clone()))],
         failure: vec![range_op(calls::read(key.clone()))],
     };
     let client = with_headers(client, ("grpc-timeout", &TIMEOUTS[call % TIMEOUTS.len()]));

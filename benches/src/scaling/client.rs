@@ -101,7 +101,8 @@ impl Client {
             (Load::KeepAlive | Load::Mutex | Load::LeaseLife, _) => {
                 return self.lease(load, depth).await;
             }
-            (Load::ApiserverSwap, _) => return self.start_apiserver(depth).await,
+            (Load::ApiserverSwap, _) => return self.start_apiserver(depth, SWAP_BYTES).await,
+            (Load::LargeSwap, _) => return self.start_apiserver(depth, 16_000).await,
             (_, Some(read)) => {
                 let mut random = SmallRng::seed_from_u64(self.number as u64);
                 let reads = keys.map(|_| encode(&read.request(random.random())));
@@ -133,10 +134,16 @@ impl Client {
         Ok(())
     }
 
-    async fn start_apiserver(&mut self, depth: usize) -> Result<(), Status> {
+    async fn start_apiserver(&mut self, depth: usize, bytes: usize) -> Result<(), Status> {
         let client = self.second.clone().expect("it was opened for this load");
         let prefix = format!("{:05}/", self.number);
-        let started = Apiserver::start(client, &prefix, &self.keys[..depth]).await;
+        let started = Apiserver::start(
+            client,
+            &prefix,
+            &self.keys[..depth],
+            vec![b'v'; bytes].into(),
+        )
+        .await;
         self.apiserver = Some(started.map_err(failed)?);
         Ok(())
     }

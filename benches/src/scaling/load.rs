@@ -44,6 +44,9 @@ pub enum Load {
     WatchedPut,
     /// kube-apiserver's update of 2 KiB with its headers, and the event with the previous value
     ApiserverSwap,
+    /// The same with 16,000 B
+    #[value(name = "apiserver-swap-16k")]
+    LargeSwap,
     /// Gets one of 40,000 values of 2 KiB
     #[value(name = "get-2k")]
     LargeGet,
@@ -90,7 +93,7 @@ impl Load {
             (Some(depth), _) => depth / all + usize::from(number < depth % all),
             (_, Self::Transaction) => KEYS / TXN_KEYS,
             (_, Self::Mutex | Self::LeaseLife | Self::Swap | Self::Prefix) => BURST / 4,
-            (_, Self::ApiserverSwap) => BURST / 4,
+            (_, Self::ApiserverSwap | Self::LargeSwap) => BURST / 4,
             (_, Self::Page) => 1,
             _ => BURST,
         }

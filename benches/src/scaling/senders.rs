@@ -39,7 +39,7 @@ impl Senders {
     ) -> Result<Self, Failure> {
         let each = (CONNECTIONS_PER_CORE / members.len()).max(1);
         let connections = members.len() * cores * each;
-        let needs_second = loads.contains(&Load::ApiserverSwap);
+        let needs_second = loads.contains(&Load::ApiserverSwap) || loads.contains(&Load::LargeSwap);
         let wanted = vec![vec![each; cores]; members.len()];
         let wanted = Arc::new(Mutex::new([wanted.clone(), wanted]));
         let open = async move |share: Share| {

@@ -278,7 +278,7 @@ impl Turn<'_> {
             None => START_TIMEOUT,
         };
         let launch = Launch {
-            cgroup: None,
+            cgroups: Vec::from_iter(None),
             dir: self.settings.dir.clone(),
             program: Some(side.program.clone()),
             throttle,

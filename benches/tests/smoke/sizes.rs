@@ -61,3 +61,16 @@ fn rationed_bench_restarts_both_servers_cold() {
         assert!(reads.parse::<f64>().unwrap() > 0.0, "{rows:?}");
     }
 }
+
+#[test]
+#[ignore = "tests/run release"]
+fn lists_bench_reads_both_servers_in_every_way() {
+    let rows = table("lists --pods 500 --compactions 1");
+    assert_eq!(rows.len(), 2 + 6 * 4 + 1, "{rows:?}");
+    assert!(
+        rows[0][1..3]
+            .iter()
+            .all(|written| written.parse::<f64>().unwrap() > 1.0),
+        "{rows:?}"
+    );
+}

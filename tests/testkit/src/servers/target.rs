@@ -57,8 +57,8 @@ pub struct Launch {
     pub program: Option<PathBuf>,
     /// Limits the server's disk writes.
     pub throttle: Option<Arc<Throttle>>,
-    /// The directory of a cgroup to run in.
-    pub cgroup: Option<PathBuf>,
+    /// The directories of the cgroups to run in, each of another hierarchy.
+    pub cgroups: Vec<PathBuf>,
     /// Runs each cluster member on its own host.
     pub hosts: Option<Arc<Hosts>>,
     /// One-way latency to add between members.
@@ -84,7 +84,7 @@ impl Default for Launch {
             dir: disk_dir(),
             program: None,
             throttle: None,
-            cgroup: None,
+            cgroups: Vec::new(),
             hosts: None,
             peer_delay: None,
             peers_secured: false,
@@ -226,7 +226,10 @@ impl Target {
 
     /// Runs it in the cgroup with this directory from its next start on.
     pub fn confine(&mut self, group: &Path) {
-        self.launch.cgroup = Some(group.to_owned());
+        self.launch
+            .cgroups
+            .retain(|it| it.parent() != group.parent());
+        self.launch.cgroups.push(group.to_owned());
     }
 
     pub fn is_running(&self) -> bool {
@@ -239,10 +242,16 @@ impl Target {
         let mut command = match (&self.launch.throttle, &self.launch.hosts) {
             (Some(throttle), _) => throttle.command(&self.program),
             (None, Some(hosts)) => hosts.command(self.host(), &self.program),
-            (None, None) => match &self.launch.cgroup {
-                Some(group) => in_cgroup(group, &self.program),
-                None => Command::new(&self.program),
-            },
+            (None, None) => {
+                self.launch
+                    .cgroups
+                    .iter()
+                    .fold(Command::new(&self.program), |inner, group| {
+                        let mut outer = in_cgroup(group, inner.get_program().as_ref());
+                        outer.args(inner.get_args());
+                        outer
+                    })
+            }
         };
         if self.launch.is_bound {
             bind(&mut command);
