@@ -35,6 +35,8 @@ struct Shared {
     on_placed: OnPlaced,
     vote: RefCell<StoredVote>,
     applied: Cell<Option<LogId>>,
+    /// The calls of [`LogStore::extend`] that wait for the disk.
+    writing: Cell<usize>,
     /// The last entry that openraft has found committed.
     decided: Cell<Option<LogId>>,
     on_decided: OnceCell<Box<dyn Fn(LogId)>>,
@@ -90,6 +92,7 @@ impl LogStore {
                 ..StoredVote::default()
             }),
             applied: Cell::new(covered),
+            writing: Cell::new(0),
             decided: Cell::default(),
             on_decided: OnceCell::new(),
             on_vote: OnceCell::new(),
@@ -232,6 +235,11 @@ impl LogStore {
         self.0.vote.borrow().ballot
     }
 
+    /// Whether entries wait for the disk, even if a checkpoint has purged them meanwhile.
+    pub(super) fn is_writing(&self) -> bool {
+        self.0.writing.get() > 0
+    }
+
     pub(super) fn is_voting(&self) -> bool {
         self.0.vote.borrow().is_being_written
     }
@@ -348,7 +356,9 @@ impl LogStore {
         while let Some(entry) = entries.next() {
             let id = entry.id;
             let done = then.take_if(|_| entries.peek().is_none()).map(|then| {
+                self.0.writing.update(|count| count + 1);
                 self.when_durable(move |shared| {
+                    shared.writing.update(|count| count - 1);
                     shared.entries.borrow_mut().flushed(id);
                     shared.advanced.notify();
                     then();

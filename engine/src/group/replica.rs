@@ -213,10 +213,10 @@ impl Replica {
         futures::FutureExt::now_or_never(raft.trigger().heartbeat());
     }
 
-    /// The index of the first entry that is not durable yet, if there is one.
+    /// The index of the first entry that is not durable yet, while any waits for the disk.
     pub fn first_unwritten(&self) -> Option<u64> {
         let durable = self.log.entries().durable_len();
-        (durable < LogId::len(self.log.last())).then_some(durable)
+        self.log.is_writing().then_some(durable)
     }
 
     /// Number of retained entries. A member that lags by more needs a checkpoint.

@@ -234,3 +234,16 @@ fn followers_count_only_if_they_answer_a_recent_heartbeat() {
         assert_eq!(followers.confirmed_at() >= Some(since), answering.is_some());
     }
 }
+
+#[test]
+fn log_still_waits_for_entries_that_were_purged_unwritten() {
+    let [one, ..] = trio();
+    append(&one, &["a"]);
+    one.set_disk_hangs(true);
+    append(&one, &["a", "b"]);
+    one.group().log.purge(LogId { term: 1, index: 2 });
+    assert!(one.group().first_unwritten().is_some());
+    one.set_disk_hangs(false);
+    settle();
+    assert_eq!(one.group().first_unwritten(), None);
+}
