@@ -43,7 +43,7 @@ impl Pages {
             }
             known.insert(image.number, PageFile::new(*image));
         }
-        remove_unknown(&disk, &options.dir, &known).await?;
+        remove_unknown(&disk, &options.dir, files).await?;
         let last = known.last_key_value().map_or(0, |(number, _)| number + 1);
         let cache = PageCache::new(options.cache_bytes, options.memory.clone());
         let inner = Inner {
@@ -237,14 +237,15 @@ async fn check_file(disk: &Disk, dir: &str, image: &FileImage) -> Result<u64, Fa
     Ok(len - sealed)
 }
 
-async fn remove_unknown(
+/// Removes the page files in `dir` but the `known` ones.
+pub(crate) async fn remove_unknown(
     disk: &Disk,
     dir: &str,
-    known: &BTreeMap<u32, PageFile>,
+    known: &[FileImage],
 ) -> Result<(), Fault> {
     let names = disk.list(dir).await.io_context("list", dir)?;
     for name in names {
-        if number(&name).is_some_and(|number| !known.contains_key(&number)) {
+        if number(&name).is_some_and(|number| known.iter().all(|it| it.number != number)) {
             remove(disk, &join(dir, &name)).await?;
         }
     }

@@ -10,6 +10,7 @@ use crate::format::fault::{Fault, IoContext, join};
 use crate::format::identity::Identity;
 use crate::format::manifest::Manifest;
 use crate::format::superblock::{self, Superblock};
+use crate::ids::ShardId;
 use crate::mvcc::checkpoint::CheckpointError;
 use crate::mvcc::{checkpoint, pages};
 use crate::node::resources::space::reserve;
@@ -153,10 +154,27 @@ async fn install(disk: &Disk, superblock: &Superblock) -> Result<Option<Fetched>
         sync(disk, &dir).await?;
     }
     checkpoint::commit(disk, &manifest).await?;
+    remove_former_pages(disk, identity, &manifest).await?;
     document::remove_leftover(disk, checkpoint::DIR, MANIFEST).await?;
     sync(disk, checkpoint::DIR).await?;
     tracing::info!(settled = manifest.settled, "installed checkpoint from peer");
     Ok(None)
+}
+
+/// The logs are opened before the shards, and may need this space.
+async fn remove_former_pages(
+    disk: &Disk,
+    identity: Identity,
+    manifest: &Manifest,
+) -> Result<(), CheckpointError> {
+    for (shard, image) in (0..).map(ShardId).zip(&manifest.shards) {
+        let mut reader = checkpoint::IndexReader::open(disk, identity, shard, image).await?;
+        while reader.next().await?.is_some() {}
+        let dir = join(pages::DIR, &shard.to_string());
+        pages::remove_unknown(disk, &dir, reader.files()).await?;
+        sync(disk, &dir).await?;
+    }
+    Ok(())
 }
 
 async fn sync(disk: &Disk, dir: &str) -> Result<(), Fault> {
