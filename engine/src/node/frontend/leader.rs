@@ -176,6 +176,10 @@ impl Leader {
             }
             let _waiting = Wait::Election.begin();
             let leader = self.context.status.leader();
+            // A member that cannot store its vote learns of no new leader.
+            if let (None, Some(obstacle)) = (leader, self.context.fitness.obstacle()) {
+                return Err(Error::Behind(obstacle).into());
+            }
             let has_changed = || (self.context.status.leader() != leader).then_some(());
             let again = Box::pin(within(
                 interval,
