@@ -78,7 +78,14 @@ fn probe_fails(member: &Target, path: &str, end: Instant) -> Result<(), String> 
 
 /// The first member takes a write again, and all three have the same data.
 async fn recovers(targets: &[Target], acknowledged: &Acknowledged) {
-    put(&connect(&targets[0]).await, "recovered", "v").await;
+    // It refuses calls until its core has reported again.
+    put_before(
+        &connect(&targets[0]).await,
+        "recovered",
+        Instant::now() + WAIT_TIMEOUT,
+    )
+    .await
+    .unwrap();
     check(targets, acknowledged).await.unwrap();
 }
 
