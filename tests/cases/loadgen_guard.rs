@@ -265,7 +265,11 @@ fn a_quota_that_is_too_small_is_named_before_anything_is_written() {
     for (words, exit, quota) in [
         ("kubernetes --nodes 1000".to_owned(), 3, "512 MiB"),
         // This fits the quota, but not the part that a run may use.
-        ("kubernetes --nodes 75".to_owned(), 5, "256 MiB"),
+        (
+            "kubernetes --nodes 75 --pod-bytes 2500".to_owned(),
+            5,
+            "256 MiB",
+        ),
         (format!("{quick} --question 800~nodes"), 3, "512 MiB"),
         (
             format!("{quick} --plan-rate 500 --plan-keys 150000"),

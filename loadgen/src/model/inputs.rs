@@ -59,7 +59,7 @@ impl fmt::Display for Release {
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Inputs {
-    /// The release of kube-apiserver in the model, from 1.34 on
+    /// The release of kube-apiserver in the model, from 1.34 to 1.38
     #[arg(long, value_name = "RELEASE", default_value_t, value_parser = Release::parse)]
     pub kubernetes_version: Release,
     /// Size of a stored pod

@@ -249,8 +249,8 @@ impl Local {
                 self.driver.submit();
                 scheduler.resume();
             } else if !is_busy && Rc::strong_count(&self.urgent_io) > 1 {
-                // A kernel thread completes a sync, and may need this CPU. Behind background work it
-                // would wait for the next tick, which is milliseconds away.
+                // A kernel thread completes a sync, and may need this CPU. Behind background work
+                // it would wait for the next tick, which is milliseconds away.
                 std::thread::yield_now();
                 scheduler.resume();
             }

@@ -219,7 +219,8 @@ fn messages(responses: &mut [Response]) -> impl Iterator<Item = &[Response]> {
     };
     let has_revisions = responses.first().map(|it| it.header_revision)
         != responses.last().map(|it| it.header_revision);
-    // Nothing may come between the fragments of a response, of which the first here may be the last.
+    // Nothing may come between the fragments of a response, of which the first here may be the
+    // last.
     if has_revisions && responses.iter().all(may_join) {
         let first = responses[0].watch_id;
         responses.sort_by_key(|it| (it.watch_id != first, it.watch_id));

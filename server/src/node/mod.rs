@@ -271,6 +271,10 @@ fn fit_to_host(
     let cpus = sizing::pinning(sizing::pin_cores(&config.flags, Some(tuning)), cores);
     let (timing, runtime) = (config.raft_timing(), config.flags.runtime);
     let in_use = runtime_in_use(runtime);
+    let cache_bytes = config
+        .flags
+        .page_cache_bytes
+        .unwrap_or(sizing::memory::usable() / 3 * 2);
     tracing::info!(
         cores,
         shards,
@@ -285,7 +289,7 @@ fn fit_to_host(
         segments = tuning.wal.segment_count,
         group_commit_delay_us = tuning.wal.group_commit_delay_us,
         spin_before_park_us = tuning.runtime.spin_before_park_us,
-        page_cache_bytes = config.flags.page_cache_bytes.unwrap_or(sizing::memory::usable() / 3 * 2),
+        page_cache_bytes = cache_bytes,
         connections_max = connections_max,
         heartbeat_ms = timing.heartbeat_ms,
         election_ms = timing.election_ms,

@@ -310,7 +310,7 @@ fn hash_walk_holds_few_pages() {
         most = most.max(held.len());
     }
     assert_eq!(walk.finish().len(), 2000);
-    assert_eq!(most, STEP_BYTES / 2 / crate::limits::PAGE_BYTES_MIN);
+    assert_eq!(most, READ_TURN_BYTES / 2 / crate::limits::PAGE_BYTES_MIN);
 }
 
 #[test]

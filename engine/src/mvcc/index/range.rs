@@ -137,8 +137,8 @@ impl Index {
             .filter_map(|change| self.change(*change))
     }
 
-    /// The changes from `from` through `upto`, as far as all before them are sealed. Each comes with
-    /// the slot of the value that it has superseded.
+    /// The changes from `from` through `upto`, as far as all before them are sealed. Each comes
+    /// with the slot of the value that it has superseded.
     pub(in crate::mvcc) fn superseded(
         &self,
         from: Revision,

@@ -1,5 +1,6 @@
-//! Values that survive a compaction lie in *runs*: a few megabytes of neighbouring revisions, sorted
-//! by key. So a list reads each run from start to end, and a snapshot needs only one at a time.
+//! Values that survive a compaction lie in *runs*: a few megabytes of neighbouring revisions,
+//! sorted by key. So a list reads each run from start to end, and a snapshot needs only one at a
+//! time.
 //!
 //! Nothing on the disk marks such a file. A sample of its pages tells, and costs at worst some
 //! reads if it is wrong.
@@ -105,7 +106,7 @@ impl Runs<'_> {
         let blocks = (each / BLOCK_BYTES as u64).min(READ_BLOCKS.into()) as u32;
         let mut end = None;
         for &id in pages.iter().filter(|_| blocks > 0) {
-            if Some(id) >= end && self.sample(id.file).await.is_sorted {
+            if Some(id) >= end && self.is_sorted(id.file).await {
                 more.extend(inner.lacking(id.file, id.block + 1..id.block + blocks));
                 end = Some(PageId {
                     block: id.block + blocks,
@@ -119,16 +120,31 @@ impl Runs<'_> {
     /// The pages of one read that a snapshot will want at about the time of `page`.
     pub(super) async fn around(&self, page: PageId) -> Vec<PageId> {
         let first = page.block - page.block % READ_BLOCKS;
-        match self.sample(page.file).await.is_sorted {
+        match self.is_sorted(page.file).await {
             true => self.0.inner.live(page.file, first..first + READ_BLOCKS),
             false => Vec::new(),
+        }
+    }
+
+    /// Only a file from before the start has to be read for this.
+    async fn is_sorted(&self, file: u32) -> bool {
+        let known = self
+            .0
+            .inner
+            .files
+            .borrow()
+            .get(&file)
+            .and_then(|it| it.sample);
+        match known {
+            Some(sample) => sample.is_sorted,
+            None => self.sample(file).await.is_sorted,
         }
     }
 
     async fn sample(&self, file: u32) -> Sample {
         let (inner, blocks) = (&self.0.inner, self.0.inner.blocks(file));
         let known = || match inner.files.borrow().get(&file).filter(|it| !it.damaged) {
-            Some(known) if known.sample.is_some() || blocks >= 4 * READ_BLOCKS => {
+            Some(known) if blocks >= 4 * READ_BLOCKS => {
                 known.sample.filter(|it| it.blocks >= blocks - blocks / 4)
             }
             _ => Some(Sample::default()),

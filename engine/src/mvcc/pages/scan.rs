@@ -65,8 +65,8 @@ impl Scan {
             })
     }
 
-    /// The same for a pass in the order of revisions, which jumps about within each run. It fills the
-    /// cache while that has room.
+    /// The same for a pass in the order of revisions, which jumps about within each run. It fills
+    /// the cache while that has room.
     ///
     /// # Errors
     /// As [`Scan::load`].

@@ -181,7 +181,8 @@ impl Pages {
         self.seal_as(Order::ByRevision, source).await
     }
 
-    /// Seals `records`, which are in key order, as one run, and puts them in the order of the slots.
+    /// Seals `records`, which are in key order, as one run, and puts them in the order of the
+    /// slots.
     ///
     /// # Errors
     /// See [`Pages::seal_from`].
@@ -344,7 +345,10 @@ impl Inner {
                 number,
                 ..FileImage::default()
             };
-            let sample = (writer.order == Order::InRuns).then_some(Sample::SORTED);
+            let sample = Some(match writer.order {
+                Order::ByRevision => Sample::default(),
+                Order::InRuns => Sample::SORTED,
+            });
             files.insert(
                 number,
                 PageFile {

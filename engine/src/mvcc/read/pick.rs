@@ -226,8 +226,8 @@ impl Picks {
         self.horizon.as_deref()
     }
 
-    /// The places of such a search up to that key. It merges with a tree of losers, which takes half
-    /// the comparisons of a heap.
+    /// The places of such a search up to that key. It merges with a tree of losers, which takes
+    /// half the comparisons of a heap.
     pub fn through_horizon(&self) -> impl Iterator<Item = Place> {
         let is_sure = |key: &[u8]| self.horizon().is_none_or(|horizon| key <= horizon);
         let sure = |list: &List| {

@@ -180,7 +180,8 @@ impl DirectFile {
 
     /// Writes aligned pieces from where they are, in one operation if all goes well.
     async fn write_in_place(&self, offset: u64, pieces: Vec<Bytes>) -> io::Result<()> {
-        // SAFETY: the slices are used only while `pieces`, which are held with them, own their bytes.
+        // SAFETY: the slices are used only while `pieces`, which are held with them, own their
+        // bytes.
         let slice =
             |it: &Bytes| IoSlice::new(unsafe { slice::from_raw_parts(it.as_ptr(), it.len()) });
         let slices: Vec<IoSlice<'static>> = pieces.iter().map(slice).collect();

@@ -95,7 +95,8 @@ impl Participant {
         }
     }
 
-    /// Enters the claims in their order, through that of `last`. Each later one has a turn of its own.
+    /// Enters the claims in their order, through that of `last`. Each later one has a turn of its
+    /// own.
     fn take_claims(&self, last: i64) {
         let context = &self.shards.context;
         if self.held.borrow().contains_key(&last) {

@@ -30,7 +30,8 @@ const BATCH_BYTES: usize = 8 * PAGE_BYTES;
 pub(super) struct Collector<'a>(pub &'a ShardData);
 
 impl Collector<'_> {
-    /// Rewrites one page file, if any has enough garbage or is to be sorted. Returns whether it did.
+    /// Rewrites one page file, if any has enough garbage or is to be sorted. Returns whether it
+    /// did.
     pub(super) async fn step(
         &self,
         is_defragmenting: impl Fn() -> bool,
@@ -238,7 +239,8 @@ impl Moving {
             .insert((record.key.clone(), record.revision), record);
     }
 
-    /// A run ends where the keys fall, so that an older one is not cut into two of the same revisions.
+    /// A run ends where the keys fall, so that an older one is not cut into two of the same
+    /// revisions.
     fn ends_run_before(&self, key: &Key) -> bool {
         self.run_bytes >= self.run_bytes_min * if *key < self.last_key { 1 } else { 2 }
     }
