@@ -315,7 +315,8 @@ fn play_writes_in_no_order_calls_every_endpoint_and_streams_periodic_lists() {
         json!({"gaps": 0, "errors": 0, "kubernetes_version": "1.38", "pod_bytes": 4000}),
         "1.38",
     );
-    assert!(json["list_us"]["count"].as_u64() >= Some(2 * 56));
+    // Each of the six caches that have objects lists at its start, and again.
+    assert!(json["list_us"]["count"].as_u64() >= Some(2 * 6));
     for (_, requests) in recorders {
         let shapes = &requests.lock().unwrap().shapes;
         for start in ["Txn compare", "RangeStream"] {

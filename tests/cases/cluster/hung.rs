@@ -78,15 +78,17 @@ fn probe_fails(member: &Target, path: &str, end: Instant) -> Result<(), String> 
 
 /// The first member takes a write again, and all three have the same data.
 async fn recovers(targets: &[Target], acknowledged: &Acknowledged) {
-    // It refuses calls until its core has reported again.
-    put_before(
-        &connect(&targets[0]).await,
-        "recovered",
-        Instant::now() + WAIT_TIMEOUT,
-    )
-    .await
-    .unwrap();
-    check(targets, acknowledged).await.unwrap();
+    let end = Instant::now() + WAIT_TIMEOUT;
+    put_before(&connect(&targets[0]).await, "recovered", end)
+        .await
+        .unwrap();
+    // It forwards puts, but refuses watches until each core has polled again.
+    while let Err(why) = check(targets, acknowledged).await {
+        assert!(
+            why.contains("has fallen behind") && Instant::now() < end,
+            "{why}"
+        );
+    }
 }
 
 /// The more shards, the smaller is each one's share of the queue of a log that another core writes.
