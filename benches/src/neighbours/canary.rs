@@ -103,10 +103,10 @@ async fn run(options: &Options, goes_on: impl Fn() -> bool) -> Result<Latencies,
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     while goes_on() {
         ticks.tick().await;
-        for kind in 0..EVENT {
+        for (kind, name) in CALLS.into_iter().enumerate().take(EVENT) {
             let (channel, all, sent) = (channel.clone(), all.clone(), origin.elapsed());
             open.spawn_local(async move {
-                let ended = within(PATIENCE, call(&channel, CALLS[kind], lease, sent)).await;
+                let ended = within(PATIENCE, call(&channel, name, lease, sent)).await;
                 let mut all = all.borrow_mut();
                 all.samples[kind].push(origin.elapsed() - sent);
                 all.failures += usize::from(ended.is_err());

@@ -1,4 +1,4 @@
-//! Implements the [`seam`] traits on the executor: listeners, time and task spawning.
+//! Implements the `seam` traits on the executor: listeners, time and task spawning.
 
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};

@@ -1,5 +1,5 @@
 //! Where a core's writes wait before they take a revision, or are forwarded. Whatever has a
-//! revision delays all later ones, so only a [`WriteWindow`] of them runs. The connections that
+//! revision delays all later ones, so only a `WriteWindow` of them runs. The connections that
 //! wait get equal bytes, by self-clocked fair queueing.
 //!
 //! A connection that writes little need not wait at all: it may overdraw the window.
