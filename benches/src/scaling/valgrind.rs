@@ -15,10 +15,26 @@ const SCRIPT: &str = r#"#!/bin/sh
 here=$(dirname "$0")
 rep=glibc.cpu.x86_rep
 export GLIBC_TUNABLES=${rep}_movsb_threshold=0x40000000:${rep}_stosb_threshold=0x40000000
+export LD_PRELOAD="$here/clock.so"
 exec valgrind --quiet --fair-sched=yes TOOL_FLAGS "$here/stoa" --runtime=epoll \
     --heartbeat-interval=1000 --election-timeout=8000 \
     --warning-apply-duration=1h --warning-unary-request-duration=1h "$@"
 "#;
+
+/// Slows the scheduler's clock about as much as valgrind slows the server. A time slice would
+/// otherwise hold a single request, and nothing would be batched.
+const CLOCK: &str = "#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+int clock_gettime(clockid_t clock, struct timespec *now) {
+    int failed = syscall(SYS_clock_gettime, clock, now);
+    if (clock == CLOCK_MONOTONIC_RAW) {
+        unsigned long ns = (now->tv_sec * 1000000000ul + now->tv_nsec) / 64;
+        *now = (struct timespec){ns / 1000000000, ns % 1000000000};
+    }
+    return failed;
+}
+";
 
 pub struct Valgrind(TempDir);
 
@@ -36,7 +52,21 @@ impl Valgrind {
         let script = SCRIPT.replace("TOOL_FLAGS", &flags.join(" "));
         fs::write(this.program(), script)?;
         fs::set_permissions(this.program(), fs::Permissions::from_mode(0o755))?;
+        this.build_clock()?;
         Ok(this)
+    }
+
+    fn build_clock(&self) -> Result<(), Failure> {
+        fs::write(self.dir().join("clock.c"), CLOCK)?;
+        let flags = "-O2 -Wall -Wextra -Werror -shared -fPIC -o clock.so clock.c".split(' ');
+        match Command::new("cc")
+            .args(flags)
+            .current_dir(self.dir())
+            .status()
+        {
+            Ok(status) if status.success() => Ok(()),
+            failed => Err(format!("counting needs a C compiler, `cc` ({failed:?})").into()),
+        }
     }
 
     /// Takes the server's flags, and becomes the server under valgrind.

@@ -55,10 +55,12 @@ impl Remote {
         let foreign = CURRENT.try_with(|current| match &*current.borrow() {
             Some(local) if Arc::ptr_eq(&local.gate, self) => {
                 let own = runnable.metadata().class();
-                local.ready.push(
-                    turn::class_on_waking(own, info.woken_while_running),
-                    runnable,
-                );
+                let class = turn::class_on_waking(own, info.woken_while_running);
+                if info.woken_while_running {
+                    local.ready.push_unfinished(class, runnable);
+                } else {
+                    local.ready.push(class, runnable);
+                }
                 None
             }
             _ => Some(runnable),

@@ -9,6 +9,9 @@ use engine::env::turn::SLICE_NS;
 
 pub(super) type Runnable = async_task::Runnable<Activity>;
 
+/// The turns for which one bulk task may be [favored](RunQueues::push_unfinished).
+const FAVORED_TURNS_MAX: u32 = 32;
+
 pub(super) struct RunQueues {
     pub scheduler: Scheduler,
     queues: ByClass<RefCell<VecDeque<Runnable>>>,
@@ -16,17 +19,22 @@ pub(super) struct RunQueues {
     is_ready: Cell<ByClass<bool>>,
     /// Since when each has waited, while it is ready.
     since_ns: ByClass<Cell<u64>>,
+    /// The place of the favored task in its queue.
+    favored: Cell<Option<usize>>,
+    favors: Cell<u32>,
 }
 
 impl RunQueues {
     pub fn new() -> Self {
-        let scheduler = Scheduler::new(crate::monotonic::now_ns);
+        let scheduler = Scheduler::new(crate::monotonic::turn_ns);
         scheduler.resume();
         Self {
             scheduler,
             queues: Default::default(),
             is_ready: Cell::default(),
             since_ns: Default::default(),
+            favored: Cell::new(None),
+            favors: Cell::new(0),
         }
     }
 
@@ -37,7 +45,25 @@ impl RunQueues {
         }
     }
 
+    /// For a task that has woken itself. One bulk task at a time gets every other turn of its class.
+    /// With equal turns, lists that begin together end together, and the core then waits for all their
+    /// clients.
+    pub fn push_unfinished(&self, class: Class, task: Runnable) {
+        let queue = &self.queues[class as usize];
+        if class == Class::Bulk && self.favored.get().is_none() && queue.borrow().len() > 1 {
+            self.favors.update(|count| (count + 1) % FAVORED_TURNS_MAX);
+            if self.favors.get() > 0 {
+                self.favored.set(Some(1));
+                return queue.borrow_mut().insert(1, task);
+            }
+        }
+        self.push(class, task);
+    }
+
     pub fn pop(&self, class: Class) -> Option<Runnable> {
+        if class == Class::Bulk {
+            self.favored.update(|place| place?.checked_sub(1));
+        }
         let mut queue = self.queues[class as usize].borrow_mut();
         self.is_ready.as_array_of_cells()[class as usize].set(queue.len() > 1);
         queue.pop_front()

@@ -239,3 +239,30 @@ fn wake_up_arrives_although_its_ring_message_fails() {
         assert_eq!(u64::from_ne_bytes(rings), 2);
     }
 }
+
+#[test]
+fn equal_bulk_tasks_end_one_after_another_and_none_starves() {
+    on_each(async || {
+        let turns = Rc::new(RefCell::new(Vec::new()));
+        let tasks = (0..4).map(|task| {
+            let turns = turns.clone();
+            current().spawn(
+                Activity::LargeRead,
+                Box::pin(async move {
+                    for _ in 0..10 {
+                        turns.borrow_mut().push(task);
+                        yield_now().await;
+                    }
+                }),
+            )
+        });
+        futures::future::join_all(tasks).await;
+        let turns_of = |task| {
+            turns.borrow()[..19]
+                .iter()
+                .filter(|it| **it == task)
+                .count()
+        };
+        assert_eq!([0, 1, 2, 3].map(turns_of), [10, 3, 3, 3]);
+    });
+}
