@@ -8,6 +8,7 @@
 //! take the core from a busy one. A class pauses instead when it has used its part of a cycle.
 
 pub(crate) mod file;
+mod line;
 pub(crate) mod socket;
 
 use std::cell::{Cell, OnceCell, RefCell};
@@ -28,6 +29,7 @@ use glommio::{
     GlommioError, Latency, LocalExecutor, LocalExecutorBuilder, Placement, Shares, TaskQueueHandle,
 };
 
+use self::line::{Line, Place};
 use crate::helper::Helper;
 
 /// The time that a class with full shares may take before I/O and timers get a turn.
@@ -56,6 +58,7 @@ pub(crate) struct State {
     spent_ns: ByClass<Cell<u64>>,
     /// Since when each has paused for that.
     paused_ns: ByClass<Cell<Option<u64>>>,
+    lines: ByClass<Line>,
     /// Completed pauses.
     pauses: Cell<u64>,
     paused: RefCell<Vec<Waker>>,
@@ -63,6 +66,24 @@ pub(crate) struct State {
     pauser: Cell<Option<Waker>>,
     /// Devices for which `file` has turned IOPOLL off.
     devices: RefCell<BTreeSet<u64>>,
+}
+
+/// What a task keeps between its turns.
+struct Task {
+    activity: Activity,
+    /// It cannot change its queue, but it can change the class that pays for its next turn.
+    class: Class,
+    place: Option<Rc<Place>>,
+}
+
+impl Task {
+    fn new(activity: Activity) -> Self {
+        Self {
+            activity,
+            class: activity.class(),
+            place: None,
+        }
+    }
 }
 
 /// The glommio executor of the calling thread, if it has one.
@@ -87,12 +108,11 @@ impl State {
         if !self.is_running.get() {
             return None;
         }
-        let mut class = activity.class();
+        let mut task = Task::new(activity);
         let queue = self
             .queues
-            .get_or_init(|| Class::ALL.map(|it| self.new_queue(it)))[class as usize];
-        let task =
-            poll_fn(move |cx| self.poll_within_budget(activity, &mut class, future.as_mut(), cx));
+            .get_or_init(|| Class::ALL.map(|it| self.new_queue(it)))[task.class as usize];
+        let task = poll_fn(move |cx| self.poll_within_budget(&mut task, future.as_mut(), cx));
         // `spawn_local` would poll it at once.
         let task = glommio::spawn_local_into(task, queue);
         task.ok().map(glommio::Task::detach)
@@ -107,29 +127,52 @@ impl State {
         CYCLE_NS * self.scheduler.shares(class) / FULL_SHARES
     }
 
-    /// A task cannot change its queue, but it can change the `class` that pays for its next turn.
+    fn has_budget(&self, class: Class) -> bool {
+        self.spent_ns[class as usize].get() < self.budget_ns(class)
+    }
+
     fn poll_within_budget<T>(
         &self,
-        activity: Activity,
-        class: &mut Class,
+        task: &mut Task,
         future: Pin<&mut (impl Future<Output = T> + ?Sized)>,
         cx: &mut Context<'_>,
     ) -> Poll<T> {
-        let spent_ns = &self.spent_ns[*class as usize];
-        if spent_ns.get() >= self.budget_ns(*class) {
-            self.paused_ns[*class as usize].update(|since| since.or(Some(self.scheduler.now_ns())));
-            self.pause(cx);
-            return Poll::Pending;
+        let (class, line) = (task.class, &self.lines[task.class as usize]);
+        match &task.place {
+            Some(place) if place.is_called() => task.place = None,
+            Some(_) => return Poll::Pending,
+            None if line.is_empty() && self.has_budget(class) => {}
+            None => {
+                task.place = Some(line.join(cx.waker()));
+                self.note_pause(class);
+                self.ask_for_cycle();
+                return Poll::Pending;
+            }
         }
         self.scheduler.resume();
         let began_ns = self.scheduler.now_ns();
-        let polled = self.scheduler.run(*class, activity, || {
+        let polled = self.scheduler.run(class, task.activity, || {
             let polled = future.poll(cx);
-            *class = turn::class_on_waking(activity.class(), true);
+            task.class = turn::class_on_waking(task.activity.class(), true);
             polled
         });
-        spent_ns.update(|ns| ns + (self.scheduler.now_ns() - began_ns).min(CYCLE_NS));
+        self.spent_ns[class as usize]
+            .update(|ns| ns + (self.scheduler.now_ns() - began_ns).min(CYCLE_NS));
+        self.call_next(class);
         polled
+    }
+
+    fn call_next(&self, class: Class) {
+        let line = &self.lines[class as usize];
+        if self.has_budget(class) {
+            line.call_next();
+        } else if !line.is_empty() {
+            self.note_pause(class);
+        }
+    }
+
+    fn note_pause(&self, class: Class) {
+        self.paused_ns[class as usize].update(|since| since.or(Some(self.scheduler.now_ns())));
     }
 
     fn begin_cycle(&self) {
@@ -139,12 +182,17 @@ impl State {
                 self.scheduler
                     .note_wait(class, self.scheduler.now_ns() - since_ns);
             }
+            self.call_next(class);
         }
     }
 
     /// Wakes `cx` once the other runnable tasks have run and glommio has polled for I/O.
     fn pause(&self, cx: &Context<'_>) {
         self.paused.borrow_mut().push(cx.waker().clone());
+        self.ask_for_cycle();
+    }
+
+    fn ask_for_cycle(&self) {
         if let Some(pauser) = self.pauser.take() {
             pauser.wake();
         }
@@ -152,7 +200,9 @@ impl State {
 
     async fn end_pauses(self: Rc<Self>) {
         loop {
-            let is_wanted = |cx: &mut Context<'_>| match self.paused.borrow().is_empty() {
+            let is_wanted = |cx: &mut Context<'_>| match self.paused.borrow().is_empty()
+                && self.lines.iter().all(Line::is_empty)
+            {
                 true => {
                     self.pauser.set(Some(cx.waker().clone()));
                     Poll::Pending
@@ -237,10 +287,11 @@ impl Executor {
             state: Rc::new(State {
                 helper: Helper::new()?,
                 is_running: Cell::new(true),
-                scheduler: Scheduler::new(crate::monotonic::now_ns),
+                scheduler: Scheduler::new(crate::monotonic::turn_ns),
                 queues: OnceCell::new(),
                 spent_ns: Default::default(),
                 paused_ns: Default::default(),
+                lines: Default::default(),
                 pauses: Cell::new(0),
                 paused: RefCell::default(),
                 pauser: Cell::new(None),
@@ -258,14 +309,10 @@ impl Executor {
             if !self.has_pauser.replace(true) {
                 glommio::spawn_local(self.state.clone().end_pauses()).detach();
             }
-            let mut future = pin!(future);
+            let (mut task, mut future) = (Task::new(Activity::Consensus), pin!(future));
             poll_fn(|cx| {
-                self.state.poll_within_budget(
-                    Activity::Consensus,
-                    &mut Class::Consensus,
-                    future.as_mut(),
-                    cx,
-                )
+                self.state
+                    .poll_within_budget(&mut task, future.as_mut(), cx)
             })
             .await
         })
