@@ -79,7 +79,7 @@ impl FullMembers {
         self.report();
         // By the second poll, followers that are as full have said so.
         if let Some(reign) = reign.filter(|_| self.overfull_polls.get() % TRANSFER_POLLS == 2)
-            && !self.quorum_needs(&self.full())
+            && !self.is_quorum_full()
         {
             reign.transfer.leave_full_memory(&self.full());
         }
@@ -126,6 +126,14 @@ impl FullMembers {
         self.peers.borrow().keys().copied().chain(own).collect()
     }
 
+    /// Until an upgrade from 0.2 is complete, nobody reports. A full member must then take the others
+    /// for full too, or they would pass the lead around, and drop the deletes that end this.
+    fn is_quorum_full(&self) -> bool {
+        let context = &self.local.context;
+        context.index_memory.is_full() && context.members().level() < level::DELTAS
+            || self.quorum_needs(&self.full())
+    }
+
     /// Whether the running voters are a quorum only with some of `these`.
     fn quorum_needs(&self, these: &BTreeSet<MemberId>) -> bool {
         if these.is_empty() {
@@ -147,7 +155,7 @@ impl FullMembers {
     fn decide(&self) {
         let context = &self.local.context;
         let has_tried = self.overfull_polls.get() >= TRANSFER_POLLS;
-        let refuses = !context.is_alone() && (has_tried || self.quorum_needs(&self.full()));
+        let refuses = !context.is_alone() && (has_tried || self.is_quorum_full());
         let mut stranded = self.full();
         stranded.retain(|id| self.outrun.borrow().contains_key(id));
         let is_stuck = self.quorum_needs(&stranded);
