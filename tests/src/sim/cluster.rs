@@ -585,9 +585,13 @@ fn describe(member: &Member) -> String {
         cores[0].context().index_memory.bytes(),
         cores[0].context().index_memory.limit(),
         if cores[0].context().space.is_full() {
-            "full"
+            format!(
+                "full: {:?} of {:?}",
+                member.disk.borrow().sizes(),
+                member.volume_bytes.get()
+            )
         } else {
-            "not full"
+            "not full".to_owned()
         },
         cores[0].cluster.membership(),
         groups.join("; ")

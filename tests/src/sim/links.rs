@@ -99,6 +99,7 @@ impl Peers<PeerMessage> for Links {
         } else if !net.blocks(self.from, to, &message)
             && let Some(path) = self.path(to, message.is_urgent())
         {
+            net.trace(self.from, to, &message);
             path.send_message(message);
         }
     }

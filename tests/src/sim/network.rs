@@ -101,6 +101,14 @@ pub fn is_replication(message: &LogMessage) -> bool {
 }
 
 impl Network {
+    #[allow(clippy::print_stderr)]
+    pub fn trace(&self, from: MemberId, to: MemberId, message: &PeerMessage) {
+        if self.is_traced {
+            let ms = executor::current().now_ns() / 1_000_000;
+            eprintln!("{ms} ms: {from} to {to}: {message:?}");
+        }
+    }
+
     /// A network without faults.
     pub fn new(members: Vec<Member>, random: Random) -> Rc<Self> {
         Rc::new(Self {
@@ -170,7 +178,6 @@ impl Network {
         }
     }
 
-    #[allow(clippy::print_stderr)]
     fn transmit(&self, from: MemberId, core: CoreId, to: MemberId, message: PeerMessage) {
         let (copies, is_lost) = {
             let mut random = self.random.borrow_mut();
@@ -180,10 +187,7 @@ impl Network {
         if is_lost || self.blocks(from, to, &message) {
             return;
         }
-        if self.is_traced {
-            let ms = executor::current().now_ns() / 1_000_000;
-            eprintln!("{ms} ms: {from} to {to}: {message:?}");
-        }
+        self.trace(from, to, &message);
         let Some(member) = self.member(to) else {
             return;
         };

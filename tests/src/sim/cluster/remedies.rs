@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use engine::error::Error;
 use engine::keys::KeyRange;
+use engine::limits::WRITE_BYTES;
 use engine::request::DeleteRequest;
 use server::rpc::Method;
 use testkit::client::pb;
@@ -60,13 +61,24 @@ pub(super) fn delete_unneeded(cluster: &Cluster) -> Result<(), String> {
             physical: true,
         })?;
         for member in cluster.members().filter(|it| has_full_disk(it)) {
-            let _ = cluster.outcome_of(member, Request::Defragment, PAUSE)?;
-            if !cluster.pass_until(PAUSE, || member.is_fit())? {
+            let freed = cluster.outcome_of(member, Request::Defragment, PAUSE)?;
+            let is_past_help =
+                freed == Err(Error::NoSpace) && has_outgrown_reserve(cluster, member);
+            if is_past_help
+                || !cluster.pass_until(PAUSE, || member.serves.get() && member.is_fit())?
+            {
                 replace_or_enlarge(cluster, member);
             }
         }
         Ok(())
     })
+}
+
+/// A follower stores what its leader has admitted, in its reserve if it has to.
+fn has_outgrown_reserve(cluster: &Cluster, member: &Member) -> bool {
+    let is_reserve =
+        |(name, bytes): &(String, u64)| name == "RESERVE" && *bytes >= WRITE_BYTES as u64;
+    cluster.members().count() > 1 && !member.disk.borrow().sizes().iter().any(is_reserve)
 }
 
 /// Deletes do not reach a member that has fallen behind with a full disk.

@@ -1,6 +1,6 @@
 //! Decides which checkpoint a peer gets. A fresh one shortens the log that it needs afterwards, but
 //! disturbs another peer's copy, so each request holds the current one for a while. A peer that
-//! lacks memory asks again and again, and must still get what a compaction has made smaller.
+//! lacks memory or space asks again, and must still get what a compaction has made smaller.
 
 use crate::node::cores::transfers::Outcome;
 
@@ -35,7 +35,7 @@ impl Renewals {
                 self.whole_at = (compacted, index_bytes);
                 Renewal::Whole
             }
-            Some(Outcome::Needless) if compacted > self.fresh_at => Renewal::Fresh,
+            Some(_) if compacted > self.fresh_at => Renewal::Fresh,
             _ if is_held => return Renewal::Keep,
             _ => Renewal::Fresh,
         };
@@ -58,6 +58,7 @@ mod tests {
             (Outcome::Failed, 7, 800, Renewal::Whole),
             (Outcome::Failed, 7, 400, Renewal::Whole),
             (Outcome::Failed, 7, 400, Renewal::Keep),
+            (Outcome::Copied, 9, 100, Renewal::Fresh),
             (Outcome::Copied, 9, 100, Renewal::Keep),
         ] {
             renewals.note(outcome);
