@@ -54,6 +54,11 @@ impl Vacancy {
         has_opened
     }
 
+    /// Whether this node has stood early since the last word from a leader.
+    pub fn has_stood(&self) -> bool {
+        self.stance.get() == Stance::Candidate && !self.unreachable.borrow().is_empty()
+    }
+
     /// Call it at each word from a leader.
     pub(super) fn close(&self) {
         self.unreachable.borrow_mut().clear();

@@ -264,6 +264,12 @@ impl Leadership {
     fn election_reason(&self) -> String {
         match (self.local.group.inbound.asked_by(), self.last_led_at()) {
             (Some(leader), _) => format!("leadership transfer from member {leader:x}"),
+            (None, Some(at))
+                if self.local.group.inbound.vacancy.has_stood()
+                    && at.elapsed() < self.local.context.timing.election() =>
+            {
+                "the leader's connections were closed".to_owned()
+            }
             (None, Some(at)) => format!("no leader heartbeat for {} ms", at.elapsed().as_millis()),
             (None, None) => "no leader since startup".to_owned(),
         }
