@@ -38,7 +38,10 @@ impl Collector<'_> {
         is_urgent: impl Fn() -> bool,
     ) -> Result<bool, PageError> {
         let pages = self.0.pages();
-        let unsorted = self.unsorted().await;
+        let unsorted = match pages.garbage(is_defragmenting()) {
+            Some(_) => None,
+            None => self.unsorted().await,
+        };
         // A seal in progress has pages that the index does not name yet.
         let sealing = self.0.sealing.lock().await;
         let force = is_defragmenting() || self.has_excess_garbage();
