@@ -267,10 +267,7 @@ fn undecodable_committed_entry_stops_the_node_as_damaged() {
     let group = core.owned().next().unwrap().group.clone();
     let term = core.context().status.term();
     drop(spawn(async move {
-        let _ = group
-            .proposals()
-            .propose(term, bytes::Bytes::from_static(b"x"))
-            .await;
+        let _ = group.proposals().propose(term, "x".into()).await;
     }));
     step_until(&mut world, || core.context().stopped().is_some());
     let stopped = core.context().stopped();

@@ -27,17 +27,22 @@
 //! | 0 | put: sub u32, create i64, version i64, lease i64, key and value lengths u32, key, value |
 //! | 1 | delete: sub u32, key length u32, key |
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use thiserror::Error;
 
 pub use reader::{BatchReader, level_of};
 
+use crate::format::rope::Rope;
 use crate::level;
 
 pub const VERSION: u16 = 1;
 
 pub const HEADER_BYTES: usize = 16;
 const LARGE_VALUE_BYTES: usize = 2 << 10;
+
+/// Values of this mean size go from their requests to the log and the peers. Smaller ones are
+/// cheaper to send in one piece.
+const UNCOPIED_VALUE_BYTES: usize = 8 << 10;
 
 const TAG_CHANGES: u8 = 1;
 const TAG_META: u8 = 2;
@@ -164,8 +169,8 @@ pub enum Record {
 
 #[derive(Debug)]
 pub struct BatchWriter {
-    bytes: BytesMut,
-    /// Large values with their offsets in `bytes`. They are copied once the whole length is known.
+    bytes: Vec<u8>,
+    /// Large values with their offsets in `bytes`. They are not copied while that grows.
     values: Vec<(usize, Bytes)>,
     value_bytes: usize,
     records: u32,
@@ -179,7 +184,7 @@ impl Default for BatchWriter {
 
 impl BatchWriter {
     pub fn new() -> Self {
-        let mut bytes = BytesMut::with_capacity(HEADER_BYTES + 496);
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + 496);
         bytes.put_bytes(0, HEADER_BYTES);
         Self {
             bytes,
@@ -245,7 +250,7 @@ impl BatchWriter {
         out.put_slice(piece);
     }
 
-    fn part_head(&mut self, tag: u8, revision: i64, (part, parts): (u32, u32)) -> &mut BytesMut {
+    fn part_head(&mut self, tag: u8, revision: i64, (part, parts): (u32, u32)) -> &mut Vec<u8> {
         assert!(part < parts, "a part's number is below the number of parts");
         self.records += 1;
         let out = &mut self.bytes;
@@ -296,21 +301,17 @@ impl BatchWriter {
     }
 
     /// Fills in the header, including `epoch`, and returns the encoded batch.
-    pub fn finish(mut self, epoch: u64) -> Bytes {
+    pub fn finish(mut self, epoch: u64) -> Rope {
         self.bytes[0..2].copy_from_slice(&VERSION.to_le_bytes());
         self.bytes[4..8].copy_from_slice(&self.records.to_le_bytes());
         self.bytes[8..16].copy_from_slice(&epoch.to_le_bytes());
-        if self.values.is_empty() {
-            return self.bytes.freeze();
+        let are_huge = self.value_bytes >= self.values.len() * UNCOPIED_VALUE_BYTES;
+        let batch = Rope::new(self.bytes.into(), self.values);
+        if are_huge {
+            batch
+        } else {
+            batch.to_bytes().into()
         }
-        let (mut whole, mut from) = (Vec::with_capacity(self.len()), 0);
-        for (at, value) in &self.values {
-            whole.extend_from_slice(&self.bytes[from..*at]);
-            whole.extend_from_slice(value);
-            from = *at;
-        }
-        whole.extend_from_slice(&self.bytes[from..]);
-        whole.into()
     }
 }
 
@@ -328,7 +329,7 @@ pub fn put_bytes(key_len: usize, value_len: usize) -> usize {
 }
 
 /// All but its value.
-fn put_change(out: &mut BytesMut, change: &Change) {
+fn put_change(out: &mut Vec<u8>, change: &Change) {
     match &change.put {
         Some(put) => {
             out.reserve(PUT_BYTES + change.key.len());

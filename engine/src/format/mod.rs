@@ -12,6 +12,7 @@ pub mod kv_wire;
 pub mod manifest;
 pub mod page;
 pub mod raw;
+pub mod rope;
 pub mod sector;
 pub mod segment;
 pub mod stream;

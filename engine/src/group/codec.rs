@@ -21,6 +21,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::format::manifest::LogPosition;
+use crate::format::rope::Rope;
 use crate::group::types::{Entry, LogId, Members, Payload, Peer, Vote};
 use crate::ids::{GroupId, MemberId};
 use crate::wal::FrameHead;
@@ -48,12 +49,12 @@ const VOTERS_MARK: [u8; 4] = [0xff; 4];
 pub const VOTE_BYTES: usize = 9;
 
 /// Encodes an entry as a frame header and payload.
-pub fn entry_frame(group: GroupId, entry: &Entry) -> (FrameHead, Bytes) {
+pub fn entry_frame(group: GroupId, entry: &Entry) -> (FrameHead, Rope) {
     let (kind, payload) = match &entry.payload {
         Payload::Batch(batch) => (NORMAL, batch.clone()),
-        Payload::Blank => (BLANK, Bytes::new()),
-        Payload::Members(members) if group.0 == 0 => (MEMBERSHIP, put_members(members)),
-        Payload::Members(members) => (VOTERS, put_members(members)),
+        Payload::Blank => (BLANK, Rope::default()),
+        Payload::Members(members) if group.0 == 0 => (MEMBERSHIP, put_members(members).into()),
+        Payload::Members(members) => (VOTERS, put_members(members).into()),
     };
     (head(group, kind, entry.id), payload)
 }
@@ -84,7 +85,7 @@ pub fn is_entry(kind: u8) -> bool {
 /// Decodes an entry. Returns `None` if the frame is malformed or not an entry.
 pub fn read_entry(head: &FrameHead, payload: Bytes) -> Option<Entry> {
     let payload = match head.kind {
-        NORMAL => Payload::Batch(payload),
+        NORMAL => Payload::Batch(payload.into()),
         BLANK => Payload::Blank,
         MEMBERSHIP if head.group.0 > 0 => Payload::Blank,
         MEMBERSHIP | VOTERS => Payload::Members(Arc::new(read_members(payload)?)),

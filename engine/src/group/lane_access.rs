@@ -2,8 +2,7 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
-
+use crate::format::rope::Rope;
 use crate::ids::LaneId;
 use crate::wal::{Done, FrameHead, FrameLocation, Lsn, WalError};
 
@@ -16,7 +15,7 @@ pub type OnPlaced = Rc<dyn Fn(FrameHead, Place)>;
 /// A frame on its way to the lane.
 pub struct Frame {
     pub head: FrameHead,
-    pub payload: Bytes,
+    pub payload: Rope,
     /// Called as for [`Lane::append`](crate::wal::Lane::append).
     pub done: Option<Done>,
 }

@@ -19,6 +19,7 @@ use super::recovered::GroupLog;
 use super::types::{Entry, LogId, Members, Payload, Vote};
 use crate::env::raft_runtime::Instant;
 use crate::env::signal::Signal;
+use crate::format::rope::Rope;
 use crate::group::raft::NOBODY;
 use crate::ids::GroupId;
 use crate::wal::{Done, FrameHead, FrameReader, Lsn, WalError};
@@ -336,10 +337,10 @@ impl LogStore {
 
     /// Appends a frame after all earlier ones of the group. Returns its place, unless that is not
     /// known yet or the lane has failed.
-    fn put(&self, head: FrameHead, payload: Bytes, done: Option<Done>) -> Option<Place> {
+    fn put(&self, head: FrameHead, payload: impl Into<Rope>, done: Option<Done>) -> Option<Place> {
         let frame = Frame {
             head,
-            payload,
+            payload: payload.into(),
             done,
         };
         let placed = self.0.lane.put(frame, &self.0.on_placed);
@@ -426,7 +427,7 @@ impl LogStore {
 }
 
 fn join(found: Vec<Found>, payloads: Vec<Bytes>) -> Vec<Entry> {
-    let mut payloads = payloads.into_iter().map(Payload::Batch);
+    let mut payloads = payloads.into_iter().map(|it| Payload::Batch(it.into()));
     let entry = |found| match found {
         Found::Cached(entry) => entry,
         Found::InLane(id, _) => Entry {

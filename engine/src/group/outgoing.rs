@@ -57,7 +57,7 @@ impl LaneAccess for Outgoing {
 }
 
 fn append(lane: &Lane, frame: Frame) -> Result<Place, WalError> {
-    lane.append(frame.head, &[&frame.payload], frame.done)
+    lane.append(frame.head, &frame.payload.slices(), frame.done)
 }
 
 /// Appends the waiting frames as space allows. If the lane fails, their callbacks get the error.

@@ -1,9 +1,8 @@
 //! What a group needs from its shard.
 
-use bytes::Bytes;
-
 use super::types::Vote;
 use crate::error::Error;
+use crate::format::rope::Rope;
 use crate::group::message::LogMessage;
 use crate::group::types::LogId;
 use crate::ids::MemberId;
@@ -15,7 +14,7 @@ pub trait Owner: 'static {
     ///
     /// # Errors
     /// The batch is malformed or differs from what was proposed. The node must stop.
-    fn apply(&self, at: LogId, batch: Bytes) -> Result<bool, Error>;
+    fn apply(&self, at: LogId, batch: Rope) -> Result<bool, Error>;
 
     /// Called when an entry without a batch is applied.
     fn passed(&self, at: LogId);

@@ -4,7 +4,6 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use futures::future::{Either, LocalBoxFuture, select};
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use openraft::impls::OneshotResponder;
@@ -15,6 +14,7 @@ use super::raft::{Batch, Types};
 use super::replica::Replica;
 use super::types::{LogId, Members, Payload};
 use crate::env::task::{boxed, sleep};
+use crate::format::rope::Rope;
 
 #[derive(Clone, Copy)]
 pub struct Proposals<'a> {
@@ -29,7 +29,7 @@ impl<'a> Proposals<'a> {
     ///
     /// # Errors
     /// This node does not lead in `term`.
-    pub fn propose(self, term: u64, batch: Bytes) -> LocalBoxFuture<'a, Result<(), GroupError>> {
+    pub fn propose(self, term: u64, batch: Rope) -> LocalBoxFuture<'a, Result<(), GroupError>> {
         boxed(|| async move {
             let log = &self.replica.log;
             let index = LogId::len(log.last());

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use openraft::entry::{RaftEntry, RaftPayload};
 use openraft::impls::{BoxedErrorSource, ChangeMembers, InlineBatch, OneshotResponder};
 use openraft::vote::{LeaderIdCompare, RaftLeaderId};
@@ -13,6 +12,7 @@ use openraft::{Config, RaftTypeConfig, SnapshotPolicy, StepDownPolicy};
 
 use super::types::{Entry, LogId, Members, Payload, Peer, Timing, Vote};
 use crate::env::raft_runtime::RaftRuntime;
+use crate::format::rope::Rope;
 use crate::ids::{GroupId, MemberId};
 
 /// The lease of a leader in the groups above 0, which have no heartbeats to renew it.
@@ -57,7 +57,7 @@ pub(super) type RaftMembership = openraft::Membership<MemberId, ()>;
 
 /// An encoded batch of effects.
 #[derive(Clone, Debug)]
-pub struct Batch(pub Bytes);
+pub struct Batch(pub Rope);
 
 /// The configuration of `group`. openraft's timers are off: core 0 times the heartbeats and
 /// elections of group 0, and the other groups have neither.

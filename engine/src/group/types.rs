@@ -5,9 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use crate::error::Error;
+use crate::format::rope::Rope;
 use crate::ids::MemberId;
 use crate::level;
 
@@ -107,7 +106,7 @@ pub enum Payload {
     /// A no-op that marks the start of a leader's term.
     Blank,
     /// An encoded batch of effects ([`crate::format::effects`]).
-    Batch(Bytes),
+    Batch(Rope),
     /// A new membership.
     Members(Arc<Members>),
 }

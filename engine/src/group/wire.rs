@@ -143,7 +143,7 @@ impl Pieces {
             self.put_words(&[head.term]);
             self.open.put_u8(head.kind);
             self.open.put_u32_le(payload.len() as u32);
-            self.put(payload);
+            payload.for_each(|piece| self.put(piece));
         }
         self
     }

@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 
 use super::Version;
 use crate::format::kv_wire::KvFields;
+use crate::format::rope::Rope;
 
 mod extent;
 mod losers;
@@ -130,17 +131,8 @@ impl Run {
         run
     }
 
-    /// Adds its bytes to those of a response.
-    pub fn move_to(self, pieces: &mut Vec<Bytes>) {
-        let (mut rest, mut taken) = (Bytes::from(self.bytes), 0);
-        for (at, value) in self.shared {
-            pieces.push(rest.split_to(at - taken));
-            pieces.push(value);
-            taken = at;
-        }
-        if !rest.is_empty() {
-            pieces.push(rest);
-        }
+    pub fn into_rope(self) -> Rope {
+        Rope::new(self.bytes.into(), self.shared)
     }
 
     pub fn push_entry(&mut self, entry: &[u8]) {

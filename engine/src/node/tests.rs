@@ -73,7 +73,7 @@ impl Node {
     pub fn get(&self, shard: u16) -> Result<String, Error> {
         let mut request = RangeRequest::all(KeyRange::One(key(shard)));
         request.serializable = true;
-        let entry = run(self.cores[0].reads.range(&request))?.kvs.concat();
+        let entry = run(self.cores[0].reads.range(&request))?.joined_kvs();
         let pair = KvFields::read_entry(&entry).unwrap_or_default();
         Ok(String::from_utf8_lossy(pair.value).into_owned())
     }

@@ -19,6 +19,7 @@ pub use self::leases::{Lease, RevokeLease};
 pub use self::maintenance::{Alarms, ChangeMembers, HashKv};
 use crate::error::Error;
 use crate::event::KeyValue;
+use crate::format::rope::Rope;
 use crate::keys::KeyRange;
 use crate::mvcc::read::{Filter, Search, Sort};
 pub use crate::mvcc::read::{Order, SortTarget};
@@ -275,15 +276,26 @@ pub enum CompareTarget {
 pub struct RangeReply {
     /// The store's revision at the time of the read, for the response header.
     pub revision: i64,
-    /// Consecutive buffers holding the pairs, encoded as repeated field 2 of `RangeResponse`.
-    /// One pair may span several buffers.
-    pub kvs: Vec<Bytes>,
+    /// Runs of pairs, encoded as repeated field 2 of `RangeResponse`.
+    pub kvs: Vec<Rope>,
     /// How many pairs are in `kvs`.
     pub len: usize,
     /// Whether the limit truncated the result.
     pub more: bool,
     /// Keys in the range at that revision, before limit and filters.
     pub count: i64,
+}
+
+impl RangeReply {
+    #[inline]
+    pub fn kvs_bytes(&self) -> usize {
+        self.kvs.iter().map(Rope::len).sum()
+    }
+
+    /// A copy of [`Self::kvs`] in one buffer.
+    pub fn joined_kvs(&self) -> Vec<u8> {
+        Vec::from_iter(self.kvs.iter().flat_map(Rope::slices)).concat()
+    }
 }
 
 /// Response to a put.

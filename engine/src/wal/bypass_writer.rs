@@ -72,33 +72,34 @@ impl BypassWriter {
     pub fn append(
         self: &Rc<Self>,
         head: FrameHead,
-        payload: &[u8],
+        payload: &[&[u8]],
     ) -> Option<(Lsn, FrameLocation, impl Future<Output = Bypassed> + use<>)> {
-        let size = frame::size(payload.len());
+        let payload_len = payload.iter().map(|piece| piece.len()).sum();
+        let size = frame::size(payload_len);
         let len = blocks_for(size);
         let (file, at, encoded) = self.room.bypass.begin_write(|end| {
             if self.segment.get() != Some(end.next.segment) {
                 self.wanted.set(Some(end.next.segment));
                 return None;
             }
-            let fits = payload.len() <= PAYLOAD_BYTES_MAX
+            let fits = payload_len <= PAYLOAD_BYTES_MAX
                 && end.offset + len as u64 <= self.options.segment_bytes;
             let file = self.file.borrow().clone().filter(|_| fits)?;
-            let (at, encoded) = (*end, frame::encode_head(head, end.next, &[payload]));
+            let (at, encoded) = (*end, frame::encode_head(head, end.next, payload));
             end.next.lsn += 1;
             end.next.chain = frame::crc_of(&encoded);
             end.offset += len as u64;
             Some((file, at, encoded))
         })?;
         let mut buf = DirectBuf::zeroed(len);
-        frame::copy_in(buf.as_mut(), 0, &encoded, &[payload]);
+        frame::copy_in(buf.as_mut(), 0, &encoded, payload);
         frame::finish_write(buf.as_mut(), at.next.lsn - 1, at.next.segment, at.offset);
         let location = FrameLocation {
             lane: self.lane,
             segment: at.next.segment,
             seed: at.next.seed,
             offset: (at.offset + HEAD_BYTES as u64) as u32,
-            len: payload.len() as u32,
+            len: payload_len as u32,
         };
         self.is_writing.set(true);
         let write = self.clone().write(file, at.next.segment, at.offset, buf);

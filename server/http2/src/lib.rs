@@ -17,11 +17,13 @@ mod error;
 pub mod frame;
 mod hpack;
 mod output;
+mod pieces;
 mod poll_send;
 
 pub use config::Config;
 pub use connection::{Block, Closed, Connection, Encoded, Handler, Role};
 pub use error::{Code, ConnectionError};
 pub use hpack::{Field, Fields};
-pub use output::{Output, Pieces};
+pub use output::Output;
+pub use pieces::Pieces;
 pub use poll_send::{poll_send, poll_send_paced};

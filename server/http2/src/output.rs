@@ -1,4 +1,4 @@
-//! Send buffers: [`Output`] holds bytes in wire order, [`Pieces`] a body that is not yet framed.
+//! The bytes that a connection has framed and not yet sent.
 
 use std::collections::VecDeque;
 use std::io::IoSlice;
@@ -13,96 +13,6 @@ const KEEP_BYTES: usize = 16 << 10;
 
 /// Size of the already sent prefix at which the buffer is compacted.
 const COMPACT_BYTES: usize = 64 << 10;
-
-/// A body stored as a sequence of buffers.
-#[derive(Debug, Default)]
-pub struct Pieces {
-    first: Bytes,
-    #[expect(
-        clippy::box_collection,
-        reason = "a body is moved often, and most have one piece"
-    )]
-    rest: Option<Box<VecDeque<Bytes>>>,
-    len: usize,
-}
-
-impl Pieces {
-    /// Creates a body of `first` followed by `rest`.
-    #[must_use]
-    pub fn new(first: Bytes, rest: VecDeque<Bytes>) -> Self {
-        let len = first.len() + rest.iter().map(Bytes::len).sum::<usize>();
-        let rest = (!rest.is_empty()).then(|| Box::new(rest));
-        Self { first, rest, len }
-    }
-
-    /// Bytes left.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.len
-    }
-
-    /// Whether nothing is left.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
-    /// The pieces left.
-    pub fn iter(&self) -> impl Iterator<Item = &Bytes> {
-        std::iter::once(&self.first)
-            .chain(self.rest.as_deref().map(VecDeque::iter).unwrap_or_default())
-    }
-
-    /// The same, as a list.
-    #[must_use]
-    pub fn into_vec(self) -> Vec<Bytes> {
-        let mut all = vec![self.first];
-        if let Some(rest) = self.rest {
-            all.extend(*rest);
-        }
-        all
-    }
-
-    pub(crate) fn append(&mut self, other: Pieces) {
-        if self.is_empty() {
-            *self = other;
-            return;
-        }
-        self.len += other.len;
-        let rest = self.rest.get_or_insert_default();
-        rest.push_back(other.first);
-        rest.extend(other.rest.into_iter().flat_map(|more| *more));
-    }
-
-    /// Moves the first `n` bytes to an output.
-    pub(crate) fn move_to(&mut self, mut n: usize, out: &mut Output) {
-        self.len -= n;
-        if n < self.first.len() {
-            return out.put(self.first.split_to(n));
-        }
-        n -= self.first.len();
-        out.put(std::mem::take(&mut self.first));
-        let Some(rest) = self.rest.as_deref_mut() else {
-            return;
-        };
-        while let Some(mut piece) = rest.pop_front() {
-            if n < piece.len() {
-                out.put(piece.split_to(n));
-                self.first = piece;
-                return;
-            }
-            n -= piece.len();
-            out.put(piece);
-        }
-    }
-}
-
-impl From<Bytes> for Pieces {
-    fn from(first: Bytes) -> Self {
-        let (len, rest) = (first.len(), None);
-        Self { first, rest, len }
-    }
-}
 
 /// Outgoing bytes in wire order. Small pieces are copied into one buffer, large ones are
 /// referenced.
@@ -188,14 +98,20 @@ impl Output {
         &mut self.gathered
     }
 
+    /// References `piece` at an offset that [`Self::tail`] has reached, or is about to.
+    #[inline]
+    pub(crate) fn insert(&mut self, at: usize, piece: Bytes) {
+        self.borrowed_len += piece.len();
+        self.borrowed.push_back((at, piece));
+    }
+
     #[inline]
     pub(crate) fn put(&mut self, piece: Bytes) {
         if piece.len() < BORROW_BYTES {
             self.gathered.extend_from_slice(&piece);
             return;
         }
-        self.borrowed_len += piece.len();
-        self.borrowed.push_back((self.gathered.len(), piece));
+        self.insert(self.gathered.len(), piece);
     }
 }
 

@@ -45,6 +45,9 @@ pub fn poll_send_paced<H: Handler>(
         ready!(pace(h2.written().wrapping_sub(before), cx));
         let mut slices = [IoSlice::new(&[]); SLICES];
         let n = h2.output().slices(&mut slices);
+        if n == SLICES {
+            prefetch(&slices);
+        }
         match Pin::new(&mut *io).poll_write_vectored(cx, &slices[..n]) {
             Poll::Pending => return Poll::Pending,
             Poll::Ready(Err(e)) => return Poll::Ready(Err(e)),
@@ -52,4 +55,18 @@ pub fn poll_send_paced<H: Handler>(
             Poll::Ready(Ok(n)) => h2.sent(n),
         }
     }
+}
+
+/// A list's values lie all over the memory. Touching them before they are copied lets the CPU's cache
+/// misses overlap.
+fn prefetch(slices: &[IoSlice<'_>]) {
+    let ends = |slice: &IoSlice<'_>| match **slice {
+        [first, .., last] => first ^ last,
+        _ => 0,
+    };
+    std::hint::black_box(
+        slices
+            .iter()
+            .fold(0, |touched, slice| touched ^ ends(slice)),
+    );
 }

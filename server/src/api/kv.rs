@@ -18,6 +18,9 @@ const ENVELOPE_BYTES: usize = 18;
 
 const FIRST_PART_KEYS: usize = 10;
 
+/// How often a stream begins again because a compaction has overtaken its first part.
+const RESTARTS_MAX: u32 = 16;
+
 impl Api {
     pub(super) async fn range(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let mut request = {
@@ -120,6 +123,7 @@ impl Api {
         check_streamed(&request)?;
         let (mut list, mut keys, mut parts) = (store.stream(&request).await?, FIRST_PART_KEYS, 0);
         self.recheck_token(&store, meta)?;
+        let mut restarts = 0;
         loop {
             // Only the first part is read as a short request.
             let activity = if parts == 0 {
@@ -130,14 +134,17 @@ impl Api {
             let (part, is_last, _room) =
                 match turn::scope(activity, next_part(&mut list, keys, &outbound)).await {
                     // A compaction has passed what was the newest revision.
-                    Err(Error::Compacted) if parts == 0 && request.revision <= 0 => {
+                    Err(Error::Compacted)
+                        if parts == 0 && request.revision <= 0 && restarts < RESTARTS_MAX =>
+                    {
+                        restarts += 1;
                         list = store.stream(&request).await?;
                         continue;
                     }
                     read => read?,
                 };
             store.check_read_locally(&request.range)?;
-            let bytes: usize = part.kvs.iter().map(Bytes::len).sum();
+            let bytes = part.kvs_bytes();
             outbound.send_now(wire::range_part(
                 is_last.then(|| self.header(part.revision)),
                 part,
@@ -202,4 +209,23 @@ fn check_streamed(request: &RangeRequest) -> Result<(), Status> {
         true => return Ok(()),
     };
     Err(Status::new(Code::Unimplemented, text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_of_a_stream_settle_near_the_target_size() {
+        let target = 1 << 20;
+        for pair_bytes in [30, 2500, 400_000, 1_500_000] {
+            let keys = (0..20).fold(FIRST_PART_KEYS, |keys, _| {
+                next_part_keys(keys, keys * pair_bytes, target)
+            });
+            assert!(
+                (target / 2..=2 * target).contains(&(keys * pair_bytes)),
+                "{keys} of {pair_bytes}"
+            );
+        }
+    }
 }

@@ -95,7 +95,7 @@ pub(super) fn revision(header: Option<pb::ResponseHeader>) -> i64 {
 }
 
 pub(super) fn pairs(reply: &RangeReply) -> Result<Vec<mvccpb::KeyValue>, Error> {
-    let decoded = pb::RangeResponse::decode(reply.kvs.concat().as_slice());
+    let decoded = pb::RangeResponse::decode(reply.joined_kvs().as_slice());
     let broken = |error| Error::Internal(format!("cannot decode a local range: {error}"));
     Ok(decoded.map_err(broken)?.kvs)
 }

@@ -110,13 +110,16 @@ fn receive_in_steps(
     incoming: &mut Incoming<'_>,
 ) -> Result<usize, ConnectionError> {
     let mut taken = 0;
+    let work_before = h2.work();
     loop {
         taken += h2.receive_some(
             &bytes[taken..],
             TURN_WORK.min(h2.work() + STEP_WORK),
             incoming,
         )?;
-        if taken == bytes.len() || has_read_enough(h2) {
+        // Payload is only copied, and to keep it for the next turn would be a copy too.
+        let is_payload = h2.work() - work_before <= taken + taken / 2;
+        if taken == bytes.len() || h2.work() >= TURN_WORK || !is_payload && has_read_enough(h2) {
             return Ok(taken);
         }
     }

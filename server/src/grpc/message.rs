@@ -7,7 +7,6 @@
 //! | 1 | 4 | length of the message, big-endian |
 //! | 5 | length | the message |
 
-use std::collections::VecDeque;
 use std::io::{Read, Write};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -42,7 +41,7 @@ impl Reply {
     }
 
     pub fn from_pieces(pieces: impl IntoIterator<Item = Bytes>) -> Self {
-        let rest: VecDeque<Bytes> = pieces.into_iter().filter(|p| !p.is_empty()).collect();
+        let rest = Vec::from_iter(pieces);
         let mut buf = BytesMut::with_capacity(PREFIX_BYTES);
         put_prefix(&mut buf, rest.iter().map(Bytes::len).sum());
         Self(Pieces::new(buf.freeze(), rest))
@@ -86,13 +85,13 @@ impl Reply {
     pub fn start(&self) -> &[u8] {
         let mut pieces = self.0.iter();
         match pieces.next().and_then(|first| first.get(PREFIX_BYTES..)) {
-            None | Some([]) => pieces.next().map_or(&[], |second| second),
+            None | Some([]) => pieces.next().unwrap_or_default(),
             Some(start) => start,
         }
     }
 
     #[cfg(test)]
-    pub(super) fn piece_at(&self, at: usize) -> Option<&Bytes> {
+    pub(super) fn piece_at(&self, at: usize) -> Option<&[u8]> {
         self.0.iter().nth(at)
     }
 

@@ -55,8 +55,10 @@ impl Phases {
 
     /// Runs one poll of the call, in the turn that began at `now_ns`.
     pub fn poll<R>(&self, now_ns: u64, poll: impl FnOnce() -> R) -> R {
-        let waited = u32::try_from(self.uncharged_us(now_ns)).unwrap_or(u32::MAX);
-        self.spent_us[self.wait.get() as usize].update(|us| us.saturating_add(waited));
+        if now_ns > self.begun_ns.get() {
+            let waited = u32::try_from(self.uncharged_us(now_ns)).unwrap_or(u32::MAX);
+            self.spent_us[self.wait.get() as usize].update(|us| us.saturating_add(waited));
+        }
         Wait::take_change();
         let polled = poll();
         if let Some(wait) = Wait::take_change() {

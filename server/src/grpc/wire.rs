@@ -2,12 +2,11 @@
 //! once, and key-value pairs that the engine has already encoded are passed through without
 //! copying. The output is identical to prost's.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use engine::env::turn::pace;
 use engine::event::{Event, KeyValue, Previous};
 use engine::format::kv_wire::{KvFields, varint_len, write_varint};
+use engine::format::rope::Rope;
 use engine::limits::STEP_KEYS;
 use engine::request::{DeleteReply, OpReply, PutReply, RangeReply, TxnReply};
 use engine::watch::{EventBatch, Kind, Response as WatchResponse};
@@ -101,57 +100,44 @@ impl Header<'_> {
 }
 
 pub fn put(header: Header<'_>, reply: &PutReply) -> Reply {
-    let mut rope = RopeWriter::new(put_body_len(&header, reply));
-    put_body(&mut rope, &header, reply);
-    rope.finish()
+    let mut out = ReplyWriter::new(put_body_len(&header, reply));
+    put_body(&mut out, &header, reply);
+    out.finish()
 }
 
 pub fn delete(header: Header<'_>, reply: &DeleteReply) -> Reply {
-    let mut rope = RopeWriter::new(delete_body_len(&header, reply));
-    delete_body(&mut rope, &header, reply);
-    rope.finish()
+    let mut out = ReplyWriter::new(delete_body_len(&header, reply));
+    delete_body(&mut out, &header, reply);
+    out.finish()
 }
 
 /// Encodes a `RangeResponse` without copying large key-value data.
-pub fn range(header: Header<'_>, reply: RangeReply) -> Reply {
-    let rope = RopeWriter::new(range_body_len(&header, &reply));
-    finish_range(rope, Some(header), reply)
+pub fn range(header: Header<'_>, mut reply: RangeReply) -> Reply {
+    let mut out = ReplyWriter::new(range_body_len(&header, &reply));
+    range_body(&mut out, &header, std::mem::take(&mut reply.kvs), &reply);
+    out.finish()
 }
 
 /// Encodes a `TxnResponse` without copying large key-value data.
 pub fn txn(header: Header<'_>, reply: &TxnReply) -> Reply {
-    let mut rope = RopeWriter::new(txn_body_len(&header, reply));
-    txn_body(&mut rope, &header, reply);
-    rope.finish()
+    let mut out = ReplyWriter::new(txn_body_len(&header, reply));
+    txn_body(&mut out, &header, reply);
+    out.finish()
 }
 
 /// Encodes a `RangeStreamResponse`. Only the last one has a header, `more` and `count`.
-pub fn range_part(last: Option<Header<'_>>, reply: RangeReply) -> Reply {
+pub fn range_part(last: Option<Header<'_>>, mut reply: RangeReply) -> Reply {
     let len = match &last {
         Some(header) => range_body_len(header, &reply),
-        None => reply.kvs.iter().map(Bytes::len).sum(),
+        None => reply.kvs_bytes(),
     };
-    let mut rope = RopeWriter::new(field_len(len));
-    put_len(&mut rope.buf, RANGE_RESPONSE, len);
-    finish_range(rope, last, reply)
-}
-
-/// A list has two pieces for each large value, which are taken over as they are.
-fn finish_range(mut rope: RopeWriter, header: Option<Header<'_>>, reply: RangeReply) -> Reply {
-    header.inspect(|it| it.put(&mut rope.buf));
-    match &reply.kvs[..] {
-        [] => {}
-        [one] => rope.piece(one),
-        _ => {
-            rope.done = reply.kvs.into();
-            rope.done.push_front(std::mem::take(&mut rope.buf).into());
-        }
+    let mut out = ReplyWriter::new(field_len(len));
+    put_len(&mut out.buf, RANGE_RESPONSE, len);
+    match last {
+        Some(header) => range_body(&mut out, &header, std::mem::take(&mut reply.kvs), &reply),
+        None => reply.kvs.into_iter().for_each(|run| out.run(run)),
     }
-    if header.is_some() {
-        put_int(&mut rope.buf, MORE, u64::from(reply.more));
-        put_int(&mut rope.buf, COUNT, reply.count as u64);
-    }
-    rope.finish()
+    out.finish()
 }
 
 /// Encodes a `WatchResponse`. Events are encoded once for all watchers that share a batch.
@@ -184,26 +170,26 @@ pub fn watch(header: Header<'_>, responses: &[WatchResponse]) -> Reply {
         Kind::Events { batch, prev_kv, .. } => Some((batch, *prev_kv)),
         _ => None,
     });
-    let mut rope = RopeWriter::new(
+    let mut out = ReplyWriter::new(
         buf.len()
             + batches
                 .clone()
                 .map(|(it, prev_kv)| it.wire_bytes(prev_kv))
                 .sum::<usize>(),
     );
-    rope.buf.extend_from_slice(&buf);
+    out.buf.extend_from_slice(&buf);
     for (batch, prev_kv) in batches {
         if !has_large_values(batch, prev_kv) {
-            rope.piece(&batch.encoded(prev_kv, |events| encode_events(events, prev_kv)));
+            out.piece(&batch.encoded(prev_kv, |events| encode_events(events, prev_kv)));
             continue;
         }
         for event in batch.events() {
-            let prev = begin_event(&mut rope.buf, event, prev_kv, |_, _| ());
-            rope.kv(EVENT_KV, &event.kv);
-            prev.inspect(|prev| rope.kv(EVENT_PREV_KV, prev));
+            let prev = begin_event(&mut out.buf, event, prev_kv, |_, _| ());
+            out.kv(EVENT_KV, &event.kv);
+            prev.inspect(|prev| out.kv(EVENT_PREV_KV, prev));
         }
     }
-    rope.finish()
+    out.finish()
 }
 
 /// Then it is cheaper to encode the rest for each watcher than to copy the values once.
@@ -269,10 +255,10 @@ fn put_body_len(header: &Header<'_>, reply: &PutReply) -> usize {
     header.field_len() + reply.prev.as_ref().map_or(0, kv_len)
 }
 
-fn put_body(rope: &mut RopeWriter, header: &Header<'_>, reply: &PutReply) {
-    header.put(&mut rope.buf);
+fn put_body(out: &mut ReplyWriter, header: &Header<'_>, reply: &PutReply) {
+    header.put(&mut out.buf);
     if let Some(prev) = &reply.prev {
-        rope.kv(PREV_KV, prev);
+        out.kv(PREV_KV, prev);
     }
 }
 
@@ -281,24 +267,30 @@ fn delete_body_len(header: &Header<'_>, reply: &DeleteReply) -> usize {
     header.field_len() + int_len(reply.deleted as u64) + prev
 }
 
-fn delete_body(rope: &mut RopeWriter, header: &Header<'_>, reply: &DeleteReply) {
-    header.put(&mut rope.buf);
-    put_int(&mut rope.buf, DELETED, reply.deleted as u64);
+fn delete_body(out: &mut ReplyWriter, header: &Header<'_>, reply: &DeleteReply) {
+    header.put(&mut out.buf);
+    put_int(&mut out.buf, DELETED, reply.deleted as u64);
     for prev in &reply.prev {
-        rope.kv(PREV_KVS, prev);
+        out.kv(PREV_KVS, prev);
     }
 }
 
 fn range_body_len(header: &Header<'_>, reply: &RangeReply) -> usize {
-    let kvs: usize = reply.kvs.iter().map(Bytes::len).sum();
+    let kvs = reply.kvs_bytes();
     header.field_len() + kvs + int_len(u64::from(reply.more)) + int_len(reply.count as u64)
 }
 
-fn range_body(rope: &mut RopeWriter, header: &Header<'_>, reply: &RangeReply) {
-    header.put(&mut rope.buf);
-    reply.kvs.iter().for_each(|piece| rope.piece(piece));
-    put_int(&mut rope.buf, MORE, u64::from(reply.more));
-    put_int(&mut rope.buf, COUNT, reply.count as u64);
+/// `kvs` are those of `reply`, which a list hands over so that no value's count has to change.
+fn range_body(
+    out: &mut ReplyWriter,
+    header: &Header<'_>,
+    kvs: impl IntoIterator<Item = Rope>,
+    reply: &RangeReply,
+) {
+    header.put(&mut out.buf);
+    kvs.into_iter().for_each(|run| out.run(run));
+    put_int(&mut out.buf, MORE, u64::from(reply.more));
+    put_int(&mut out.buf, COUNT, reply.count as u64);
 }
 
 /// Returns the tag and body length of one response within a transaction. etcd gives a nested
@@ -326,18 +318,20 @@ fn txn_body_len(header: &Header<'_>, reply: &TxnReply) -> usize {
     header.field_len() + int_len(u64::from(reply.succeeded)) + ops.sum::<usize>()
 }
 
-fn txn_body(rope: &mut RopeWriter, header: &Header<'_>, reply: &TxnReply) {
-    header.put(&mut rope.buf);
-    put_int(&mut rope.buf, SUCCEEDED, u64::from(reply.succeeded));
+fn txn_body(out: &mut ReplyWriter, header: &Header<'_>, reply: &TxnReply) {
+    header.put(&mut out.buf);
+    put_int(&mut out.buf, SUCCEEDED, u64::from(reply.succeeded));
     for op in &reply.responses {
         let (tag, len) = op_len(op);
-        put_len(&mut rope.buf, RESPONSES, field_len(len));
-        put_len(&mut rope.buf, tag, len);
+        put_len(&mut out.buf, RESPONSES, field_len(len));
+        put_len(&mut out.buf, tag, len);
         match op {
-            OpReply::Range(r) => range_body(rope, &Header::inner(r.revision), r),
-            OpReply::Put(r) => put_body(rope, &Header::inner(r.revision), r),
-            OpReply::Delete(r) => delete_body(rope, &Header::inner(r.revision), r),
-            OpReply::Txn(r) => txn_body(rope, &Header::inner(0), r),
+            OpReply::Range(r) => {
+                range_body(out, &Header::inner(r.revision), r.kvs.iter().cloned(), r)
+            }
+            OpReply::Put(r) => put_body(out, &Header::inner(r.revision), r),
+            OpReply::Delete(r) => delete_body(out, &Header::inner(r.revision), r),
+            OpReply::Txn(r) => txn_body(out, &Header::inner(0), r),
         }
     }
 }
@@ -374,20 +368,20 @@ fn put_int(out: &mut Vec<u8>, tag: u8, value: u64) {
     }
 }
 
-struct RopeWriter {
+struct ReplyWriter {
     buf: Vec<u8>,
-    done: VecDeque<Bytes>,
+    done: Pieces,
     len: usize,
 }
 
-impl RopeWriter {
+impl ReplyWriter {
     /// For a message of exactly `len` bytes.
     fn new(len: usize) -> Self {
         let mut buf = Vec::with_capacity(PREFIX_BYTES + len.min(PIECE_BYTES));
         put_prefix(&mut buf, len);
         Self {
             buf,
-            done: VecDeque::new(),
+            done: Pieces::default(),
             len,
         }
     }
@@ -406,21 +400,31 @@ impl RopeWriter {
             self.buf.extend_from_slice(piece);
             return;
         }
-        self.done.push_back(std::mem::take(&mut self.buf).into());
-        self.done.push_back(piece.clone());
+        self.flush();
+        self.done.push(piece.clone(), Vec::new());
+    }
+
+    fn run(&mut self, run: Rope) {
+        if run.values().is_empty() {
+            return self.piece(run.between());
+        }
+        self.flush();
+        let (between, values) = run.into_parts();
+        self.done.push(between, values);
+    }
+
+    fn flush(&mut self) {
+        self.done
+            .push(std::mem::take(&mut self.buf).into(), Vec::new());
     }
 
     fn finish(mut self) -> Reply {
-        let last = Bytes::from(self.buf);
-        let reply = match self.done.pop_front() {
-            None => Reply::from_framed(last.into()),
-            Some(head) => {
-                if !last.is_empty() {
-                    self.done.push_back(last);
-                }
-                Reply::from_framed(Pieces::new(head, self.done))
-            }
-        };
+        let reply = Reply::from_framed(if self.done.is_empty() {
+            Bytes::from(self.buf).into()
+        } else {
+            self.flush();
+            self.done
+        });
         debug_assert_eq!(reply.len(), PREFIX_BYTES + self.len);
         reply
     }

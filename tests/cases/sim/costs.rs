@@ -121,7 +121,7 @@ fn limited_range_reads_hardly_more_values_than_it_returns() {
             };
             for (start, count) in [("a/", 2600), ("a/z", 2500)] {
                 let all = RangeRequest::all(KeyRange::From(start.into()));
-                let whole = core.reads.range(&all).await.unwrap().kvs.concat();
+                let whole = core.reads.range(&all).await.unwrap().joined_kvs();
                 assert_eq!(read(), count as u64);
                 for limit in [1, 5, 90, 500, 2200] {
                     let check = |page: RangeReply| {
@@ -134,7 +134,7 @@ fn limited_range_reads_hardly_more_values_than_it_returns() {
                             (page.len as i64, page.more, page.count),
                             (limit, true, count)
                         );
-                        assert!(whole.starts_with(&page.kvs.concat()));
+                        assert!(whole.starts_with(&page.joined_kvs()));
                     };
                     let page = RangeRequest {
                         limit,
@@ -279,7 +279,7 @@ fn mutexes_on_different_prefixes_share_their_waits() {
             assert!(timeout(SLOW / 2, all.as_mut()).await.is_err());
             for holder in timeout(2 * SLOW, all).await.expect("they take one round") {
                 assert_eq!((holder.len, holder.count), (1, 2));
-                assert!(holder.kvs.concat().len() > PAGE_BYTES);
+                assert!(holder.joined_kvs().len() > PAGE_BYTES);
             }
         });
     }

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use engine::error::Error;
+use engine::format::rope::Rope;
 use engine::group::message::{Head, LogMessage, Outcome};
 use engine::group::outgoing::Outgoing;
 use engine::group::raft::Ballot;
@@ -23,7 +23,7 @@ use super::log_store::{new_lane, start};
 struct Witness(RefCell<Option<Error>>, RefCell<Vec<(MemberId, LogMessage)>>);
 
 impl Owner for Witness {
-    fn apply(&self, _: LogId, _: Bytes) -> Result<bool, Error> {
+    fn apply(&self, _: LogId, _: Rope) -> Result<bool, Error> {
         Ok(true)
     }
     fn passed(&self, _: LogId) {}

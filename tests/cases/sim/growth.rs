@@ -125,12 +125,12 @@ fn no_response_loads_a_page_twice() {
             let ranges = [all.clone(), by(SortTarget::Mod), by(SortTarget::Value)].map(limited);
             let mut staged = Vec::new();
             for range in ranges.iter().flatten() {
-                staged.push(core.reads.range(range).await.unwrap().kvs.concat());
+                staged.push(core.reads.range(range).await.unwrap().joined_kvs());
             }
             core.maintenance.defragment().await.unwrap();
             disk.take_transfers();
             for (range, staged) in ranges.iter().flatten().zip(staged) {
-                assert!(core.reads.range(range).await.unwrap().kvs.concat() == staged);
+                assert!(core.reads.range(range).await.unwrap().joined_kvs() == staged);
                 assert!(read_once(&disk) > 0, "{range:?}");
             }
             for reads in [

@@ -4,7 +4,6 @@
 use std::pin::pin;
 use std::rc::Rc;
 
-use bytes::Bytes;
 use engine::env::MemoryDisk;
 use engine::group::codec;
 use engine::group::log_store::LogStore;
@@ -61,7 +60,7 @@ pub(super) fn start(lane: &Lane) {
 fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     Entry {
         id: LogId { term, index },
-        payload: Payload::Batch(Bytes::from(vec![index as u8; bytes])),
+        payload: Payload::Batch(vec![index as u8; bytes].into()),
     }
 }
 

@@ -164,7 +164,7 @@ fn read_in_a_transaction_returns_what_it_does_alone() {
         let all = core.writes.txn(txn((0..128).map(read).map(Op::Range)));
         let all = all.await.unwrap().responses;
         assert_eq!(all.len(), 128);
-        let content = |it: &RangeReply| (it.len, it.more, it.count, it.kvs.concat());
+        let content = |it: &RangeReply| (it.len, it.more, it.count, it.joined_kvs());
         for (n, within) in all.iter().enumerate() {
             let alone = content(&core.reads.range(&read(n)).await.unwrap());
             let is_same = matches!(within, OpReply::Range(it) if content(it) == alone);

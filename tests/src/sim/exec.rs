@@ -218,7 +218,7 @@ pub fn check_range(request: &RangeRequest, got: &RangeReply, state: &State) -> R
 /// Decodes the key-value pairs of a response.
 pub fn decode(reply: &RangeReply) -> Result<Vec<KeyValue>, String> {
     let mut pairs = Vec::new();
-    let encoded: Vec<u8> = reply.kvs.concat();
+    let encoded: Vec<u8> = reply.joined_kvs();
     let mut rest = encoded.as_slice();
     while !rest.is_empty() {
         let bad = || "an entry cannot be read".to_owned();

@@ -53,7 +53,7 @@ fn sample() -> (Bytes, Vec<Record>) {
             nonce: 11,
         },
     ];
-    (writer.finish(4), records)
+    (writer.finish(4).to_bytes(), records)
 }
 
 fn read(bytes: Bytes) -> Result<(u64, Vec<Record>), Broken> {
@@ -139,7 +139,7 @@ fn mutated_batches_fail_or_round_trip() {
                 Record::Fence { member, nonce } => writer.fence(*member, *nonce),
             }
         }
-        let mut again = writer.finish(epoch).to_vec();
+        let mut again = writer.finish(epoch).to_bytes().to_vec();
         again[2..4].copy_from_slice(&input[2..4]);
         assert_eq!(again, input);
     });
@@ -163,7 +163,7 @@ fn split_put_round_trips_and_rejects_truncation() {
     writer.large(5, (1, 4), &change, 5);
     writer.value(5, (2, 4), b"val");
     writer.value(5, (3, 4), b"ue");
-    let bytes = writer.finish(4);
+    let bytes = writer.finish(4).to_bytes();
     change.put.as_mut().unwrap().value = Bytes::new();
     let value = |part, piece: &'static [u8]| Record::Value {
         revision: 5,

@@ -37,7 +37,7 @@ fn members() -> Members {
 fn entries_round_trip() {
     let payloads = [
         Payload::Blank,
-        Payload::Batch(Bytes::from_static(b"batch")),
+        Payload::Batch("batch".into()),
         Payload::Members(members().into()),
         Payload::Members(Arc::new(Members {
             pending_voters: BTreeSet::from([MemberId(7)]),
@@ -52,7 +52,7 @@ fn entries_round_trip() {
         let entry = Entry { id: AT, payload };
         let (head, bytes) = entry_frame(GroupId(2), &entry);
         assert_eq!((head.group, head.term, head.index), (GroupId(2), 4, 9));
-        assert_eq!(read_entry(&head, bytes).unwrap(), entry);
+        assert_eq!(read_entry(&head, bytes.to_bytes()).unwrap(), entry);
     }
 }
 

@@ -10,6 +10,7 @@ use crate::env::MemoryDisk;
 use crate::env::task::{sleep, spawn};
 use crate::env::tests::{pass_ms, run};
 use crate::error::Error;
+use crate::format::rope::Rope;
 use crate::group::lane_access::{Frame, LaneAccess, OnPlaced, Place};
 use crate::group::message::LogMessage;
 use crate::group::types::{Entry, LogId, Members, Payload, Peer, Vote};
@@ -119,7 +120,8 @@ impl Member {
 }
 
 impl Owner for Member {
-    fn apply(&self, _: LogId, batch: Bytes) -> Result<bool, Error> {
+    fn apply(&self, _: LogId, batch: Rope) -> Result<bool, Error> {
+        let batch = batch.to_bytes();
         let accepts = !self.defers.get();
         self.applied.borrow_mut().extend(accepts.then_some(batch));
         Ok(accepts)

@@ -315,12 +315,24 @@ impl PagesView<'_> {
     /// The same with its page.
     #[inline(always)]
     pub fn find(&self, slot: &PageSlot) -> Option<(&Page, &[u8])> {
-        let page = self.cache.get(slot.page, self.access)?;
+        let page = self.page(slot.page)?;
+        Some((page, self.value_in(page, slot)?))
+    }
+
+    /// The first half of [`Self::find`].
+    #[inline(always)]
+    pub fn page(&self, id: PageId) -> Option<&Page> {
+        self.cache.get(id, self.access)
+    }
+
+    /// Its second half.
+    #[inline(always)]
+    pub fn value_in<'a>(&self, page: &'a Page, slot: &PageSlot) -> Option<&'a [u8]> {
         let value = slot.value_in(page);
         if value.is_none() && page.is_whole() {
             self.pages.note_mismatch(slot);
         }
-        Some((page, value?))
+        value
     }
 }
 

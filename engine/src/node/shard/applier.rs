@@ -4,11 +4,10 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
-use bytes::Bytes;
-
 use crate::env::task::spawn;
 use crate::error::Error;
 use crate::format::effects::{BatchReader, Broken, Meta, Record};
+use crate::format::rope::Rope;
 use crate::group::types::LogId;
 use crate::ids::{Epoch, ShardId};
 use crate::node::cores::message::{NodeEvent, PendingMeta, ShardWait};
@@ -86,10 +85,11 @@ impl Applier {
     ///
     /// # Errors
     /// The batch is malformed or needs a newer release.
-    pub(super) fn committed(self: &Rc<Self>, at: LogId, batch: Bytes) -> Result<bool, Error> {
+    pub(super) fn committed(self: &Rc<Self>, at: LogId, batch: Rope) -> Result<bool, Error> {
         let group = self.data.id;
         let broken = |e: Broken| Error::Damaged(format!("group {group} entry {at}: {e}"));
-        let reader = BatchReader::new(batch).map_err(broken)?;
+        // The header is enough for a batch that was staged here.
+        let reader = BatchReader::new(batch.between().clone()).map_err(broken)?;
         let (epoch, level) = (Epoch(reader.epoch()), reader.level());
         if level > self.data.context.level {
             return Err(Error::outdated(level, self.data.context.level));
@@ -115,7 +115,9 @@ impl Applier {
             self.show(reader.records(), at);
             return Ok(true);
         }
-        self.follow(reader, at).map_err(broken)
+        BatchReader::new(batch.to_bytes())
+            .and_then(|whole| self.follow(whole, at))
+            .map_err(broken)
     }
 
     /// Tells core 0 what the next entry waits for. Returns whether that is news.

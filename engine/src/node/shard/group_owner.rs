@@ -2,8 +2,7 @@
 
 use std::rc::{Rc, Weak};
 
-use bytes::Bytes;
-
+use crate::format::rope::Rope;
 use crate::group::Owner;
 use crate::group::message::LogMessage;
 use crate::group::types::{LogId, Vote};
@@ -19,7 +18,7 @@ pub(super) struct GroupOwner {
 }
 
 impl Owner for GroupOwner {
-    fn apply(&self, at: LogId, batch: Bytes) -> Result<bool, Error> {
+    fn apply(&self, at: LogId, batch: Rope) -> Result<bool, Error> {
         let applier = self.applier.upgrade().ok_or(Error::Stopped)?;
         applier.committed(at, batch)
     }

@@ -66,7 +66,7 @@ fn random_puts_end_alike_alone_as_swaps_and_in_transactions() {
                 .map(|mut reply| reply.responses.remove(0)),
             };
             let stored = run(core.reads.range(&RangeRequest::all(range))).unwrap();
-            (format!("{reply:?}"), stored.kvs.concat())
+            (format!("{reply:?}"), stored.joined_kvs())
         });
         Vec::from_iter(outcomes)
     });

@@ -108,7 +108,7 @@ impl Cluster {
     ) -> Result<(), BootError> {
         let levels = logs.iter().enumerate().flat_map(|(group, log)| {
             replayed(log, group, manifest).map(|entry| match &entry.payload {
-                Payload::Batch(batch) => effects::level_of(batch),
+                Payload::Batch(batch) => effects::level_of(batch.between()),
                 Payload::Members(members) => members.level(),
                 Payload::Blank => 0,
             })

@@ -3,10 +3,9 @@
 
 use std::cmp::Ordering;
 
-use bytes::Bytes;
-
 use crate::event::KeyValue;
 use crate::format::kv_wire::{KvFields, RANGE_KVS_TAG, write_varint};
+use crate::format::rope::Rope;
 use crate::limits::PAGE_BYTES;
 use crate::request::{Order, RangeReply, RangeRequest, SortTarget};
 
@@ -100,7 +99,9 @@ pub fn finish(
         reply.more = true;
     }
     reply.len = kvs.len();
-    reply.kvs = encode(&kvs, request);
+    reply
+        .kvs
+        .extend(Some(encode(&kvs, request)).filter(|it| !it.is_empty()));
     reply
 }
 
@@ -138,8 +139,8 @@ pub fn order(request: &RangeRequest, a: &KeyValue, b: &KeyValue) -> Ordering {
 }
 
 /// Encodes pairs as repeated field 2 of `RangeResponse`.
-fn encode(kvs: &[KeyValue], request: &RangeRequest) -> Vec<Bytes> {
-    let mut pieces = Vec::new();
+fn encode(kvs: &[KeyValue], request: &RangeRequest) -> Rope {
+    let mut values = Vec::new();
     let mut out: Vec<u8> = Vec::new();
     for kv in kvs {
         let fields = KvFields {
@@ -157,14 +158,10 @@ fn encode(kvs: &[KeyValue], request: &RangeRequest) -> Vec<Bytes> {
         out.push(RANGE_KVS_TAG);
         write_varint(&mut out, fields.encoded_len() as u64);
         fields.write_before_value(&mut out);
-        pieces.push(Bytes::from(std::mem::take(&mut out)));
-        pieces.push(kv.value.clone());
+        values.push((out.len(), kv.value.clone()));
         fields.write_after_value(&mut out);
     }
-    if !out.is_empty() {
-        pieces.push(Bytes::from(out));
-    }
-    pieces
+    Rope::new(out.into(), values)
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use super::{Connection, GoAwayState, Handler, KEEPALIVE_PING, Role, SHUTDOWN_PIN
 use crate::error::Code;
 use crate::frame::{self, HEAD_BYTES, Head, WINDOW_MAX, flag, kind};
 use crate::hpack::{Encoder, Field};
-use crate::output::{Output, Pieces};
+use crate::output::Output;
+use crate::pieces::Pieces;
 
 /// High-water mark of the output. Above it data stays queued in its stream, so that one response
 /// cannot block all others and a reset can drop data before it is copied.

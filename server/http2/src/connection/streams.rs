@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-use crate::output::Pieces;
+use crate::pieces::Pieces;
 
 /// The stream is not open, or was ended from this side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

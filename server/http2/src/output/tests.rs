@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
+use crate::Pieces;
 
 fn drain(out: &mut Output, step: usize) -> Vec<u8> {
     let mut all = Vec::new();
@@ -48,6 +49,29 @@ fn sent_bytes_are_reclaimed() {
         "{}",
         out.gathered.capacity()
     );
+}
+
+#[test]
+fn body_with_values_in_its_gaps_splits_into_frames_of_any_size() {
+    let whole = b"abcdefghijklmnopq";
+    for size in 1..=whole.len() {
+        let (mut body, mut out) = (Pieces::from(Bytes::from("a")), Output::default());
+        let values = [(0, "b"), (3, "fgh"), (3, "i"), (4, "kl")];
+        body.push(
+            "cdejmn".into(),
+            values.map(|(at, it)| (at, it.into())).into(),
+        );
+        body.push("o".into(), vec![(1, "pq".into())]);
+        for frame in whole.chunks(size) {
+            assert_eq!(
+                Vec::from_iter(body.iter()).concat(),
+                whole[whole.len() - body.len()..]
+            );
+            body.move_to(frame.len(), &mut out);
+            assert_eq!(drain(&mut out, 2), frame);
+        }
+        assert!(body.is_empty());
+    }
 }
 
 #[test]

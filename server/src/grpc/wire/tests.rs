@@ -210,7 +210,7 @@ fn kv_responses_match_prost() {
 fn large_pairs_are_zero_copy() {
     let piece = Bytes::from(vec![1; 100_000]);
     let reply = RangeReply {
-        kvs: vec![piece.clone()],
+        kvs: vec![piece.clone().into()],
         ..RangeReply::default()
     };
     let framed = range(base().at(1, 1), reply.clone());

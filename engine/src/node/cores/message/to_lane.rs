@@ -1,7 +1,6 @@
 //! What a shard sends to the core that writes its WAL lane, and what comes back.
 
-use bytes::Bytes;
-
+use crate::format::rope::Rope;
 use crate::group::lane_access::Place;
 use crate::ids::ShardId;
 use crate::wal::{FrameHead, WalError};
@@ -13,7 +12,7 @@ pub struct Append {
     /// Chosen by the shard and echoed in the answer.
     pub token: usize,
     pub head: FrameHead,
-    pub payload: Bytes,
+    pub payload: Rope,
 }
 
 /// A frame is durable, or has failed.

@@ -57,19 +57,13 @@ pub(crate) struct Pairs {
 impl Pairs {
     pub async fn into_reply(self, revision: i64) -> RangeReply {
         let mut reply = reply(revision, [], self.more, self.count);
-        reply.kvs.reserve_exact(
-            self.runs
-                .iter()
-                .map(|it| 2 * it.shared.len() + 1)
-                .sum::<usize>()
-                + 2,
-        );
-        for run in self.runs {
+        reply.kvs.reserve_exact(self.runs.len());
+        for run in self.runs.into_iter().filter(|it| !it.is_empty()) {
             if reply.len > 0 {
                 pace().await;
             }
             reply.len += run.len();
-            run.move_to(&mut reply.kvs);
+            reply.kvs.push(run.into_rope());
         }
         reply
     }
@@ -423,7 +417,7 @@ pub(crate) fn reply(
     let runs = runs.into_iter().filter(|run| !run.is_empty());
     let kvs = runs
         .inspect(|run| len += run.len())
-        .map(|run| run.bytes.into())
+        .map(Run::into_rope)
         .collect();
     RangeReply {
         revision,

@@ -11,6 +11,7 @@ use crate::env::activity::Activity;
 use crate::env::turn::{self, pace};
 use crate::error::Error;
 use crate::format::kv_wire::KvFields;
+use crate::format::page::Page;
 use crate::ids::ShardId;
 use crate::limits::{READ_TURN_KEYS, STEP_KEYS};
 use crate::mvcc::packed::Packed;
@@ -113,37 +114,55 @@ struct Pair<'a> {
     suffix: &'a [u8],
     /// What holds its value, or else where that has to be loaded from.
     buffer: Result<&'a Bytes, PageSlot>,
+    pages: &'a PagesView<'a>,
+    page: Option<&'a Page>,
 }
 
 impl<'a> Pair<'a> {
-    /// Without `pages`, it has no value.
+    /// As far as the index knows it.
     #[inline(always)]
-    fn find(
+    fn new(
         [prefix, suffix]: [&'a [u8]; 2],
         version: &'a Packed,
-        pages: Option<&'a PagesView<'_>>,
+        keys_only: bool,
+        pages: &'a PagesView<'a>,
     ) -> Self {
         let version = version.unpack();
-        let (buffer, value) = match (pages, &version, version.slot()) {
-            (Some(pages), _, Some(slot)) if slot.len > 0 => pages
-                .find(&slot)
-                .map_or((Err(slot), &[][..]), |(page, value)| {
-                    (Ok(page.image()), value)
-                }),
+        let buffer = match (&version, version.slot()) {
+            _ if keys_only => Ok(&EMPTY),
+            (_, Some(slot)) if slot.len > 0 => Err(slot),
             (
-                _,
                 &Cow::Borrowed(Version {
                     value: Value::Staged(value),
                     ..
                 }),
                 _,
-            ) => (Ok(value), &value[..]),
-            _ => (Ok(&EMPTY), &[][..]),
+            ) => Ok(value),
+            _ => Ok(&EMPTY),
         };
+        let value = (!keys_only).then(|| buffer.map_or(&[][..], |it| it));
         Self {
-            fields: listed(prefix, &version, pages.map(|_| value)),
+            fields: listed(prefix, &version, value),
             suffix,
             buffer,
+            pages,
+            page: None,
+        }
+    }
+
+    #[inline(always)]
+    fn find_page(&mut self) {
+        if let Err(slot) = &self.buffer {
+            self.page = self.pages.page(slot.page);
+        }
+    }
+
+    #[inline(always)]
+    fn find_value(&mut self) {
+        if let (Some(page), Err(slot)) = (self.page, &self.buffer)
+            && let Some(value) = self.pages.value_in(page, slot)
+        {
+            (self.buffer, self.fields.value) = (Ok(page.image()), value);
         }
     }
 }
@@ -216,9 +235,13 @@ impl<'a> Encoder<'a> {
                     index.picked_key(place.id),
                 ));
             }
-            pairs.extend(versions.iter().map(|&(pages, version, key)| {
-                Pair::find(key, version, Some(pages).filter(|_| !turn.keys_only))
-            }));
+            pairs.extend(
+                versions
+                    .iter()
+                    .map(|&(pages, version, key)| Pair::new(key, version, turn.keys_only, pages)),
+            );
+            pairs.iter_mut().for_each(Pair::find_page);
+            pairs.iter_mut().for_each(Pair::find_value);
             self.append(&pairs, batch, turn.rev, &mut run);
         }
         self.runs.push(run);
@@ -241,6 +264,7 @@ impl<'a> Encoder<'a> {
                 fields,
                 suffix,
                 buffer,
+                ..
             },
             &place,
         ) in pairs.iter().zip(places)

@@ -60,7 +60,7 @@ fn oversized_value_is_split_into_pieces() {
         let mut put = LargePut::default();
         while let Some(Batch::Encoded(batch)) = head.batches.pop_front() {
             assert!(batch.len() <= BATCH_BYTES_MAX);
-            let mut reader = BatchReader::new(batch.finish(1)).unwrap();
+            let mut reader = BatchReader::new(batch.finish(1).to_bytes()).unwrap();
             while let Some(record) = reader.next_record().unwrap() {
                 records += 1;
                 found.extend(match record {

@@ -63,7 +63,9 @@ impl Unanswered {
 impl RemoteLane {
     /// Returns whether the bypass has taken the frame.
     fn try_bypass(&self, append: &Append) -> bool {
-        let Some((lsn, location, write)) = self.bypass.append(append.head, &append.payload) else {
+        let Some((lsn, location, write)) =
+            self.bypass.append(append.head, &append.payload.slices())
+        else {
             self.bypass.open_wanted().into_iter().for_each(spawn);
             return false;
         };

@@ -72,7 +72,8 @@ pub(super) fn replay(
     for (group, log) in logs.iter().enumerate() {
         for entry in &log.entries {
             if let Payload::Batch(batch) = &entry.payload {
-                let added = BatchReader::new(batch.clone()).and_then(|it| records.add(group, it));
+                let added =
+                    BatchReader::new(batch.to_bytes()).and_then(|it| records.add(group, it));
                 let at = entry.id;
                 added.map_err(|e| BootError::Broken(format!("group {group} entry {at}: {e}")))?;
             }
@@ -104,7 +105,7 @@ pub(super) fn replay(
 pub(super) fn has_writes(logs: &[GroupLog]) -> bool {
     let mut entries = logs.iter().flat_map(|log| &log.entries);
     entries.any(|entry| match &entry.payload {
-        Payload::Batch(batch) => BatchReader::new(batch.clone()).is_ok_and(|it| !it.is_fence()),
+        Payload::Batch(batch) => BatchReader::new(batch.to_bytes()).is_ok_and(|it| !it.is_fence()),
         _ => false,
     })
 }

@@ -1,6 +1,8 @@
 //! Responses are sorted by the requested target, with ties in key order.
 #![allow(clippy::unwrap_used)]
 
+use bytes::Bytes;
+
 use super::*;
 use crate::keys::KeyRange;
 
@@ -87,7 +89,10 @@ fn large_values_are_shared_and_encoded_like_small_ones() {
         KvFields::from(kv).write_entry(&mut copied);
     }
     let pieces = encode(&kvs, &RangeRequest::all(KeyRange::From(Bytes::new())));
-    assert_eq!(pieces.concat(), copied);
-    let shared = pieces.iter().filter(|it| it.as_ptr() == large.as_ptr());
+    assert_eq!(pieces.to_bytes(), copied);
+    let shared = pieces
+        .values()
+        .iter()
+        .filter(|it| it.1.as_ptr() == large.as_ptr());
     assert_eq!(shared.count(), 3);
 }

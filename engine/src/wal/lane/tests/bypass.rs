@@ -39,7 +39,7 @@ impl Rig {
     }
 
     fn begin(&self, index: u64) -> Option<impl Future<Output = Bypassed>> {
-        let (lsn, _, write) = self.other.append(head(index), &payload(index, 900))?;
+        let (lsn, _, write) = self.other.append(head(index), &[&payload(index, 900)])?;
         assert_eq!(lsn, Lsn(index));
         Some(write)
     }
@@ -133,7 +133,7 @@ fn every_order_of_the_writers_steps_leaves_a_whole_log() {
 #[test]
 fn a_frame_is_read_back_from_the_place_that_the_bypass_gave_it() {
     let (rig, bytes) = (Rig::new(true), payload(2, 9000));
-    let (_, place, write) = rig.other.append(head(2), &bytes).unwrap();
+    let (_, place, write) = rig.other.append(head(2), &[&bytes]).unwrap();
     rig.disk.run(write).unwrap();
     let reader = FrameReader::new(rig.disk.shared(), "wal");
     assert_eq!(

@@ -41,7 +41,7 @@ fn log_samples() -> Vec<LogMessage> {
         (6, Payload::Blank),
         (7, Payload::Batch(vec![1; 3 * PIECE_BYTES].into())),
         (7, Payload::Members(members.clone())),
-        (7, Payload::Batch(Bytes::from_static(b"few"))),
+        (7, Payload::Batch("few".into())),
     ];
     let end = LogEnd { last, term, is_whole: true, may_campaign: false };
     let mut all = vec![
