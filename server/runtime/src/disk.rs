@@ -37,6 +37,7 @@ mod durable;
 mod file;
 mod free_space;
 mod queue;
+mod unflushed;
 
 pub use free_space::{size_in_memory, used_bytes};
 
