@@ -106,7 +106,7 @@ impl Scheduler {
     #[inline]
     pub fn run<T>(&self, class: Class, activity: Activity, poll: impl FnOnce() -> T) -> T {
         let began_ns = self.now_ns();
-        turn::begin(activity, self.clock, began_ns);
+        turn::begin(class, activity, self.clock, began_ns);
         let output = poll();
         let (remarks, call) = turn::end();
         self.resume();

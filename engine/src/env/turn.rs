@@ -33,6 +33,7 @@ pub type TurnClock = fn() -> u64;
 struct Turn {
     /// `None` between turns, and on threads without a scheduler.
     end: Cell<Option<(TurnClock, u64)>>,
+    class: Cell<Class>,
     activity: Cell<Activity>,
     call: Cell<Option<&'static str>>,
     remarks: Cell<Remarks>,
@@ -42,6 +43,7 @@ thread_local! {
     static TURN: Turn = const {
         Turn {
             end: Cell::new(None),
+            class: Cell::new(Class::Consensus),
             activity: Cell::new(Activity::Consensus),
             call: Cell::new(None),
             remarks: Cell::new(NO_REMARKS),
@@ -50,9 +52,10 @@ thread_local! {
 }
 
 #[inline]
-pub(super) fn begin(activity: Activity, clock: TurnClock, now_ns: u64) {
+pub(super) fn begin(class: Class, activity: Activity, clock: TurnClock, now_ns: u64) {
     TURN.with(|turn| {
         turn.end.set(Some((clock, now_ns + SLICE_NS)));
+        turn.class.set(class);
         turn.activity.set(activity);
     });
 }
@@ -104,6 +107,14 @@ pub fn pace() -> impl Future<Output = ()> {
         cx.waker().wake_by_ref();
         Poll::Pending
     })
+}
+
+/// Whether the task runs as a short request. If so, it goes on as bulk work once it has woken itself
+/// and returned.
+pub fn demote() -> bool {
+    let is_short = TURN.with(|turn| turn.end.get().is_some() && turn.class.get() == Class::Short);
+    remark(|it| it.was_cut |= is_short);
+    is_short
 }
 
 /// Says that this core's upkeep has fallen behind, or that somebody waits for it.

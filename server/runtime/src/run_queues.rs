@@ -45,9 +45,9 @@ impl RunQueues {
         }
     }
 
-    /// For a task that has woken itself. One bulk task at a time gets every other turn of its class.
-    /// With equal turns, lists that begin together end together, and the core then waits for all their
-    /// clients.
+    /// For a task that has woken itself. One bulk task at a time gets every other bulk turn.
+    /// With equal turns, lists that begin together end together, and the core then waits for
+    /// all their clients.
     pub fn push_unfinished(&self, class: Class, task: Runnable) {
         let queue = &self.queues[class as usize];
         if class == Class::Bulk && self.favored.get().is_none() && queue.borrow().len() > 1 {

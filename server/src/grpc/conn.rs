@@ -164,6 +164,17 @@ where
     /// Runs one turn: reads the available input, polls the calls and sends their responses.
     fn turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
         let now = self.time.now_ns();
+        // Each turn of a hundred flooding connections is short, but not all of them together.
+        if self
+            .context
+            .node
+            .writes
+            .is_flooded_by(&self.context.writes, now)
+            && turn::demote()
+        {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         self.context.deadlines.set_now(now);
         let link = self.context.link.clone();
         link.h2.borrow_mut().begin_turn();

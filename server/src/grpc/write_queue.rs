@@ -35,6 +35,10 @@ const WRITES_MIN: usize = 2;
 /// leader, each window of them would otherwise take a timeout of its own.
 const STALLED_NS: u64 = 5_000_000_000;
 
+/// A connection counts as flooding for this long after so many of its writes have waited.
+const FLOOD_NS: u64 = 500_000_000;
+const FLOOD_WRITES: usize = 8;
+
 /// One connection's writes. Their sizes are in bytes, as in [`super::Service::write_bytes`].
 #[derive(Debug, Default)]
 pub(super) struct Flow {
@@ -46,6 +50,7 @@ pub(super) struct Flow {
     place: Cell<(u64, u64)>,
     /// What it has taken in its last burst, and pays for with its next place.
     burst_bytes: Cell<usize>,
+    floods_until_ns: Cell<u64>,
 }
 
 impl Flow {
@@ -75,7 +80,7 @@ impl WriteQueue {
 
     /// Admits a write, or queues it.
     pub(super) fn enter<'a>(&'a self, flow: &'a Rc<Flow>, bytes: usize, now_ns: u64) -> Ticket<'a> {
-        let stage = self.0.borrow_mut().enter(flow, bytes);
+        let stage = self.0.borrow_mut().enter(flow, bytes, now_ns);
         Ticket {
             queue: self,
             flow,
@@ -83,6 +88,11 @@ impl WriteQueue {
             since_ns: now_ns,
             stage,
         }
+    }
+
+    /// Whether writes wait, and `flow` has lately had its part in that.
+    pub(super) fn is_flooded_by(&self, flow: &Flow, now_ns: u64) -> bool {
+        now_ns < flow.floods_until_ns.get() && !self.0.borrow().flows.is_empty()
     }
 
     pub fn stats(&self) -> WriteQueueStats {
@@ -206,7 +216,7 @@ struct State {
 }
 
 impl State {
-    fn enter(&mut self, flow: &Rc<Flow>, bytes: usize) -> Stage {
+    fn enter(&mut self, flow: &Rc<Flow>, bytes: usize, now_ns: u64) -> Stage {
         if self.flows.is_empty() && self.has_room() {
             self.admit(flow, bytes);
             return Stage::Running;
@@ -215,6 +225,7 @@ impl State {
         let is_first = flow.waiting.borrow().is_empty();
 
         if is_first
+            && now_ns >= flow.floods_until_ns.get()
             && self.overdrawn_bytes + OVERDRAFT_PARTS * (flow.running_bytes.get() + bytes)
                 <= OVERDRAFT_BYTES
         {
@@ -227,6 +238,9 @@ impl State {
             .borrow_mut()
             .insert(self.last_number, (bytes, Waker::noop().clone()));
         flow.waiting_bytes.update(|all| all + bytes);
+        if flow.waiting.borrow().len() >= FLOOD_WRITES {
+            flow.floods_until_ns.set(now_ns + FLOOD_NS);
+        }
         if self.flows.is_empty() {
             self.flooded_cores.fetch_add(1, Relaxed);
         }

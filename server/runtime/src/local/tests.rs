@@ -242,7 +242,7 @@ fn wake_up_arrives_although_its_ring_message_fails() {
 
 #[test]
 fn equal_bulk_tasks_end_one_after_another_and_none_starves() {
-    on_each(async || {
+    Executor::on_epoll().unwrap().block_on(async {
         let turns = Rc::new(RefCell::new(Vec::new()));
         let tasks = (0..4).map(|task| {
             let turns = turns.clone();

@@ -96,3 +96,16 @@ fn waiting_writes_time_out_with_those_that_found_no_leader() {
         }
     }
 }
+
+#[test]
+fn connection_floods_only_while_its_writes_queue_and_shortly_after() {
+    let queue = WriteQueue::new(Arc::default());
+    let (large, busy, quiet) = (Rc::default(), Rc::default(), Rc::default());
+    let window = [(); 3].map(|()| queue.enter(&large, MB, 0));
+    drop([(); 20].map(|()| queue.enter(&busy, 4000, 0)));
+    assert!(queue.is_flooded_by(&busy, MS) && queue.enter(&busy, 100, MS).is_queued());
+    assert!(!queue.enter(&quiet, 100, MS).is_queued() && !queue.is_flooded_by(&quiet, MS));
+    assert!(!queue.is_flooded_by(&busy, 1000 * MS));
+    drop(window);
+    assert!(!queue.is_flooded_by(&busy, MS));
+}
