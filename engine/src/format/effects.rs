@@ -253,12 +253,14 @@ impl BatchWriter {
     fn part_head(&mut self, tag: u8, revision: i64, (part, parts): (u32, u32)) -> &mut Vec<u8> {
         assert!(part < parts, "a part's number is below the number of parts");
         self.records += 1;
-        let out = &mut self.bytes;
+        let mut head = [0; 17];
+        let mut out = &mut head[..];
         out.put_u8(tag);
         out.put_i64_le(revision);
         out.put_u32_le(part);
         out.put_u32_le(parts);
-        out
+        self.bytes.extend_from_slice(&head);
+        &mut self.bytes
     }
 
     pub fn meta(&mut self, after: i64, meta: &Meta) {
@@ -332,14 +334,17 @@ pub fn put_bytes(key_len: usize, value_len: usize) -> usize {
 fn put_change(out: &mut Vec<u8>, change: &Change) {
     match &change.put {
         Some(put) => {
-            out.reserve(PUT_BYTES + change.key.len());
-            out.put_u8(0);
-            out.put_u32_le(change.sub);
-            out.put_i64_le(put.create_revision);
-            out.put_i64_le(put.version);
-            out.put_i64_le(put.lease);
-            out.put_u32_le(change.key.len() as u32);
-            out.put_u32_le(put.value.len() as u32);
+            // On the stack, its fields need no checks for room.
+            let mut head = [0; PUT_BYTES];
+            let mut fields = &mut head[..];
+            fields.put_u8(0);
+            fields.put_u32_le(change.sub);
+            fields.put_i64_le(put.create_revision);
+            fields.put_i64_le(put.version);
+            fields.put_i64_le(put.lease);
+            fields.put_u32_le(change.key.len() as u32);
+            fields.put_u32_le(put.value.len() as u32);
+            out.put_slice(&head);
             out.put_slice(&change.key);
         }
         None => {

@@ -101,7 +101,7 @@ impl<'a> KvFields<'a> {
 
     /// Appends an entry up to its value, which will have `value_len` bytes. Its key is
     /// [`Self::key`] followed by `suffix`.
-    #[inline]
+    #[inline(always)]
     pub fn begin_entry(&self, out: &mut Vec<u8>, suffix: &[u8], value_len: usize) {
         if (self.create_revision | self.mod_revision | self.version) as u64 >> Field::BITS != 0 {
             return self.begin_entry_slowly(out, suffix, value_len);

@@ -70,7 +70,7 @@ impl Run {
     }
 
     /// Appends a pair whose key goes on with `suffix`.
-    #[inline]
+    #[inline(never)]
     pub fn push(&mut self, fields: &KvFields<'_>, suffix: &[u8]) {
         fields.begin_entry(&mut self.bytes, suffix, fields.value.len());
         self.bytes.extend_from_slice(fields.value);
@@ -78,6 +78,7 @@ impl Run {
     }
 
     /// The same with `len` zeros for its value. Returns where they begin.
+    #[inline(never)]
     pub fn push_blank(&mut self, fields: &KvFields<'_>, suffix: &[u8], len: usize) -> usize {
         fields.begin_entry(&mut self.bytes, suffix, len);
         let at = self.bytes.len();

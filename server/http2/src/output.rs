@@ -63,20 +63,23 @@ impl Output {
     /// Marks the next `n` bytes as sent.
     pub fn advance(&mut self, mut n: usize) {
         debug_assert!(n <= self.len());
-        while let Some((at, piece)) = self.borrowed.front_mut() {
-            let before = n.min(*at - self.sent);
-            self.sent += before;
-            n -= before;
-            let here = n.min(piece.len());
-            self.borrowed_len -= here;
-            n -= here;
-            if here < piece.len() {
-                piece.advance(here);
+        let (mut sent, mut whole, before) = (self.sent, 0, self.sent + n);
+        for (at, piece) in &mut self.borrowed {
+            let Some(beyond) = n.checked_sub(*at - sent) else {
+                break;
+            };
+            (sent, n) = (*at, beyond.saturating_sub(piece.len()));
+            if beyond < piece.len() {
+                piece.advance(beyond);
                 break;
             }
-            self.borrowed.pop_front();
+            whole += 1;
         }
-        self.sent += n;
+        if whole > 0 {
+            self.borrowed.drain(..whole);
+        }
+        self.sent = sent + n;
+        self.borrowed_len -= before - self.sent;
         if self.is_empty() {
             self.sent = 0;
             if self.gathered.capacity() > KEEP_BYTES {

@@ -34,10 +34,10 @@ pub struct Reply(Pieces);
 impl Reply {
     pub fn encode<M: Message>(message: &M) -> Self {
         let len = message.encoded_len();
-        let mut buf = BytesMut::with_capacity(PREFIX_BYTES + len);
+        let mut buf = Vec::with_capacity(PREFIX_BYTES + len);
         put_prefix(&mut buf, len);
         message.encode_raw(&mut buf);
-        Self(buf.freeze().into())
+        Self(Bytes::from(buf).into())
     }
 
     pub fn from_pieces(pieces: impl IntoIterator<Item = Bytes>) -> Self {

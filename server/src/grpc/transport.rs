@@ -57,6 +57,7 @@ pub(super) struct Transport {
     pub turn: Turn,
     /// The headers with which every response begins.
     head: RefCell<Encoded>,
+    ok_trailers: RefCell<Encoded>,
     /// True while the connection's task is being polled. At other times, writing output must wake
     /// it.
     pub in_turn: Cell<bool>,
@@ -147,6 +148,7 @@ impl Transport {
             coded: Cell::new(0),
             turn: Turn::default(),
             head: RefCell::default(),
+            ok_trailers: RefCell::default(),
             in_turn: Cell::new(false),
             waker: RefCell::new(None),
         });
@@ -421,6 +423,11 @@ impl Transport {
         self.dismiss(h2, id);
         // Fails only if the stream is already closed.
         let _ = match text {
+            None if h2.queued() == 0 => h2.headers_out(id, true, |block| {
+                block.repeated(&mut self.ok_trailers.borrow_mut(), |it| {
+                    it.common(status.0, status.1)
+                });
+            }),
             None => h2.trailers_out(id, &[status]),
             Some(text) => h2.trailers_out(id, &[status, (b"grpc-message", text.as_bytes(), false)]),
         };

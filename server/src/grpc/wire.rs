@@ -2,6 +2,8 @@
 //! once, and key-value pairs that the engine has already encoded are passed through without
 //! copying. The output is identical to prost's.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use engine::env::turn::pace;
 use engine::event::{Event, KeyValue, Previous};
@@ -114,7 +116,7 @@ pub fn delete(header: Header<'_>, reply: &DeleteReply) -> Reply {
 /// Encodes a `RangeResponse` without copying large key-value data.
 pub fn range(header: Header<'_>, mut reply: RangeReply) -> Reply {
     let mut out = ReplyWriter::new(range_body_len(&header, &reply));
-    range_body(&mut out, &header, std::mem::take(&mut reply.kvs), &reply);
+    range_body(&mut out, &header, take_kvs(&mut reply), &reply);
     out.finish()
 }
 
@@ -134,8 +136,8 @@ pub fn range_part(last: Option<Header<'_>>, mut reply: RangeReply) -> Reply {
     let mut out = ReplyWriter::new(field_len(len));
     put_len(&mut out.buf, RANGE_RESPONSE, len);
     match last {
-        Some(header) => range_body(&mut out, &header, std::mem::take(&mut reply.kvs), &reply),
-        None => reply.kvs.into_iter().for_each(|run| out.run(run)),
+        Some(header) => range_body(&mut out, &header, take_kvs(&mut reply), &reply),
+        None => take_kvs(&mut reply).for_each(|run| out.run(run)),
     }
     out.finish()
 }
@@ -280,15 +282,20 @@ fn range_body_len(header: &Header<'_>, reply: &RangeReply) -> usize {
     header.field_len() + kvs + int_len(u64::from(reply.more)) + int_len(reply.count as u64)
 }
 
-/// `kvs` are those of `reply`, which a list hands over so that no value's count has to change.
-fn range_body(
+/// A list hands its runs over, so that no value's reference count has to change.
+fn take_kvs(reply: &mut RangeReply) -> impl Iterator<Item = Cow<'static, Rope>> + use<> {
+    std::mem::take(&mut reply.kvs).into_iter().map(Cow::Owned)
+}
+
+/// `kvs` are those of `reply`.
+fn range_body<'a>(
     out: &mut ReplyWriter,
     header: &Header<'_>,
-    kvs: impl IntoIterator<Item = Rope>,
+    kvs: impl Iterator<Item = Cow<'a, Rope>>,
     reply: &RangeReply,
 ) {
     header.put(&mut out.buf);
-    kvs.into_iter().for_each(|run| out.run(run));
+    kvs.for_each(|run| out.run(run));
     put_int(&mut out.buf, MORE, u64::from(reply.more));
     put_int(&mut out.buf, COUNT, reply.count as u64);
 }
@@ -326,9 +333,12 @@ fn txn_body(out: &mut ReplyWriter, header: &Header<'_>, reply: &TxnReply) {
         put_len(&mut out.buf, RESPONSES, field_len(len));
         put_len(&mut out.buf, tag, len);
         match op {
-            OpReply::Range(r) => {
-                range_body(out, &Header::inner(r.revision), r.kvs.iter().cloned(), r)
-            }
+            OpReply::Range(r) => range_body(
+                out,
+                &Header::inner(r.revision),
+                r.kvs.iter().map(Cow::Borrowed),
+                r,
+            ),
             OpReply::Put(r) => put_body(out, &Header::inner(r.revision), r),
             OpReply::Delete(r) => delete_body(out, &Header::inner(r.revision), r),
             OpReply::Txn(r) => txn_body(out, &Header::inner(0), r),
@@ -370,7 +380,7 @@ fn put_int(out: &mut Vec<u8>, tag: u8, value: u64) {
 
 struct ReplyWriter {
     buf: Vec<u8>,
-    done: Pieces,
+    done: Option<Pieces>,
     len: usize,
 }
 
@@ -381,7 +391,7 @@ impl ReplyWriter {
         put_prefix(&mut buf, len);
         Self {
             buf,
-            done: Pieces::default(),
+            done: None,
             len,
         }
     }
@@ -400,30 +410,31 @@ impl ReplyWriter {
             self.buf.extend_from_slice(piece);
             return;
         }
-        self.flush();
-        self.done.push(piece.clone(), Vec::new());
+        self.flush().push(piece.clone(), Vec::new());
     }
 
-    fn run(&mut self, run: Rope) {
+    fn run(&mut self, run: Cow<'_, Rope>) {
         if run.values().is_empty() {
             return self.piece(run.between());
         }
-        self.flush();
-        let (between, values) = run.into_parts();
-        self.done.push(between, values);
+        let (between, values) = run.into_owned().into_parts();
+        self.flush().push(between, values);
     }
 
-    fn flush(&mut self) {
-        self.done
-            .push(std::mem::take(&mut self.buf).into(), Vec::new());
+    fn flush(&mut self) -> &mut Pieces {
+        let done = self.done.get_or_insert_default();
+        done.push(std::mem::take(&mut self.buf).into(), Vec::new());
+        done
     }
 
-    fn finish(mut self) -> Reply {
-        let reply = Reply::from_framed(if self.done.is_empty() {
-            Bytes::from(self.buf).into()
-        } else {
-            self.flush();
-            self.done
+    #[inline]
+    fn finish(self) -> Reply {
+        let reply = Reply::from_framed(match self.done {
+            None => Bytes::from(self.buf).into(),
+            Some(mut done) => {
+                done.push(self.buf.into(), Vec::new());
+                done
+            }
         });
         debug_assert_eq!(reply.len(), PREFIX_BYTES + self.len);
         reply

@@ -1,53 +1,56 @@
 //! A tournament that finds the least of several lists' next keys.
 
-pub(super) struct Losers<'a> {
-    /// By list; `None` once it has ended.
-    keys: Vec<Option<&'a [u8]>>,
-    /// The list that has won, and then the loser of each match, laid out as a binary heap.
-    tree: Vec<usize>,
-}
+/// A list's next key and its number; `None` once it has ended.
+type Player<'a> = Option<(&'a [u8], usize)>;
 
-/// Holds the place of a match that no list has reached yet.
-const NOBODY: usize = usize::MAX;
+pub(super) struct Losers<'a> {
+    winner: Player<'a>,
+    /// The loser of each match, laid out as a binary heap from place 1.
+    tree: Vec<Player<'a>>,
+}
 
 impl<'a> Losers<'a> {
     pub fn new(keys: impl ExactSizeIterator<Item = Option<&'a [u8]>>) -> Self {
-        let mut this = Self {
-            tree: vec![NOBODY; keys.len()],
-            keys: keys.collect(),
-        };
-        (0..this.keys.len()).for_each(|list| this.play(list));
-        this
+        let lists = keys.len();
+        let mut winners = Vec::with_capacity(2 * lists);
+        winners.resize(lists, None);
+        winners.extend(keys.enumerate().map(|(list, key)| Some((key?, list))));
+        let mut tree = vec![None; lists];
+        for at in (1..lists).rev() {
+            tree[at] = winners[2 * at];
+            winners[at] = play(winners[2 * at + 1], &mut tree[at]);
+        }
+        Self {
+            winner: winners.get(1).copied().flatten(),
+            tree,
+        }
     }
 
     #[inline]
     pub fn winner(&self) -> Option<usize> {
-        self.tree
-            .first()
-            .copied()
-            .filter(|list| self.keys[*list].is_some())
+        self.winner.map(|(_, list)| list)
     }
 
     #[inline]
     pub fn replace_winner(&mut self, key: Option<&'a [u8]>) {
-        let list = self.tree[0];
-        self.keys[list] = key;
-        self.play(list);
-    }
-
-    #[inline]
-    fn play(&mut self, mut list: usize) {
-        let (tree, keys) = (&mut self.tree[..], &self.keys[..]);
-        let (mut at, mut key) = ((tree.len() + list) / 2, keys[list]);
-        while at > 0
-            && let Some(&other) = keys.get(tree[at])
-        {
-            if other.is_some_and(|other| key.is_none_or(|own| other < own)) {
-                (tree[at], list, key) = (list, tree[at], other);
-            }
+        let Some((_, list)) = self.winner else { return };
+        let tree = &mut self.tree[..];
+        let (mut at, mut player) = ((tree.len() + list) / 2, key.map(|key| (key, list)));
+        while at > 0 {
+            player = play(player, &mut tree[at]);
             at /= 2;
         }
-        tree[at] = list;
+        self.winner = player;
+    }
+}
+
+/// Returns the winner, and leaves the loser in `place`.
+#[inline(always)]
+fn play<'a>(player: Player<'a>, place: &mut Player<'a>) -> Player<'a> {
+    match (player, *place) {
+        (Some((own, _)), Some((other, _))) if own <= other => player,
+        (_, None) => player,
+        _ => std::mem::replace(place, player),
     }
 }
 

@@ -68,7 +68,9 @@ impl TxnPlan {
     /// The plan of operations that need no checks.
     pub(crate) fn of_ops(ops: impl IntoIterator<Item = FlatOp>, shards: u16) -> Self {
         let mut planner = Planner::new(shards);
-        planner.plan.quota_bytes = ops.into_iter().map(|op| planner.op(op)).sum();
+        let ops = ops.into_iter();
+        planner.plan.ops = Vec::with_capacity(ops.size_hint().0);
+        planner.plan.quota_bytes = ops.map(|op| planner.op(op)).sum();
         planner.plan.root.branches[0].ops.end = planner.plan.ops.len();
         planner.plan
     }

@@ -120,10 +120,18 @@ impl Block {
     }
 
     fn reply(&self, failed: &[usize], of_op: &mut impl FnMut(usize) -> OpReply) -> TxnReply {
-        let (succeeded, mut responses) = (!self.fails(failed), Vec::new());
-        for (ops, nested) in self.branches[usize::from(!succeeded)].runs() {
+        let succeeded = !self.fails(failed);
+        let branch = &self.branches[usize::from(!succeeded)];
+        let mut responses = Vec::with_capacity(if branch.nested.is_empty() {
+            branch.ops.len()
+        } else {
+            0
+        });
+        for (ops, nested) in branch.runs() {
             responses.extend(ops.map(&mut *of_op));
-            responses.extend(nested.map(|it| OpReply::Txn(it.reply(failed, of_op))));
+            if let Some(nested) = nested {
+                responses.push(OpReply::Txn(nested.reply(failed, of_op)));
+            }
         }
         TxnReply {
             revision: 0,
@@ -161,11 +169,18 @@ impl Branch {
 pub fn assemble(
     (root, ops): (&Block, &[FlatOp]),
     failed: &[usize],
-    plans: Vec<ShardPlan>,
+    mut plans: Vec<ShardPlan>,
     first: Option<usize>,
     revision: i64,
 ) -> TxnReply {
-    let mut parts = Vec::from_iter(plans.into_iter().flat_map(|it| it.parts));
+    let mut parts = Vec::new();
+    for plan in &mut plans {
+        if parts.is_empty() {
+            std::mem::swap(&mut parts, &mut plan.parts);
+        } else {
+            parts.append(&mut plan.parts);
+        }
+    }
     parts.sort_by_key(|it| it.0);
     let mut parts = parts.into_iter().peekable();
     let reply = root.reply(failed, &mut |number| {
@@ -221,10 +236,10 @@ fn delete_reply(parts: impl Iterator<Item = Part>, revision: i64, pending: i64) 
 /// Assigns sub-revisions across all shards in etcd's order: by operation, then by key within a
 /// delete.
 pub fn number(plans: &mut [ShardPlan]) {
-    let mut all: SmallVec<[_; 8]> = plans
-        .iter_mut()
-        .flat_map(|plan| &mut plan.changes)
-        .collect();
+    let mut all = SmallVec::<[_; 8]>::new();
+    for plan in plans {
+        plan.changes.iter_mut().for_each(|it| all.push(it));
+    }
     all.sort_by(|a, b| (a.op, &a.change.key).cmp(&(b.op, &b.change.key)));
     for (sub, planned) in (0..).zip(all) {
         planned.change.sub = sub;

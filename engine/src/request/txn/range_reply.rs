@@ -99,9 +99,9 @@ pub fn finish(
         reply.more = true;
     }
     reply.len = kvs.len();
-    reply
-        .kvs
-        .extend(Some(encode(&kvs, request)).filter(|it| !it.is_empty()));
+    if !kvs.is_empty() {
+        reply.kvs = vec![encode(&kvs, request)];
+    }
     reply
 }
 

@@ -213,34 +213,38 @@ impl<S> Connection<S> {
     }
 }
 
-/// The pseudo-headers that a request may have, each once.
-const PSEUDO: [&[u8]; 4] = [b":method", b":scheme", b":path", b":authority"];
-
 /// Validates request headers and returns the `content-length`, if present.
 fn check_request(fields: Fields<'_>) -> Result<Option<u64>, Malformed> {
-    let mut seen = [false; PSEUDO.len()];
-    let mut content_length = None;
-    for Field { name, value } in fields.iter() {
-        let is_sound = if name.first() == Some(&b':') {
-            let at = PSEUDO.iter().position(|pseudo| *pseudo == name);
-            let is_first = at.is_some_and(|at| !std::mem::replace(&mut seen[at], true));
-            is_first && !(name == b":path" && value.is_empty())
-        } else if name == b"content-length" {
-            let length = number(value).ok_or(Malformed)?;
-            content_length.replace(length).is_none_or(|n| n == length)
+    if !fields.is_well_formed() {
+        return Err(Malformed);
+    }
+    let mut seen = [false; 4];
+    for Field { name, value } in fields.pseudo() {
+        let at = if name == b":method" {
+            0
+        } else if name == b":scheme" {
+            1
+        } else if name == b":path" && !value.is_empty() {
+            2
+        } else if name == b":authority" {
+            3
         } else {
-            true
+            return Err(Malformed);
         };
-        if !is_sound {
+        if std::mem::replace(&mut seen[at], true) {
+            return Err(Malformed);
+        }
+    }
+    let mut content_length = None;
+    for field in fields.regular().filter(|it| it.name == b"content-length") {
+        let length = number(field.value).ok_or(Malformed)?;
+        if content_length.replace(length).is_some_and(|n| n != length) {
             return Err(Malformed);
         }
     }
     // An oversized list was truncated, which may have dropped the required pseudo-headers.
     let is_whole = matches!(seen, [true, true, true, _]) || fields.is_too_large();
-    match fields.is_well_formed() && is_whole {
-        true => Ok(content_length),
-        false => Err(Malformed),
-    }
+    is_whole.then_some(content_length).ok_or(Malformed)
 }
 
 fn is_trailers(fields: Fields<'_>) -> bool {

@@ -272,12 +272,12 @@ impl<'a> Encoder<'a> {
             match *buffer {
                 Ok(_) if fields.value.len() < shared_min => out.push(fields, suffix),
                 Ok(buffer) => {
-                    _ = out.push_shared(
-                        fields,
-                        suffix,
+                    // As `slice_ref`, which is not inlined and checks its bounds twice.
+                    let (at, len) = (
+                        fields.value.as_ptr().addr() - buffer.as_ptr().addr(),
                         fields.value.len(),
-                        buffer.slice_ref(fields.value),
-                    )
+                    );
+                    out.push_shared(fields, suffix, len, buffer.slice(at..at + len));
                 }
                 Err(slot) => {
                     let offset = match slot.len as usize {

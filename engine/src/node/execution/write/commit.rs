@@ -87,7 +87,9 @@ impl Parts {
                 planned.change
             });
             for cut in cuts {
-                let changes = changes.by_ref().take(cut.changes).collect();
+                let changes = (0..cut.changes)
+                    .map(|_| changes.next().expect("it was counted"))
+                    .collect();
                 let part = SentPart {
                     shard: plan.shard,
                     part: self.count,

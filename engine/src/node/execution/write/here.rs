@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use futures::FutureExt;
+use smallvec::SmallVec;
 
 use crate::env::task::start;
 use crate::node::cores::message::{Responder, RunTxn};
@@ -82,7 +83,10 @@ fn attempt(
 ) -> Result<Committed, Halt> {
     let prepared = Prepared::new(&shards.context, txn, async |job| evaluator.run(job));
     let prepared = prepared.now_or_never().expect("no step waits");
-    let created: Vec<_> = prepared.iter().flat_map(Prepared::created).collect();
+    let mut created = SmallVec::<[_; 2]>::new();
+    if let Ok(prepared) = &prepared {
+        prepared.created().for_each(|it| created.push(it));
+    }
     for (shard, key) in &created {
         shards.own(*shard).store.borrow_mut().index.list(key);
     }
