@@ -72,6 +72,32 @@ pub(super) fn delete_unneeded(cluster: &Cluster) -> Result<(), String> {
         }
         Ok(())
     })
+    .or_else(|failure| {
+        let member = cluster
+            .members()
+            .find(|it| lacks_room_for_copy(cluster, it));
+        replace_or_enlarge(cluster, member.ok_or(failure)?);
+        until_cured(cluster, "room for a copy", |_| Ok(()))
+    })
+}
+
+/// Whether it is behind, and the leader's data does not fit beside its own.
+fn lacks_room_for_copy(cluster: &Cluster, member: &Member) -> bool {
+    let bytes = |of: &Member, dir: &str| -> u64 {
+        let files = of.disk.borrow().sizes().into_iter();
+        files
+            .filter(|it| it.0.starts_with(dir))
+            .map(|it| it.1)
+            .sum()
+    };
+    let copy = cluster
+        .sole_leader()
+        .map_or(0, |it| bytes(it, "pages/") + bytes(it, "checkpoint/"));
+    !member.is_fit()
+        && member
+            .volume_bytes
+            .get()
+            .is_some_and(|all| bytes(member, "") + copy > all)
 }
 
 /// A follower stores what its leader has admitted, in its reserve if it has to.
