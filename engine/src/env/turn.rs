@@ -109,8 +109,8 @@ pub fn pace() -> impl Future<Output = ()> {
     })
 }
 
-/// Whether the task runs as a short request. If so, it goes on as bulk work once it has woken itself
-/// and returned.
+/// Whether the task runs as a short request. If so, it goes on as bulk work once it has woken
+/// itself and returned.
 pub fn demote() -> bool {
     let is_short = TURN.with(|turn| turn.end.get().is_some() && turn.class.get() == Class::Short);
     remark(|it| it.was_cut |= is_short);

@@ -141,8 +141,8 @@ impl Piece {
         pairs.chain([(between, end)])
     }
 
-    /// Moves up to `room` bytes, and takes them off that. Returns what comes before the rest of this
-    /// piece, or `None` once it has no more values.
+    /// Moves up to `room` bytes, and takes them off that. Returns what comes before the rest of
+    /// this piece, or `None` once it has no more values.
     fn move_to(&mut self, room: &mut usize, out: &mut Output) -> Option<Bytes> {
         let (start, base) = (self.from, out.tail().len());
         // The offset in `between` at which the room ends, unless further values come before.

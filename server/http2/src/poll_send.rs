@@ -57,8 +57,8 @@ pub fn poll_send_paced<H: Handler>(
     }
 }
 
-/// A list's values lie all over the memory. Touching them before they are copied lets the CPU's cache
-/// misses overlap.
+/// A list's values lie all over the memory. Touching them before they are copied lets the CPU's
+/// cache misses overlap.
 fn prefetch(slices: &[IoSlice<'_>]) {
     let ends = |slice: &IoSlice<'_>| match **slice {
         [first, .., last] => first ^ last,

@@ -126,8 +126,8 @@ impl FullMembers {
         self.peers.borrow().keys().copied().chain(own).collect()
     }
 
-    /// Until an upgrade from 0.2 is complete, nobody reports. A full member must then take the others
-    /// for full too, or they would pass the lead around, and drop the deletes that end this.
+    /// Until an upgrade from 0.2 is complete, nobody reports. A full member must then take the
+    /// others for full too, or they would pass the lead around, and drop the deletes that end this.
     fn is_quorum_full(&self) -> bool {
         let context = &self.local.context;
         context.index_memory.is_full() && context.members().level() < level::DELTAS
