@@ -33,8 +33,7 @@ pub(super) fn of(method: Method, message: &[u8]) -> Cost {
 /// The size of a write that clients may send in any number, plus bytes that stand for its CPU time.
 pub(super) fn write_bytes(method: Method, message: &[u8]) -> Option<usize> {
     const CALL_BYTES: usize = 512;
-    /// Several times its CPU time, since a few large transactions fill a batch by themselves.
-    const OPERATION_BYTES: usize = 2048;
+    const OPERATION_BYTES: usize = 384;
     /// A compare and two branches cost little more than a put.
     const SWAP_FIELDS: usize = 3;
     let operations = match method {
