@@ -30,22 +30,19 @@ pub(super) fn of(method: Method, message: &[u8]) -> Cost {
     }
 }
 
-/// The size of a write that clients may send in any number, plus bytes that stand for its CPU time.
-pub(super) fn write_bytes(method: Method, message: &[u8]) -> Option<usize> {
-    const CALL_BYTES: usize = 512;
-    const OPERATION_BYTES: usize = 384;
+/// For a write that clients may send in any number, its operations beyond those of a put.
+pub(super) fn write_operations(method: Method, message: &[u8]) -> Option<usize> {
     /// A compare and two branches cost little more than a put.
     const SWAP_FIELDS: usize = 3;
-    let operations = match method {
-        Method::KvTxn => fields(message).count().saturating_sub(SWAP_FIELDS),
+    match method {
+        Method::KvTxn => Some(fields(message).count().saturating_sub(SWAP_FIELDS)),
         Method::KvPut
         | Method::KvDeleteRange
         | Method::LeaseGrant
         | Method::LeaseRevoke
-        | Method::ElectionProclaim => 0,
-        _ => return None,
-    };
-    Some(CALL_BYTES + OPERATION_BYTES * operations + message.len())
+        | Method::ElectionProclaim => Some(0),
+        _ => None,
+    }
 }
 
 /// Whether a read-only call reads keys linearizably.

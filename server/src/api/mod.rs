@@ -274,8 +274,8 @@ impl Service for Api {
         cost::is_read_only(method, message)
     }
 
-    fn write_bytes(&self, method: Method, message: &[u8]) -> Option<usize> {
-        cost::write_bytes(method, message)
+    fn write_operations(&self, method: Method, message: &[u8]) -> Option<usize> {
+        cost::write_operations(method, message)
     }
 
     fn needs_confirmation(&self, method: Method, message: &[u8]) -> bool {

@@ -211,11 +211,11 @@ async fn answer<S: Service, T: Time>(
     }
     let mut ticket = None;
     if !wanted.is_read
-        && let Some(bytes) = service.write_bytes(method, message)
+        && let Some(operations) = service.write_operations(method, message)
     {
         let ticket = ticket.insert(context.node.writes.enter(
             &context.writes,
-            bytes,
+            context.node.writes.weight(message.len(), operations),
             context.deadlines.now(),
         ));
         if ticket.is_queued() {

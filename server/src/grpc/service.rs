@@ -44,8 +44,8 @@ pub trait Service: 'static {
         method == Method::KvRange
     }
 
-    /// What a call that is not read-only counts as in the queue of writes. `None` if it skips that.
-    fn write_bytes(&self, method: Method, message: &[u8]) -> Option<usize> {
+    /// The operations of a write beyond those of a put. `None` if it skips the queue of writes.
+    fn write_operations(&self, method: Method, message: &[u8]) -> Option<usize> {
         let _ = (method, message);
         None
     }

@@ -18,6 +18,9 @@ use engine::error::{Error, Limit};
 
 use super::write_window::WriteWindow;
 
+/// What stands for the CPU time of a put.
+const CALL_BYTES: usize = 512;
+
 /// A connection may overdraw while it has no more in flight than 1/N of the unused overdraft.
 const OVERDRAFT_PARTS: usize = 4;
 
@@ -39,7 +42,7 @@ const STALLED_NS: u64 = 5_000_000_000;
 const FLOOD_NS: u64 = 500_000_000;
 const FLOOD_WRITES: usize = 8;
 
-/// One connection's writes. Their sizes are in bytes, as in [`super::Service::write_bytes`].
+/// One connection's writes. Their sizes are in bytes, as in [`WriteQueue::weight`].
 #[derive(Debug, Default)]
 pub(super) struct Flow {
     running_bytes: Cell<usize>,
@@ -76,6 +79,14 @@ impl WriteQueue {
             flooded_cores,
             ..State::default()
         }))
+    }
+
+    /// The size of a write, plus bytes that stand for its CPU time.
+    pub(super) fn weight(&self, bytes: usize, operations: usize) -> usize {
+        match operations {
+            0 => CALL_BYTES + bytes,
+            _ => CALL_BYTES + bytes + operations * self.0.borrow().window.operation_bytes(),
+        }
     }
 
     /// Admits a write, or queues it.

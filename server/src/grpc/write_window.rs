@@ -16,6 +16,13 @@ const IDLE_LATENCY_MAX_NS: u64 = 25_000_000;
 
 const BYTES_MAX: usize = 64 << 20;
 
+/// What stands for the CPU time of one operation in a transaction, far away and nearby.
+const OPERATION_BYTES_MIN: u64 = 384;
+const OPERATION_BYTES_MAX: u64 = 2048;
+
+/// Up to this latency, the disks and the other members are nearby.
+const NEARBY_NS: u64 = 2_000_000;
+
 /// What batching and a busy CPU may add to a write's latency.
 const SLACK_NS: u64 = 1_000_000;
 
@@ -56,6 +63,13 @@ impl WriteWindow {
     /// 0 while writes are to run one at a time.
     pub fn bytes(&self) -> usize {
         if self.probe_rounds > 0 { 0 } else { self.bytes }
+    }
+
+    /// The least window is sized for a disk's bytes. Of small operations it must hold no more than
+    /// a core executes within the latency of one write.
+    pub fn operation_bytes(&self) -> usize {
+        (OPERATION_BYTES_MAX * NEARBY_NS / self.least_ns.max(NEARBY_NS)).max(OPERATION_BYTES_MIN)
+            as usize
     }
 
     pub fn note_full(&mut self) {

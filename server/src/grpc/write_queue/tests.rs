@@ -109,3 +109,16 @@ fn connection_floods_only_while_its_writes_queue_and_shortly_after() {
     drop(window);
     assert!(!queue.is_flooded_by(&busy, MS));
 }
+
+#[test]
+fn more_large_transactions_run_at_once_between_zones() {
+    let running = |latency_ms| {
+        let (queue, flow) = (WriteQueue::new(Arc::default()), Rc::default());
+        queue.enter(&flow, 1, 0).end(true, latency_ms * MS);
+        let burst =
+            Vec::from_iter((0..64).map(|_| queue.enter(&flow, queue.weight(2500, 100), 100 * MS)));
+        burst.iter().filter(|it| !it.is_queued()).count()
+    };
+    assert!((3..=5).contains(&running(1)));
+    assert!(running(20) > 40);
+}
