@@ -5,7 +5,6 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::rc::Rc;
 use std::sync::{Arc, Once};
 
-use engine::env::activity::Activity;
 use engine::env::turn;
 
 use super::alignment::use_page_cache;
@@ -63,14 +62,10 @@ impl Descriptor {
             Operation::Read { .. } | Operation::Write { .. } | Operation::WritePieces { .. }
         );
         let class = turn::activity().class();
-        match (&operation, turn::activity()) {
-            (Operation::Write { len, .. }, _) if !class.is_background() => {
-                unflushed::note_log_write(*len)
-            }
-            (Operation::Write { .. } | Operation::WritePieces { .. }, Activity::Compaction) => {
-                Box::pin(unflushed::wait_to_rewrite()).await;
-            }
-            _ => {}
+        if let Operation::Write { len, .. } = operation
+            && !class.is_background()
+        {
+            unflushed::note_log_write(len);
         }
         let _place = if is_transfer && class.is_background() {
             Some(Box::pin(Place::wait(class)).await)
