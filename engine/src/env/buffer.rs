@@ -93,16 +93,23 @@ impl DirectBuf {
 
     pub fn concat(pieces: &[Bytes]) -> Self {
         let mut buf = Self::empty(pieces.iter().map(Bytes::len).sum());
-        for piece in pieces {
-            // SAFETY: the new allocation has room for all pieces.
-            unsafe {
-                buf.as_mut_ptr()
-                    .add(buf.len)
-                    .copy_from_nonoverlapping(piece.as_ptr(), piece.len())
-            };
-            buf.len += piece.len();
-        }
+        pieces.iter().for_each(|piece| buf.extend(piece));
         buf
+    }
+
+    #[inline]
+    pub fn extend(&mut self, bytes: &[u8]) {
+        assert!(
+            bytes.len() <= self.capacity - self.len,
+            "a buffer grows within its capacity"
+        );
+        // SAFETY: the range is within the allocation, which `self` owns.
+        unsafe {
+            self.as_mut_ptr()
+                .add(self.len)
+                .copy_from_nonoverlapping(bytes.as_ptr(), bytes.len())
+        };
+        self.len += bytes.len();
     }
 
     /// Appends zeros until the buffer has `len` bytes.

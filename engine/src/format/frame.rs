@@ -27,7 +27,9 @@
 use super::checksum::crc;
 use super::raw::{put, u16_at, u32_at, u64_at};
 use super::sector::{self, DATA_BYTES};
+use crate::env::DirectBuf;
 use crate::ids::GroupId;
+use crate::limits::BLOCK_BYTES;
 
 /// Size of a frame header.
 pub const HEAD_BYTES: usize = 64;
@@ -122,17 +124,19 @@ pub fn encode_head(head: FrameHead, link: FramePosition, payload: &[&[u8]]) -> [
     out
 }
 
-/// Copies an encoded header and its payload to the logical offset `at` of `sectors`.
-pub fn copy_in(sectors: &mut [u8], mut at: usize, head: &[u8; HEAD_BYTES], payload: &[&[u8]]) {
-    for piece in std::iter::once(&head[..]).chain(payload.iter().copied()) {
-        sector::copy_in(sectors, at, piece);
-        at += piece.len();
-    }
+/// Pads `sectors` to the logical offset `at`, and appends an encoded header and its payload.
+pub fn append(sectors: &mut DirectBuf, at: usize, head: &[u8; HEAD_BYTES], payload: &[&[u8]]) {
+    sectors.grow(sector::offset_of(at));
+    sector::append(sectors, head);
+    payload
+        .iter()
+        .for_each(|piece| sector::append(sectors, piece));
 }
 
 /// Readies the `blocks` of one write, which go to `offset` in `segment`. `durable` is as in
 /// [`mark`].
-pub fn finish_write(blocks: &mut [u8], durable: u64, segment: u64, offset: u64) {
+pub fn finish_write(blocks: &mut DirectBuf, durable: u64, segment: u64, offset: u64) {
+    blocks.grow(blocks.len().next_multiple_of(BLOCK_BYTES));
     mark(blocks, durable);
     sector::stamp(blocks, segment, offset);
 }

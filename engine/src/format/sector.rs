@@ -12,6 +12,7 @@
 
 use super::checksum::crc;
 use super::raw::{put, u32_at};
+use crate::env::DirectBuf;
 
 /// The unit that a disk writes atomically.
 pub const SECTOR_BYTES: usize = 512;
@@ -56,16 +57,16 @@ pub const fn blocks_for(data: usize) -> usize {
     data.div_ceil(BLOCK_DATA_BYTES) * crate::limits::BLOCK_BYTES
 }
 
-/// Copies `bytes` to logical offset `at` of `sectors`, skipping the stamps.
-pub fn copy_in(sectors: &mut [u8], mut at: usize, mut bytes: &[u8]) {
-    while !bytes.is_empty() {
-        let room = DATA_BYTES - at % DATA_BYTES;
-        let (piece, rest) = bytes.split_at(room.min(bytes.len()));
-        let start = offset_of(at);
-        sectors[start..start + piece.len()].copy_from_slice(piece);
-        at += piece.len();
+/// Appends `bytes` to `sectors`, with room for the stamps.
+pub fn append(sectors: &mut DirectBuf, mut bytes: &[u8]) {
+    while let Some((piece, rest)) =
+        bytes.split_at_checked(DATA_BYTES - sectors.len() % SECTOR_BYTES)
+    {
+        sectors.extend(piece);
+        sectors.extend(&[0; SECTOR_BYTES - DATA_BYTES]);
         bytes = rest;
     }
+    sectors.extend(bytes);
 }
 
 /// Copies `len` data bytes from logical offset `at`, or fewer if `sectors` ends first.

@@ -329,8 +329,7 @@ impl State {
         let at = frame::start(chunk.used);
         let encoded = frame::encode_head(head, link, payload);
         self.chain = frame::crc_of(&encoded);
-        chunk.buf.grow(blocks_for(at + size));
-        frame::copy_in(chunk.buf.as_mut(), at, &encoded, payload);
+        frame::append(&mut chunk.buf, at, &encoded, payload);
         chunk.used = at + size;
         chunk.last_lsn = lsn;
         chunk.frames += 1;
@@ -513,9 +512,8 @@ impl State {
             && end.bytes < WAL_ROUND_BYTES as u64
             && let Some(Work::Frames(mut chunk)) = self.queue.pop_front_if(in_segment)
         {
-            let buf = chunk.buf.as_mut();
-            let len = buf.len();
-            frame::finish_write(buf, self.durable, number, chunk.offset);
+            frame::finish_write(&mut chunk.buf, self.durable, number, chunk.offset);
+            let len = chunk.buf.len();
             self.marked = self.durable;
             writes.push((chunk.offset, chunk.buf));
             self.flying.append(&mut chunk.dones);

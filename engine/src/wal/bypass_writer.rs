@@ -91,9 +91,9 @@ impl BypassWriter {
             end.offset += len as u64;
             Some((file, at, encoded))
         })?;
-        let mut buf = DirectBuf::zeroed(len);
-        frame::copy_in(buf.as_mut(), 0, &encoded, payload);
-        frame::finish_write(buf.as_mut(), at.next.lsn - 1, at.next.segment, at.offset);
+        let mut buf = DirectBuf::empty(len);
+        frame::append(&mut buf, 0, &encoded, payload);
+        frame::finish_write(&mut buf, at.next.lsn - 1, at.next.segment, at.offset);
         let location = FrameLocation {
             lane: self.lane,
             segment: at.next.segment,

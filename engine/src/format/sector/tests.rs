@@ -52,8 +52,10 @@ fn stamp_distinguishes_current_stale_and_damaged() {
 fn data_round_trips_around_stamps() {
     let data: Vec<u8> = (0..3000).map(|n: usize| (n * 7) as u8).collect();
     for at in [0, 1, 440, 503, 504, 1000] {
-        let mut sectors = vec![0xff; 8 * SECTOR_BYTES];
-        copy_in(&mut sectors, at, &data);
+        let mut sectors = DirectBuf::empty(8 * SECTOR_BYTES);
+        append(&mut sectors, &vec![0xff; at]);
+        append(&mut sectors, &data);
+        sectors.grow(8 * SECTOR_BYTES);
         stamp(&mut sectors, 3, 0);
         assert_eq!(copy_out(&sectors, at, data.len()), data, "from {at}");
         assert_eq!(sectors[offset_of(at)], data[0]);
