@@ -196,7 +196,8 @@ impl Decoder {
     fn make_room(&mut self, more: usize, len: usize) {
         let have = self.partial.len();
         if self.partial.capacity() - have < more {
-            let room = (2 * (have + more)).min(len);
+            // By halves of the whole, so that all copies together are smaller than the message.
+            let room = len.div_ceil(1 << (len / (have + more)).ilog2());
             // `reserve` would over-allocate.
             let mut grown = BytesMut::with_capacity(room);
             grown.put_slice(&self.partial);

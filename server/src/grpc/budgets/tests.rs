@@ -298,10 +298,10 @@ fn waiting_calls_are_evicted_under_pressure() {
         assert!((7 << 20..=MAX).contains(&held), "{held} are held");
         // Another client pushes the core over its budget.
         let client = server.client().await;
-        let half = framed(&vec![0; 2 << 20]).slice(..1 << 20);
+        let most = framed(&vec![0; 2 << 20]).slice(..3 << 19);
         let mut ready = client.clone().ready().await.unwrap();
         let (_response, mut send) = ready.send_request(request(RANGE, &[]), false).unwrap();
-        send.send_data(half, false).unwrap();
+        send.send_data(most, false).unwrap();
         settle().await;
         let held = server.node.shared.partial();
         assert!(held <= 2 << 20, "{held} are held");
