@@ -78,6 +78,31 @@ pub fn txn(request: pb::TxnRequest) -> TxnRequest {
     }
 }
 
+/// A value keeps its whole message in memory, but counts only as itself in the log's cache and
+/// among the staged values. So a branch that writes under half of a large message gets copies.
+pub fn copy_minor_values(txn: &mut TxnRequest, message_bytes: usize) {
+    const MESSAGE_BYTES_MIN: usize = 8 << 10;
+    if message_bytes < MESSAGE_BYTES_MIN {
+        return;
+    }
+    for branch in [&mut txn.success, &mut txn.failure] {
+        let written = |op: &Op| match op {
+            Op::Put(put) => put.key.len() + put.value.len(),
+            _ => 0,
+        };
+        if branch.iter().map(written).sum::<usize>() >= message_bytes / 2 {
+            continue;
+        }
+        for op in branch {
+            match op {
+                Op::Put(put) => put.value = Bytes::copy_from_slice(&put.value),
+                Op::Txn(nested) => copy_minor_values(nested, message_bytes),
+                Op::Range(_) | Op::Delete(_) | Op::Refused(_) => {}
+            }
+        }
+    }
+}
+
 fn op(op: pb::RequestOp) -> Op {
     use pb::request_op::Request;
     match op.request {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use engine::env::activity::Activity;
 use engine::env::turn;
 use engine::error::Error;
+use engine::limits::RETRIES_MAX;
 use engine::mvcc::read::ENTRY_BYTES;
 use engine::node::frontend::range_stream::RangeStream;
 use engine::request::{Order, RangeReply, RangeRequest, SortTarget, check};
@@ -17,9 +18,6 @@ use crate::grpc::{Code, Inbound, Metadata, Method, Outbound, Reply, Status, wire
 const ENVELOPE_BYTES: usize = 18;
 
 const FIRST_PART_KEYS: usize = 10;
-
-/// How often a stream begins again because a compaction has overtaken its first part.
-const RESTARTS_MAX: u32 = 16;
 
 impl Api {
     pub(super) async fn range(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
@@ -61,7 +59,9 @@ impl Api {
 
     pub(super) async fn txn(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let is_large = self.is_large(&message);
-        let request = convert::txn(decode(message)?);
+        let message_bytes = message.len();
+        let mut request = convert::txn(decode(message)?);
+        convert::copy_minor_values(&mut request, message_bytes);
         let mut plan = match self.core.writes.plan(request, self.limits.txn_ops) {
             Ok(plan) if is_large && plan.may_write => Err(self.refuse_large(meta).await),
             Ok(plan) => Ok(plan),
@@ -135,7 +135,7 @@ impl Api {
                 match turn::scope(activity, next_part(&mut list, keys, &outbound)).await {
                     // A compaction has passed what was the newest revision.
                     Err(Error::Compacted)
-                        if parts == 0 && request.revision <= 0 && restarts < RESTARTS_MAX =>
+                        if parts == 0 && request.revision <= 0 && restarts < RETRIES_MAX =>
                     {
                         restarts += 1;
                         list = store.stream(&request).await?;

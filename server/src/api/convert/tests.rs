@@ -215,3 +215,23 @@ fn deeply_nested_txn_is_rejected() {
     }
     assert!(pb::TxnRequest::decode(&message[..]).is_err());
 }
+
+#[test]
+fn small_value_does_not_keep_a_large_transaction_in_memory() {
+    let message = Bytes::from(vec![0; 1 << 20]);
+    let branch = |value| {
+        vec![Op::Put(put(pb::PutRequest {
+            value,
+            ..Default::default()
+        }))]
+    };
+    let mut request = TxnRequest {
+        compare: Vec::new(),
+        success: branch(message.slice(..9000)),
+        failure: branch(message.slice(9000..)),
+    };
+    copy_minor_values(&mut request, message.len());
+    assert!(!message.is_unique(), "the large value is not copied");
+    request.failure.clear();
+    assert!(message.is_unique());
+}
