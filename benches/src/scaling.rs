@@ -218,6 +218,9 @@ fn count(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Resu
         }
         callgrind.instrument(&pids, true)?;
         senders.prepare(load)?;
+        if matches!(load, Load::Mutex | Load::LeaseLife) {
+            senders.run_in_turn(load)?;
+        }
         let (warm_up, wanted) = args.operations(load);
         senders.run_at_least(load, warm_up)?;
         catch_up()?;

@@ -27,7 +27,7 @@ pub struct Client {
     channel: Channel,
     /// A second connection, for a load with headers that a [`Channel`] cannot send.
     second: Option<HeaderClient>,
-    number: usize,
+    pub number: usize,
     /// They go round the shards, so that every shard has the same work.
     keys: Vec<String>,
     /// Sent in turn.

@@ -72,7 +72,7 @@ impl Senders {
         };
         senders.prepare(Load::Put)?;
         for _ in 0..KEYS / BURST {
-            senders.run(Load::Put, Duration::ZERO)?;
+            senders.run_in_turn(Load::Put)?;
         }
         Ok(senders)
     }
@@ -100,6 +100,18 @@ impl Senders {
             }
             Ok(operations)
         })
+    }
+
+    /// Has one client after the other run a round. The order in which keys are created shapes the
+    /// index, and that moves a count by up to 5%.
+    pub fn run_in_turn(&self, load: Load) -> Result<(), Status> {
+        for number in 0..self.connections {
+            self.sum(async move |client| match client.number == number {
+                true => client.round(load).await,
+                false => Ok(0),
+            })?;
+        }
+        Ok(())
     }
 
     /// Runs rounds of `load` until at least `wanted` operations are done. Returns their number.
