@@ -1,5 +1,6 @@
 //! Atomic, crash-safe writes of small files in the data directory.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -32,6 +33,12 @@ pub fn write_with(
     file.into_inner()?.sync_all()?;
     fs::rename(made, path)?;
     sync(dir)
+}
+
+/// Whether an interrupted [`write_with`] has left the file of this name.
+pub fn is_temporary(name: &OsStr) -> bool {
+    name.to_str()
+        .is_some_and(|it| it.starts_with('.') && it.ends_with("-new"))
 }
 
 /// Durably creates an owner-only directory in an existing one, unless it is there.

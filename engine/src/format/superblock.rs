@@ -26,7 +26,8 @@ pub const KIND: Kind = Kind {
 /// directory whose groups have had their own.
 const FORMER_KIND: Kind = Kind { version: 1, ..KIND };
 
-const TEMP: &str = "SUPERBLOCK.new";
+/// Its name while it is being written.
+pub const TEMP: &str = "SUPERBLOCK.new";
 
 /// Parameters that are fixed for the lifetime of a data directory.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]

@@ -20,6 +20,7 @@ use super::tls::TlsConfig;
 use super::urls::{self, Url};
 use super::{AutoCompaction, Config, LogConfig, LogOutput, Rotation, default_host};
 use crate::store_dir;
+use crate::store_dir::State;
 
 /// A larger quota logs a warning, as in etcd.
 const QUOTA_BYTES_ADVISED: i64 = 8 << 30;
@@ -160,7 +161,12 @@ fn directories(
         // Use the default directory of an etcd that ran here without `--data-dir`.
         "" if exists(&of_etcd) && !exists(&own) => &of_etcd,
         // The unit runs in its default data directory, whose variable a configuration file hides.
-        "" if !exists(&own) && store_dir::has_store(Path::new(".")).unwrap_or(false) => ".",
+        "" if !exists(&own)
+            && State::of(Path::new("."), None)
+                .is_ok_and(|it| it.has_store() || it == State::Imported) =>
+        {
+            "."
+        }
         "" => {
             if exists(&of_etcd) {
                 notes.push(format!(
@@ -317,7 +323,7 @@ fn first_cluster(
         flags.initial_advertise_peer_urls = urls;
     }
     let found = cluster(flags, settings).or_else(|why| {
-        if !store_dir::has_store(data_dir).unwrap_or(true) && !store_dir::is_etcd_member(data_dir) {
+        if State::of(data_dir, None).is_ok_and(|it| !it.has_store() && !it.is_etcd_member()) {
             return Err(why);
         }
         notes.push(format!(

@@ -30,7 +30,9 @@ pub fn join_if_marked(config: &mut Config) -> io::Result<()> {
     if !file.exists() {
         return Ok(());
     }
-    if store_dir::has_store(dir)? && !store_dir::of(dir).join(JOINING).try_exists()? {
+    if store_dir::State::of(dir, None)?.has_store()
+        && !store_dir::of(dir).join(JOINING).try_exists()?
+    {
         return fs::remove_file(file);
     }
     etcd::create_layout(dir, config.wal_dir.as_deref());

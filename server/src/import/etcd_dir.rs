@@ -1,8 +1,8 @@
 //! File handling for the in-place import of an etcd data directory: separates etcd's files from
 //! Stoa's and moves etcd's aside. Used by `import`.
 //!
-//! The [`IMPORTING`] marker exists from before the first file is created until etcd's files have
-//! been moved aside. Until then etcd can still start there, and an interrupted import resumes
+//! The [`IMPORTING`] marker exists from before the first file is created until the store is in
+//! place. etcd can start there until its files are moved aside, and an interrupted import resumes
 //! if it has not.
 
 use std::fs::{self, File};
@@ -11,29 +11,12 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use engine::format::superblock;
-use engine::mvcc::{checkpoint, pages};
-use engine::node::cluster::markers::{JOINING, RESTORING};
 use engine::node::options::WAL_DIR;
 
 use crate::fatal::{Exit, lock};
 use crate::snapshot::etcd;
-use crate::store_dir;
+use crate::store_dir::{self, IMPORTING, State, leftovers, relocate};
 use crate::whole_file::{self, create_dir, remove, sync};
-
-/// Marks an import in progress. Contains the directory name that etcd's files will move to.
-const IMPORTING: &str = "IMPORTING";
-
-/// Where etcd's files are moved. A number is appended if the name is taken.
-const ASIDE: &str = "member.etcd";
-
-/// What building a store creates in its directory, apart from the WAL. The marker comes last.
-const PARTS: [&str; 5] = [
-    superblock::NAME,
-    checkpoint::DIR,
-    pages::DIR,
-    JOINING,
-    RESTORING,
-];
 
 /// The directories that hold etcd's files and the store built from them.
 pub struct EtcdDir<'a> {
@@ -94,17 +77,14 @@ impl EtcdDir<'_> {
     /// Whether etcd was started on a Stoa store and left a database behind. etcd creates one before
     /// it fails on the WAL guard file.
     pub fn has_stray(&self) -> io::Result<bool> {
-        let is_ours = store_dir::has_store(self.dir)?;
-        Ok(is_ours
-            && self.aside()?.is_none()
-            && store_dir::has_etcd_data(self.dir)
+        Ok(State::of(self.dir, self.wal)? == State::Both
             && etcd::is_wal_guard(&self.log().join(etcd::WAL_GUARD))?)
     }
 
     /// Moves such a stray database aside.
     pub fn remove_stray(&self) -> Result<(), Exit> {
         let _held = self.hold()?;
-        let aside = self.dir.join(self.unused_name());
+        let aside = self.dir.join(store_dir::name_for_etcd(self.dir, self.wal));
         let mut made = fs::DirBuilder::new();
         let made = made.mode(0o700).create(&aside);
         let renamed =
@@ -115,8 +95,8 @@ impl EtcdDir<'_> {
     /// Refuses to create a store if `--wal-dir` holds the WAL of an etcd whose data is elsewhere.
     pub fn check_new(&self) -> Result<(), Exit> {
         let Some(wal) = self.wal else { return Ok(()) };
-        let has_store = store_dir::has_store(self.dir).map_err(|error| self.failed(&error))?;
-        if has_store || store_dir::is_etcd_member(self.dir) || !etcd::has_log(wal) {
+        let state = State::of(self.dir, self.wal).map_err(|error| self.failed(&error))?;
+        if state.has_store() || state.is_etcd_member() || !etcd::has_log(wal) {
             return Ok(());
         }
         Err(Exit::BadConfig(format!(
@@ -135,24 +115,36 @@ impl EtcdDir<'_> {
         if etcd::has_log(&log) {
             return Err(self.conflict(&[log]));
         }
+        let is_built = self.dir.join(superblock::NAME).exists();
         match self.aside().map_err(|error| self.failed(&error))? {
-            Some(aside) if self.dir.join(&aside).exists() => Err(self.refused(&format!(
-                "etcd created this database after the import, so it lacks the imported data; \
-                 remove {}",
-                self.dir.join("member").display()
-            ))),
-            Some(_) => Ok(()),
+            Some(aside) if !self.dir.join(&aside).exists() => return Ok(()),
+            Some(_) if is_built => {
+                return Err(self.refused(&format!(
+                    "etcd created this database after the import, so it lacks the imported data; \
+                 move {} aside",
+                    self.dir.join("member").display()
+                )));
+            }
+            // Something else has taken that name since.
+            Some(_) => {}
             None => {
-                let store = std::iter::once(store_dir::of(self.dir).join(superblock::NAME));
-                let found = self.parts().chain(store).filter(|part| part.exists());
-                let found: Vec<PathBuf> = found.collect();
-                match found.is_empty() {
-                    true => whole_file::write(self.dir, IMPORTING, &self.unused_name())
-                        .map_err(|error| self.failed(&error)),
-                    false => Err(self.conflict(&found)),
+                let store = store_dir::of(self.dir).join(superblock::NAME);
+                let found = Vec::from_iter(
+                    leftovers::parts(self.dir, self.wal)
+                        .chain([store])
+                        .filter(|part| part.exists()),
+                );
+                if !found.is_empty() {
+                    return Err(self.conflict(&found));
                 }
             }
         }
+        whole_file::write(
+            self.dir,
+            IMPORTING,
+            &store_dir::name_for_etcd(self.dir, self.wal),
+        )
+        .map_err(|error| self.failed(&error))
     }
 
     fn conflict(&self, parts: &[PathBuf]) -> Exit {
@@ -185,11 +177,6 @@ impl EtcdDir<'_> {
         self.wal.unwrap_or(self.dir).join(WAL_DIR)
     }
 
-    /// The paths that make up a store.
-    fn parts(&self) -> impl Iterator<Item = PathBuf> {
-        std::iter::once(self.own_log()).chain(PARTS.map(|part| self.dir.join(part)))
-    }
-
     pub fn work(&self) -> PathBuf {
         self.dir.join(store_dir::IMPORT_WORK)
     }
@@ -212,7 +199,7 @@ impl EtcdDir<'_> {
         remove(&self.work().join("input"))?;
         remove(&self.work())?;
         sync(self.dir)?;
-        self.parts().try_for_each(|path| remove(&path))?;
+        leftovers::parts(self.dir, self.wal).try_for_each(|path| remove(&path))?;
         sync(self.dir)
     }
 
@@ -222,25 +209,10 @@ impl EtcdDir<'_> {
         fs::remove_file(self.mark())
     }
 
-    /// A name that is unused in both the data and the WAL directory.
-    fn unused_name(&self) -> String {
-        let is_free = |name: &String| {
-            let mut dirs = std::iter::once(self.dir).chain(self.wal);
-            dirs.all(|dir| !dir.join(name).exists())
-        };
-        let mut name = ASIDE.to_owned();
-        let mut number = 1;
-        while !is_free(&name) {
-            number += 1;
-            name = format!("{ASIDE}.{number}");
-        }
-        name
-    }
-
     /// Moves etcd's `member` directory aside. This is the commit point of the import.
     pub fn set_aside(&self) -> Result<(), Exit> {
         let aside = self.aside().map_err(|error| self.failed(&error))?;
-        let aside = self.dir.join(aside.unwrap_or_else(|| ASIDE.into()));
+        let aside = self.dir.join(aside.expect("the import has begun"));
         fs::rename(self.dir.join("member"), &aside).map_err(|error| {
             self.refused(&format!(
                 "cannot rename the directory `member` to {} ({error}); if it is a mount point, \
@@ -250,25 +222,36 @@ impl EtcdDir<'_> {
         })?;
         tracing::info!(
             dir = %aside.display(),
-            "moved etcd's files aside; delete them when they are no longer needed"
+            "moved etcd's files aside, where they allow an undo"
         );
         sync(self.dir).map_err(|error| self.failed(&error))
     }
 
-    /// Moves etcd's WAL aside if it has its own directory and the import's files into place, then
-    /// removes the marker.
-    pub fn end(&self) -> io::Result<()> {
-        let Some(aside) = self.aside()? else {
+    /// Puts the store of an import in place, and removes the marker.
+    pub fn end(&self) -> Result<(), Exit> {
+        let failed = |error| self.failed(&error);
+        let Some(aside) = self.aside().map_err(failed)? else {
             return Ok(());
         };
+        self.move_other_files(&aside).map_err(failed)?;
+        if self.dir.join(superblock::NAME).exists() {
+            relocate::settle(self.dir, self.wal)?;
+        }
+        fs::remove_file(self.mark())
+            .and_then(|()| sync(self.dir))
+            .map_err(failed)
+    }
+
+    /// Moves etcd's WAL aside if it has its own directory, and the import's small files into place.
+    fn move_other_files(&self, aside: &Path) -> io::Result<()> {
         if let Some(wal) = self.wal {
             let mut made = fs::DirBuilder::new();
-            made.recursive(true).mode(0o700).create(wal.join(&aside))?;
+            made.recursive(true).mode(0o700).create(wal.join(aside))?;
             for entry in fs::read_dir(wal)? {
                 let (name, path) = entry.map(|entry| (entry.file_name(), entry.path()))?;
                 let end = path.extension();
                 if end.is_some_and(|end| end == "wal" || end == "tmp") {
-                    fs::rename(&path, wal.join(&aside).join(name))?;
+                    fs::rename(&path, wal.join(aside).join(name))?;
                 }
             }
             sync(wal)?;
@@ -282,8 +265,6 @@ impl EtcdDir<'_> {
             }
             sync(&member)?;
         }
-        remove(&self.work())?;
-        fs::remove_file(self.mark())?;
-        sync(self.dir)
+        remove(&self.work())
     }
 }

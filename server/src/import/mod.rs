@@ -40,6 +40,7 @@ use crate::snapshot::file::SnapshotFile;
 use crate::snapshot::fingerprint::Fingerprint;
 use crate::snapshot::records::{self, Start};
 use crate::snapshot::{etcd, reshard, term};
+use crate::store_dir::State;
 use crate::tls::Tls;
 use crate::{sizing, store_dir, whole_file};
 
@@ -79,7 +80,10 @@ pub fn run(
     if found.has_stray().map_err(failed)? {
         tracing::warn!("etcd was started on Stoa's data directory; moving its database aside");
         found.remove_stray()?;
-    } else if store_dir::has_etcd_data(found.dir) {
+    } else if matches!(
+        State::of(found.dir, found.wal).map_err(failed)?,
+        State::Etcd | State::Both
+    ) {
         found.begin()?;
         match signals.exit_on_signal_during(|| import_database(config, tls, &found)) {
             Ok(database) => held = Some(database),
@@ -93,7 +97,7 @@ pub fn run(
     } else {
         found.check_new()?;
     }
-    found.end().map_err(failed)?;
+    found.end()?;
     restored_alone::check_store(config)?;
     let joined = behind::join_if_marked(config);
     joined.map_err(|error| Exit::of_io(store_dir::BEHIND, &error))?;

@@ -70,6 +70,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let auth = credentials::for_users(&config)?;
     let places = Endpoints::new(&config)?;
     let peer_addresses = endpoints::of_members(&config)?;
+    volume::discard_leftovers(&config)?;
     let _etcd = import::run(&mut config, peer_tls.as_ref(), &signals)?;
     let founder = Founder::new(&config);
     join_cluster(&mut config, peer_tls.as_ref(), &signals)?;

@@ -3,17 +3,13 @@
 
 use std::path::Path;
 
-use engine::mvcc::{checkpoint, pages};
-use engine::node::cluster::markers::{INITIALIZING, RESTORING};
-use engine::node::options::WAL_DIR;
+use engine::mvcc::checkpoint;
+use engine::node::cluster::markers::RESTORING;
 
-use crate::config::ClusterState;
+use crate::config::{ClusterState, Config};
 use crate::fatal::Exit;
 use crate::snapshot::etcd;
-use crate::store_dir;
-
-/// What initialization creates before the superblock. Any other files may be unrelated.
-const PARTS: [&str; 4] = [WAL_DIR, checkpoint::DIR, pages::DIR, RESTORING];
+use crate::store_dir::{self, State, leftovers};
 
 /// Keeps etcd from starting on a store that has a checkpoint, as after an import. Any other store
 /// gets the guard file when it serves, so that etcd can still start after a refusal.
@@ -41,21 +37,28 @@ pub(super) fn check(dir: &Path, wal: Option<&Path>, state: ClusterState) -> Resu
 
 /// Whether `dir` belongs to no member yet, so that the flags decide which cluster it is of.
 pub(super) fn is_new(dir: &Path, wal: Option<&Path>) -> bool {
-    !store_dir::is_etcd_member(dir) && lacks_store(dir, wal)
+    matches!(State::of(dir, wal), Ok(State::New))
 }
 
 /// Whether a node would create a new store in `dir`. `wal` is the separate WAL directory, if any.
 pub(super) fn lacks_store(dir: &Path, wal: Option<&Path>) -> bool {
-    if store_dir::has_store(dir).unwrap_or(true) {
-        return false;
+    matches!(State::of(dir, wal), Ok(State::New | State::Behind))
+}
+
+/// Discards an abandoned import or restore. Refuses if an empty store would replace a restored one.
+pub(super) fn discard_leftovers(config: &Config) -> Result<(), Exit> {
+    let (dir, wal) = (&config.data_dir, config.wal_dir.as_deref());
+    let failed = |error| Exit::of_io(&dir.display().to_string(), &error);
+    let joins = config.flags.initial_cluster_state == ClusterState::Existing
+        && !config.others.is_empty()
+        && !config.flags.force_new_cluster;
+    if State::of(dir, wal).map_err(failed)? == State::Restoring && !joins {
+        return Err(Exit::Corruption(format!(
+            "{RESTORING}: a restore into {} did not finish, and can be run again",
+            dir.display()
+        )));
     }
-    let places = [dir, &store_dir::of(dir)];
-    // `--wal-dir` may be inside the data directory under any name, and does not indicate data.
-    let wal = wal.and_then(|wal| wal.canonicalize().ok());
-    let is_part = |path: &Path| path.canonicalize().is_ok_and(|path| Some(path) != wal);
-    let has = |part: &str| places.iter().any(|place| is_part(&place.join(part)));
-    // A store whose initialization was interrupted never held data.
-    has(INITIALIZING) || !PARTS.iter().any(|part| has(part))
+    leftovers::discard(dir, wal).map_err(failed)
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ use crate::config::number::parse_bool;
 use crate::config::{InitialCluster, PinCores, Url, identity, urls};
 use crate::fatal::Exit;
 use crate::fatal::lock::{self, DataDirLock};
+use crate::store_dir::leftovers;
 use crate::store_dir::relocate::settle;
 use crate::{sizing, whole_file};
 
@@ -185,7 +186,7 @@ struct TargetDir {
 }
 
 impl TargetDir {
-    /// Fails unless the directory is absent or empty.
+    /// Fails unless the directory is absent, empty or has only an unfinished copy.
     fn new(path: PathBuf) -> Result<Self, Exit> {
         let place = |path: PathBuf, existed| Self { path, existed };
         let path = match absolute(&path) {
@@ -201,6 +202,7 @@ impl TargetDir {
     fn take(&self) -> Result<DataDirLock, Exit> {
         let lock = lock::take(&self.path, Duration::ZERO)?;
         self.check_empty()?;
+        leftovers::discard(&self.path, None).map_err(|error| self.unusable(&error))?;
         Ok(lock)
     }
 
@@ -220,10 +222,15 @@ impl TargetDir {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
             entries => entries.map_err(|error| self.unusable(&error))?,
         };
+        let left = leftovers::find(&self.path, None).map_err(|error| self.unusable(&error))?;
         for entry in entries {
             let name = entry.map_err(|error| self.unusable(&error))?.file_name();
-            if name != LOST_AND_FOUND && name != lock::NAME {
-                let what = "exists and is not empty; restore into a new or empty directory";
+            if name != LOST_AND_FOUND
+                && name != lock::NAME
+                && !left.contains(&self.path.join(&name))
+                && !whole_file::is_temporary(&name)
+            {
+                let what = "exists and is not empty; move its files aside, or choose another";
                 return Err(Exit::BadConfig(format!("{} {what}", self.path.display())));
             }
         }

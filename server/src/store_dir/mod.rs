@@ -1,14 +1,18 @@
 //! The store's location in the data directory. It is under `member`, like all of etcd's data,
 //! because that is the directory that scripts copy, move and remove.
 
+pub mod leftovers;
 pub mod relocate;
+mod state;
 pub mod upgrade;
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use engine::format::superblock::{self, Superblock};
 use engine::node::options::WAL_DIR;
+
+pub use self::state::State;
 
 const STORE: &str = "member/stoa";
 
@@ -16,6 +20,9 @@ const SUPERBLOCK_BYTES_MAX: u64 = 1 << 20;
 
 /// The database in etcd's data directory.
 pub const ETCD_DATABASE: &str = "member/snap/db";
+
+/// Marks an import until its store is in place. Contains the name that etcd's files move to.
+pub const IMPORTING: &str = "IMPORTING";
 
 /// Holds the progress of an import, and in `member` the files that it leaves beside the store.
 pub const IMPORT_WORK: &str = "member.import";
@@ -45,13 +52,9 @@ pub fn is_default_wal(dir: &Path, wal_dir: &Path) -> bool {
     let is_imported = [dir, &of(dir), &dir.join(BUILT)]
         .iter()
         .any(|at| at.join(WAL_DIR).exists());
-    is_default && !wal_dir.join(WAL_DIR).exists() && (is_etcd_member(dir) || is_imported)
-}
-
-/// Whether a store exists, either in its final location or still at the top level.
-pub fn has_store(dir: &Path) -> io::Result<bool> {
-    let here = dir.join(superblock::NAME).try_exists()?;
-    Ok(here || of(dir).join(superblock::NAME).try_exists()?)
+    is_default
+        && !wal_dir.join(WAL_DIR).exists()
+        && (is_imported || State::of(dir, None).map_or(true, State::is_etcd_member))
 }
 
 /// The shard count of the store in `dir`. `None` if there is none, or for any fault, which the
@@ -65,15 +68,13 @@ pub fn shards(dir: &Path) -> Option<u16> {
     Some(Superblock::decode(superblock::NAME, &image).ok()?.shards)
 }
 
-/// Whether `dir` contains an etcd database. Returns true if the check fails, since mistaking a used
-/// directory for a new one would be worse.
-pub fn has_etcd_data(dir: &Path) -> bool {
-    dir.join(ETCD_DATABASE).try_exists().unwrap_or(true)
-}
-
-/// Whether `dir` is that of an etcd member that has yet to import or copy its data. Like one with a
-/// store, it ignores the flags that form a cluster.
-pub fn is_etcd_member(dir: &Path) -> bool {
-    let is_behind = |at: &Path| at.join(BEHIND).exists();
-    has_etcd_data(dir) || is_behind(dir) || is_behind(&dir.join(IMPORT_WORK))
+/// Where etcd's files can be moved: a name that is unused in both the data and the WAL directory.
+pub fn name_for_etcd(dir: &Path, wal: Option<&Path>) -> String {
+    let is_free = |name: &String| wal.iter().chain([&dir]).all(|dir| !dir.join(name).exists());
+    let numbered = (2..u32::MAX).map(|number| format!("member.etcd.{number}"));
+    ["member.etcd".to_owned()]
+        .into_iter()
+        .chain(numbered)
+        .find(is_free)
+        .expect("a name is free")
 }

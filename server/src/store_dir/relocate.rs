@@ -68,18 +68,25 @@ pub fn settle(dir: &Path, wal: Option<&Path>) -> Result<(), Exit> {
 
 /// Whether `wal` in `dir` is the store's log, as opposed to an unrelated directory of that name.
 fn is_own_log(dir: &Path) -> bool {
-    let entries = fs::read_dir(dir.join(WAL_DIR)).into_iter().flatten();
-    let is_lane = |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with("lane-");
-    let lanes: Vec<bool> = entries.flatten().map(is_lane).collect();
+    let lanes = Vec::from_iter(lanes_in(dir));
     // A store that was killed during its first start has no lane yet.
     lanes.contains(&true) || lanes.is_empty() && dir.join(superblock::NAME).exists()
+}
+
+/// For each entry of `wal` in `dir`, whether it is a lane.
+pub(super) fn lanes_in(dir: &Path) -> impl Iterator<Item = bool> {
+    let entries = fs::read_dir(dir.join(WAL_DIR))
+        .into_iter()
+        .flatten()
+        .flatten();
+    entries.map(|entry| entry.file_name().to_string_lossy().starts_with("lane-"))
 }
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::store_dir::{has_store, of};
+    use crate::store_dir::{State, of};
 
     #[test]
     fn interrupted_move_is_resumed() {
@@ -88,7 +95,7 @@ mod tests {
         fs::create_dir_all(dir.join("wal/lane-00000")).unwrap();
         fs::create_dir(dir.join("pages")).unwrap();
         fs::write(dir.join("SUPERBLOCK"), "1").unwrap();
-        assert!(has_store(dir).unwrap());
+        assert!(State::of(dir, None).unwrap().has_store());
         // Simulate an interrupted move.
         fs::create_dir_all(of(dir).join("checkpoint")).unwrap();
         settle(dir, None).unwrap();
@@ -96,7 +103,7 @@ mod tests {
             assert!(of(dir).join(part).exists(), "{part}");
             assert!(!dir.join(part).exists(), "{part}");
         }
-        assert!(has_store(dir).unwrap());
+        assert!(State::of(dir, None).unwrap().has_store());
         settle(dir, None).unwrap();
         // The superblock of a second store.
         fs::write(dir.join("SUPERBLOCK"), "2").unwrap();

@@ -1,6 +1,9 @@
 //! Tests that `--initial-cluster-state existing` rejects a directory without data.
 #![allow(clippy::unwrap_used)]
 
+use engine::node::cluster::markers::INITIALIZING;
+use engine::node::options::WAL_DIR;
+
 use super::*;
 
 #[test]

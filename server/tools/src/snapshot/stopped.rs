@@ -34,6 +34,7 @@ use server::fatal::{Exit, lock};
 use server::sizing::memory::FileLimit;
 use server::snapshot::export;
 use server::snapshot::file::Progress;
+use server::store_dir::State;
 use server::store_dir::relocate::PARTS;
 use server::{Core, store_dir, whole_file};
 
@@ -95,12 +96,12 @@ pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
 }
 
 fn check_has_store(dir: &Path) -> Result<(), Exit> {
-    let what = match store_dir::has_store(dir) {
-        Ok(true) => return Ok(()),
-        Ok(false) if store_dir::has_etcd_data(dir) => {
+    let what = match State::of(dir, None) {
+        Ok(State::Store | State::Both | State::Imported) => return Ok(()),
+        Ok(State::Etcd) => {
             "holds etcd's data; start etcd or Stoa on it and save from there".to_owned()
         }
-        Ok(false) => "is not the data directory of a member".to_owned(),
+        Ok(_) => "is not the data directory of a member".to_owned(),
         Err(error) => format!("cannot be read: {error}"),
     };
     Err(Exit::BadConfig(format!("{} {what}", dir.display())))
