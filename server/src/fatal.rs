@@ -58,8 +58,8 @@ pub enum Exit {
     NoSpace(String),
     /// Data read from disk differs from what was written.
     #[error(
-        "corruption: {0}; restore a snapshot or, if other members are healthy, delete this \
-         member's data and restart it with --initial-cluster-state existing"
+        "corruption: {0}; restore a snapshot or, if other members are healthy, move this \
+         member's data aside and restart it with --initial-cluster-state existing"
     )]
     Corruption(String),
     /// A read, write or sync failed. A failed sync is never retried.
@@ -67,8 +67,8 @@ pub enum Exit {
     DiskFailed(String),
     /// This member was removed from the cluster.
     #[error(
-        "the member has been permanently removed from the cluster; delete its data and add it \
-         again with `etcdctl member add`"
+        "the member has been permanently removed from the cluster; move its data aside and add \
+         it again with `etcdctl member add`"
     )]
     MemberRemoved,
     /// The cluster or this member's data requires a newer release.

@@ -186,7 +186,7 @@ fn exit_prints_one_line_and_sets_code() {
     assert_eq!(output.status.code(), Some(21));
     let stderr = String::from_utf8(output.stderr).unwrap();
     let expected = "stoa: Corruption (exit code 21): corruption: wal/3 at offset 4096; restore \
-                    a snapshot or, if other members are healthy, delete this member's data and \
+                    a snapshot or, if other members are healthy, move this member's data aside and \
                     restart it with --initial-cluster-state existing";
     assert_eq!(
         stderr.lines().filter(|line| *line == expected).count(),

@@ -242,8 +242,8 @@ async fn serve_one(link: &Rc<Link>, mut io: Stream, hello: &Hello, version: u16)
 fn duplicate_member(member: MemberId, peer: &Peer) -> Status {
     let why = format!(
         "another process is already running as member {member:x} at {}: its data directory was \
-         copied, or its name and URLs were reused; delete the duplicate's data and add it as a new \
-         member",
+         copied, or its name and URLs were reused; move the duplicate's data aside and add it as \
+         a new member",
         peer.peer_urls.join(",")
     );
     Status::new(hello::DUPLICATE_MEMBER, why)

@@ -230,8 +230,8 @@ impl Hello {
                 let why = format!(
                     "{ids}; they began with different data: from other snapshots, from etcd \
                      members that differed, or with another --initial-cluster; restore the \
-                     mismatched member from the same snapshot as the others, or delete its data \
-                     directory and start it with --initial-cluster-state existing; if the others \
+                     mismatched member from the same snapshot as the others, or move its data \
+                     aside and start it with --initial-cluster-state existing; if the others \
                      belong to a former cluster, stop them first"
                 );
                 return Err(Status::new(DATA_MISMATCH, why));
@@ -264,8 +264,8 @@ impl Hello {
         }
         if self.shards != own.shards {
             return refused(format!(
-                "member {:x} has {} shards, and member {:x} has {}; if this persists, delete the \
-                 new member's data and start it with the cluster's --shards",
+                "member {:x} has {} shards, and member {:x} has {}; if this persists, move the \
+                 new member's data aside and start it with the cluster's --shards",
                 self.from, self.shards, own.from, own.shards
             ));
         }

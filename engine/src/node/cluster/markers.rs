@@ -29,12 +29,12 @@ pub const SPLIT: &str = "SPLIT";
 /// What the operator is told about [`SPLIT`].
 pub const SPLIT_ADVICE: &str = "\
     this member bootstrapped a new cluster, but other members expect it in theirs: it \
-    has lost its data or was restored alone; to rejoin them, delete the data directory \
+    has lost its data or was restored alone; to rejoin them, move its data aside \
     and start with --initial-cluster-state existing; to keep this data and discard \
     theirs, stop them permanently and start this one with --force-new-cluster";
 
 /// How a member with the wrong data gets that of its cluster.
-pub const REJOIN_ADVICE: &str = "to rejoin them, delete the data directory and start with \
+pub const REJOIN_ADVICE: &str = "to rejoin them, move its data aside and start with \
     --initial-cluster-state existing";
 
 /// This member was restored alone, so members of its former cluster may still call it.

@@ -19,8 +19,8 @@ pub(crate) async fn check_no_restore(disk: &Disk) -> Result<(), BootError> {
         return Ok(());
     }
     let what = format!(
-        "{RESTORING}: a snapshot restore into this data directory did not finish; empty \
-         the directory and restore again"
+        "{RESTORING}: a snapshot restore into this data directory did not finish; move \
+         its files aside and restore again"
     );
     Err(BootError::Broken(what))
 }

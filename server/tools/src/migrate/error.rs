@@ -10,7 +10,7 @@ use server::fatal::Exit;
 use crate::remote;
 
 pub const BEGIN_AGAIN: &str =
-    "stop Stoa, delete its data and begin again with `stoa migrate start`";
+    "stop Stoa, move its data aside and begin again with `stoa migrate start`";
 pub const HOW_TO_FINISH: &str =
     "run `stoa migrate cut` to finish, or `stoa migrate abort` to stay with etcd";
 
@@ -114,7 +114,7 @@ pub enum Usage {
     NoPause,
     #[error("a standby keeps etcd's revisions; remove --bump-revision and --mark-compacted")]
     BumpedRevision,
-    #[error("{} exists; delete it or choose another name", .0.display())]
+    #[error("{} exists; move it aside or choose another name", .0.display())]
     FileExists(PathBuf),
     #[error("--to is a standby already; run `stoa migrate follow`")]
     AlreadyStandby,

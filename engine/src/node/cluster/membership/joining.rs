@@ -119,8 +119,8 @@ impl Joining {
             if waits && is_late && !std::mem::replace(&mut is_warned, true) {
                 tracing::warn!(
                     cause = "--initial-cluster-state is existing, and no reachable peer has data",
-                    remedy = "after a cluster ID mismatch, delete this member's empty data \
-                              directory and start it again; otherwise start a member that has \
+                    remedy = "after a cluster ID mismatch, move this member's data aside \
+                              and start it again; otherwise start a member that has \
                               data, or restore from a snapshot",
                     "waiting for a member of the existing cluster"
                 );
