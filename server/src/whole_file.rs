@@ -6,6 +6,8 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
+use runtime::disk::syncs::sync_all;
+
 /// Creates or truncates a file. New files are owner-only, like the rest of the data directory.
 pub fn create(path: &Path) -> io::Result<File> {
     let mut options = File::options();
@@ -30,7 +32,7 @@ pub fn write_with(
     let made = dir.join(format!(".{}-new", name.display()));
     let mut file = BufWriter::new(create(&made)?);
     fill(&mut file)?;
-    file.into_inner()?.sync_all()?;
+    sync_all(&file.into_inner()?)?;
     fs::rename(made, path)?;
     sync(dir)
 }
@@ -64,5 +66,5 @@ pub fn remove(path: &Path) -> io::Result<()> {
 
 /// Fsyncs a directory.
 pub fn sync(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
+    sync_all(&File::open(dir)?)
 }

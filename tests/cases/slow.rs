@@ -35,6 +35,7 @@ mod members;
 mod memory_limit;
 mod migrate;
 mod monitoring;
+mod no_fsync;
 mod packages;
 mod pages;
 mod quota;

@@ -77,6 +77,8 @@ pub struct LaneOptions {
     pub segment_bytes: u64,
     /// Whether to write with O_DSYNC instead of syncing after each round.
     pub durable_writes: bool,
+    /// Whether a new segment is filled with zeros, which makes syncs cheaper, or only allocated.
+    pub writes_zeros: bool,
     /// Files kept ready for the next segments, at least 1.
     pub spare_segments: usize,
     /// Released segments are recycled while the lane has fewer files than this, counting spares,
@@ -91,6 +93,7 @@ impl Default for LaneOptions {
         Self {
             segment_bytes: WAL_SEGMENT_BYTES,
             durable_writes: true,
+            writes_zeros: true,
             spare_segments: 2,
             keep_segments: 8,
             queue_bytes: WAL_QUEUE_BYTES,

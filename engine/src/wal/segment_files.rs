@@ -35,7 +35,7 @@ pub(super) async fn fill(
     if free < options.segment_bytes.saturating_add(left_free) {
         return Err(WalError::NoSpace);
     }
-    match write_new(disk, &new, options.segment_bytes, pause).await {
+    match write_new(disk, &new, options, pause).await {
         Err(error) if error.is_no_space() => {
             none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
             return Err(WalError::NoSpace);
@@ -55,12 +55,15 @@ pub(super) async fn fill(
 async fn write_new(
     disk: &Disk,
     path: &str,
-    bytes: u64,
+    options: LaneOptions,
     mut pause: impl AsyncFnMut() -> usize,
 ) -> Result<(), WalError> {
     let opened = disk.open(path, OpenMode::CREATE).await;
     let file = opened.io_context("create", path)?;
-    let mut from = 0;
+    let (mut from, bytes) = (0, options.segment_bytes);
+    if !options.writes_zeros {
+        return file.reserve(0, bytes).await.io_context("allocate", path);
+    }
     while from < bytes {
         let to = bytes.min(from + pause().await as u64);
         let written = env::write_zeros(&*file, from, to);

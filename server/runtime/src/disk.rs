@@ -37,6 +37,7 @@ mod durable;
 mod file;
 mod free_space;
 mod queue;
+pub mod syncs;
 mod unflushed;
 
 pub use free_space::{size_in_memory, used_bytes};
@@ -196,6 +197,9 @@ fn open(place: &Path, mode: OpenMode) -> io::Result<OwnedFd> {
         flags |= OFlags::DSYNC;
     }
     let rights = Mode::RUSR | Mode::WUSR;
+    if syncs::are_skipped() {
+        return Ok(rustix::fs::open(place, flags, rights)?);
+    }
     match rustix::fs::open(place, flags | OFlags::DIRECT, rights) {
         // An open that rejects `O_DIRECT` may still have created the file.
         Err(rustix::io::Errno::INVAL) => {
@@ -241,6 +245,7 @@ impl DiskBackend for DirectDisk {
             true => OPERATION_BYTES,
             false => self.background_write_bytes,
         };
+        mode.durable_writes &= !syncs::are_skipped();
         let is_adaptive = self.is_adaptive && mode.durable_writes;
         mode.durable_writes &= !is_adaptive;
         let copies = self.copies_on_write && mode.write;
@@ -302,7 +307,7 @@ impl DiskBackend for DirectDisk {
         Box::pin(blocking(dir.to_string(), move || {
             let places = places.as_ref().map_err(errno::final_error)?;
             places.iter().try_for_each(|place| {
-                let synced = fs::File::open(place)?.sync_all();
+                let synced = syncs::sync_all(&fs::File::open(place)?);
                 synced.map_err(|e| errno::final_error(&e))
             })
         }))

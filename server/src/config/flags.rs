@@ -107,6 +107,10 @@ pub struct Flags {
     #[arg(long, value_name = "RETENTION", default_value = "0")]
     #[arg(help_heading = MEMBER)]
     pub auto_compaction_retention: String,
+    /// Never wait for the disk; for tests only. A killed process loses nothing, but a crash of the
+    /// host can lose or damage any data.
+    #[arg(long, help_heading = MEMBER)]
+    pub unsafe_no_fsync: bool,
 
     /// Number of shards, 1 to 1024. Keys are hashed over the shards, and one thread writes each. It
     /// is fixed when the cluster is created [default: half of --cores on the smallest initial

@@ -162,5 +162,4 @@ known! {
     "compaction-sleep-interval" Duration "10ms" Ignored IN_STEPS;
     "downgrade-check-time" Duration "5s"
         Ignored "the leader checks whenever a member's version changes";
-    "unsafe-no-fsync" Switch "false" Ignored "writes are always synced";
 }

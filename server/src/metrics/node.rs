@@ -87,6 +87,8 @@ node_metrics! {
     unsettled_revisions: Gauge => gauge "stoa_unsettled_revisions";
     /// Whether the disk is full, so that puts are refused: 1 or 0.
     disk_full: Gauge => gauge "stoa_disk_full";
+    /// Whether --unsafe-no-fsync is set, so that a crash of the host can lose data: 1 or 0.
+    unsafe_no_fsync: Gauge => gauge "stoa_unsafe_no_fsync";
     /// Bytes of memory that the member may use: the machine's, or its cgroup's limit if lower.
     memory_limit_bytes: Gauge => gauge "stoa_memory_limit_bytes";
     /// Bytes of memory that the member counts against its limit: about its resident memory, without

@@ -72,6 +72,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let peer_addresses = endpoints::of_members(&config)?;
     volume::discard_leftovers(&config)?;
     let _etcd = import::run(&mut config, peer_tls.as_ref(), &signals)?;
+    skip_syncs_if_asked(&config);
     let founder = Founder::new(&config);
     join_cluster(&mut config, peer_tls.as_ref(), &signals)?;
     place_store(&config, &signals)?;
@@ -130,6 +131,13 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     drop(watchdog);
     common.places.leave();
     fatal::exit_cleanly()
+}
+
+fn skip_syncs_if_asked(config: &Config) {
+    if config.flags.unsafe_no_fsync {
+        tracing::warn!("--unsafe-no-fsync is set: a crash of this host can lose or damage data");
+        runtime::disk::syncs::skip();
+    }
 }
 
 fn shared_state(config: &Config, cores: u16) -> Shared {

@@ -90,6 +90,7 @@ pub(super) fn node_options(
         lane: LaneOptions {
             segment_bytes: lanes.segment_bytes,
             durable_writes: profile.wal.durable_writes != DurableWrites::WriteSync,
+            writes_zeros: !flags.unsafe_no_fsync,
             keep_segments: profile.wal.segment_count as usize,
             ..LaneOptions::default()
         },

@@ -279,6 +279,8 @@ async fn publish_node(core: &Core, metrics: &Metrics) {
     node.current_revision.set(status.revision);
     node.compact_revision.set(order.compacted());
     node.standby.set(core.context().alarms.is_standby().into());
+    node.unsafe_no_fsync
+        .set(runtime::disk::syncs::are_skipped().into());
     node.disk_full
         .set(i64::from(core.context().space.is_full()));
     let (memory, index) = (&core.context().memory, &core.context().index_memory);

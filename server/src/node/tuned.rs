@@ -56,6 +56,14 @@ pub fn find(dir: &Path, log_dir: Option<&Path>, given: Option<&Profile>) -> Resu
             let why = format!("saved in {KEPT_FILE} by an earlier start");
             Ok(Tuned { profile, why })
         }
+        Err(error)
+            if error.kind() == io::ErrorKind::NotFound && runtime::disk::syncs::are_skipped() =>
+        {
+            Ok(Tuned {
+                profile: Profile::built_in("virtio").expect("it is built in"),
+                why: "--unsafe-no-fsync leaves nothing to probe".to_owned(),
+            })
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let probed = log_dir.filter(|place| place.is_dir()).unwrap_or(dir);
             probe_and_keep(dir, probed)

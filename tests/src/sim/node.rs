@@ -156,6 +156,7 @@ pub fn options(shape: &Shape) -> NodeOptions {
         lane: LaneOptions {
             segment_bytes: shape.segment_bytes,
             durable_writes: shape.durable_writes,
+            writes_zeros: true,
             spare_segments: 1,
             keep_segments: 3,
             queue_bytes: shape.queue_bytes,

@@ -18,8 +18,7 @@ use futures::future::LocalBoxFuture;
 
 use super::descriptor::Descriptor;
 use super::durable::{SyncMethod, chooser};
-use super::named;
-use super::unflushed;
+use super::{named, syncs, unflushed};
 use crate::driver::Operation;
 use crate::errno::{self, RetryDelay};
 
@@ -249,6 +248,9 @@ impl DirectFile {
     }
 
     async fn sync_data(&self) -> io::Result<()> {
+        if syncs::are_skipped() {
+            return Ok(());
+        }
         let operation = Operation::SyncData { fd: self.fd.raw() };
         // SAFETY: the operation references no memory.
         unsafe { self.fd.run(operation, ()) }.await.0.map(drop)

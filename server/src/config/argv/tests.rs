@@ -112,7 +112,7 @@ fn ignored_flags_warn_unless_default() {
         &[],
     );
     assert_eq!(quiet, Settings::default());
-    let noted = settings("--max-wals 9 --pre-vote=false --unsafe-no-fsync", &[]);
+    let noted = settings("--max-wals 9 --pre-vote=false --enable-pprof", &[]);
     assert_eq!(noted.notes.len(), 3, "{:?}", noted.notes);
     assert!(noted.values.is_empty());
     assert_eq!(settings("--snapshot-count 10000", &[]).notes.len(), 0);

@@ -158,6 +158,9 @@ fn problems(
     if core.context().space.is_full() {
         all.push("This member's disk is full.".to_owned());
     }
+    if runtime::disk::syncs::are_skipped() {
+        all.push("--unsafe-no-fsync is set: a crash of this host can lose data.".to_owned());
+    }
     if core.context().alarms.is_standby() {
         all.push("This cluster is a standby, and refuses writes until the cut.".to_owned());
     }

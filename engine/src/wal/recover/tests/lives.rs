@@ -129,6 +129,7 @@ fn many_lives(seed: u64, break_sync: Option<fn(&str, SyncKind) -> bool>) -> u64 
             durable_writes,
             keep_segments: 4,
             queue_bytes: 30_000,
+            writes_zeros: true,
             spare_segments: 1 + random.below(2) as usize,
         };
         live(&disk, &mut random, &mut promise, options);
