@@ -21,6 +21,16 @@ pub enum KeyRange {
 }
 
 impl KeyRange {
+    /// All keys that begin with `prefix`.
+    pub fn prefix(prefix: Bytes) -> Self {
+        let Some(last) = prefix.iter().rposition(|byte| *byte < u8::MAX) else {
+            return Self::From(prefix);
+        };
+        let mut end = prefix[..=last].to_vec();
+        end[last] += 1;
+        Self::Span(prefix, end.into())
+    }
+
     /// Decodes etcd's wire representation.
     pub fn from_wire(key: Bytes, range_end: Bytes) -> Self {
         match range_end.as_ref() {

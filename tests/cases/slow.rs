@@ -53,6 +53,7 @@ mod tcp_gateway;
 mod tls;
 mod unread;
 mod unusual_hosts;
+mod usage;
 mod users;
 mod watch;
 mod without_io_uring;

@@ -14,6 +14,7 @@ pub mod packed;
 pub(crate) mod page_cache;
 pub mod pages;
 pub mod read;
+pub mod usage_report;
 pub mod version;
 
 pub use index::{Builder, Index, IndexStats, Saver, Unsealed};

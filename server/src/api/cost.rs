@@ -25,7 +25,7 @@ pub(super) fn of(method: Method, message: &[u8]) -> Cost {
         Method::KvTxn => txn(message, 0, &mut 0),
         Method::LeaseTimeToLive if fields(message).any(|f| f.is(TTL_KEYS)) => Cost::Large,
         Method::LeaseLeases => Cost::Large,
-        Method::ElectionLeader => Cost::Value,
+        Method::ElectionLeader | Method::Usage => Cost::Value,
         _ => Cost::Small,
     }
 }

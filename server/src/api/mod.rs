@@ -27,6 +27,7 @@ mod queue_watch;
 mod relay;
 pub mod removal;
 mod store;
+mod usage;
 pub mod waiter;
 mod watch;
 
@@ -231,6 +232,7 @@ impl Api {
             Method::RoleGrantPermission => self.role_grant(message, meta).await,
             Method::RoleRevokePermission => self.role_revoke(message, meta).await,
             Method::MigrationStep => self.migration_step(message, meta).await,
+            Method::Usage => self.usage(message, meta).await,
             Method::HealthCheck => health::check(&self.core, message),
             Method::HealthList => Ok(health::list(&self.core)),
             Method::KvPut

@@ -200,6 +200,7 @@ methods! {
     HealthWatch ServerStream "grpc.health.v1.Health" "Watch" Reads Local Silent;
     HealthList Unary "grpc.health.v1.Health" "List" Reads Local Silent;
     MigrationStep Unary "stoapb.Migration" "Step" Standby Leader Silent;
+    Usage Unary "stoapb.Store" "Usage" Reads Local Silent;
 }
 
 impl Method {

@@ -5,7 +5,7 @@ use server::config::Flags;
 use server::fatal::Exit;
 use server::gateway;
 
-use crate::{backup, migrate, snapshot};
+use crate::{backup, migrate, snapshot, usage};
 
 /// The first argument that selects a subcommand, its description, and the function that runs it.
 type Entry = (
@@ -25,6 +25,7 @@ const SUBCOMMANDS: &[Entry] = &[
         snapshot::cli::Cli::command,
         snapshot::cli::run,
     ),
+    (usage::WORD, usage::Cli::command, usage::run),
     (gateway::WORD, gateway::command, gateway::run),
     (
         migrate::cli::WORD,

@@ -9,3 +9,4 @@ mod migrate;
 mod remote;
 mod snapshot;
 mod subcommand;
+mod usage;

@@ -21,6 +21,7 @@ mod save;
 mod sizes;
 mod staging;
 mod tree;
+pub mod usage;
 
 use std::borrow::Cow;
 use std::collections::VecDeque;

@@ -6,7 +6,7 @@ use crate::mvcc::version::{Value, Version};
 
 /// The least that etcd stores for a version beside its key and value, which is for a delete: a leaf
 /// element of 16 bytes, a revision of 18, and the key's tag and length.
-const QUOTA_VERSION_BYTES: usize = 36;
+pub(super) const QUOTA_VERSION_BYTES: usize = 36;
 
 /// See [`super::IndexStats`].
 #[derive(Debug, Default, PartialEq, Eq)]

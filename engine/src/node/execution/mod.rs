@@ -7,4 +7,5 @@ pub(crate) mod confirmation;
 pub(crate) mod hashes;
 pub(crate) mod read;
 pub mod shards;
+pub(crate) mod usage;
 pub(crate) mod write;

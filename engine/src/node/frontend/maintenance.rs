@@ -2,8 +2,12 @@
 
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use crate::error::Error;
 use crate::ids::MemberId;
+use crate::keys::KeyRange;
+use crate::mvcc::usage_report::{UsageReport, UsageTally};
 use crate::node::cluster::reign::Reign;
 use crate::node::cluster::services::Services;
 use crate::node::cores::context::CoreContext;
@@ -11,6 +15,7 @@ use crate::node::cores::context::remote::Remote;
 use crate::node::cores::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
 use crate::node::execution::hashes;
 use crate::node::execution::shards::Shards;
+use crate::node::execution::usage;
 use crate::node::frontend::heavy::with_permit;
 use crate::request::HashKv;
 use crate::request::cost::ReadCost;
@@ -209,6 +214,31 @@ impl Maintenance {
         let shards = self.shards.clone();
         let work = async move || hashes::for_client(&shards, revision).await;
         with_permit(&self.context, cost, 0, work).await
+    }
+
+    /// Reports what the keys under `prefix` take on this member, and the revision of that.
+    ///
+    /// # Errors
+    /// Too many heavy requests wait, or the node is stopping.
+    pub async fn usage(&self, prefix: Bytes, rows_max: usize) -> Result<(UsageReport, i64), Error> {
+        let (shards, request_bytes) = (self.shards.clone(), prefix.len());
+        let work = async move || {
+            let (revision, tally) = (
+                shards.context.order.settled(),
+                UsageTally::new(prefix.len(), rows_max),
+            );
+            Ok((
+                usage::report(&shards, KeyRange::prefix(prefix), revision, tally).await?,
+                revision,
+            ))
+        };
+        with_permit(
+            &self.context,
+            usage::cost(self.context.shards, rows_max),
+            request_bytes,
+            work,
+        )
+        .await
     }
 
     /// Takes a piece of a step of `stoa migrate`, and runs the step once it is whole.

@@ -158,6 +158,9 @@ fn problems(
     if core.context().space.is_full() {
         all.push("This member's disk is full.".to_owned());
     }
+    if core.context().index_memory.is_full() {
+        all.push("This member's index is at its memory limit.".to_owned());
+    }
     if runtime::disk::syncs::are_skipped() {
         all.push("--unsafe-no-fsync is set: a crash of this host can lose data.".to_owned());
     }
@@ -263,6 +266,17 @@ fn limits(core: &Core, metrics: &Metrics) -> Vec<Limit> {
         space.live_bytes(),
         space.quota_bytes(),
     )];
+    let (memory, index) = (&core.context().memory, &core.context().index_memory);
+    all.push(limit(
+        "Index in memory".to_owned(),
+        index.bytes(),
+        index.limit(),
+    ));
+    all.push(limit(
+        "Memory, with the cache".to_owned(),
+        memory.used(),
+        memory.limit(),
+    ));
     for it in metrics.disk().last().volumes {
         let used = it.size_bytes.saturating_sub(it.free_bytes);
         all.push(limit(format!("Volume ({})", it.name), used, it.size_bytes));

@@ -339,7 +339,7 @@ async fn unary<A: Message + Default>(
 ) -> Result<A, Status> {
     let body = start(link, method, request, Keep::Whole)?;
     match method {
-        Method::HashKv => long_call(link, body.unary()).await,
+        Method::HashKv | Method::Usage => long_call(link, body.unary()).await,
         _ => within(CALL_MAX, body.unary()).await,
     }
 }

@@ -14,7 +14,7 @@ use crate::sim::session::Session;
 use crate::sim::wire;
 
 /// With what a refusal may say. Changes of members are refused: the faults make the real ones.
-const CALLS: [(Method, &[&str]); 19] = [
+const CALLS: [(Method, &[&str]); 20] = [
     (Method::KvRangeStream, &[]),
     (Method::LeaseTimeToLive, &[]),
     (Method::LeaseLeases, &[]),
@@ -37,6 +37,7 @@ const CALLS: [(Method, &[&str]); 19] = [
     (Method::HealthWatch, &[]),
     (Method::HealthList, &[]),
     (Method::MigrationStep, &[]),
+    (Method::Usage, &[]),
 ];
 
 pub async fn call_any(client: &mut Balancer) {
