@@ -2,10 +2,10 @@
 //! client and peer sections. Does no I/O: the caller passes in the bytes.
 
 mod keys;
-mod scalar;
+pub mod scalar;
 mod unread;
 mod value;
-mod yaml;
+pub mod yaml;
 
 use std::collections::BTreeMap;
 

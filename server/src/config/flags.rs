@@ -39,6 +39,7 @@ Commands (each has its own --help):
   gateway start     Forward TCP connections to the members of a cluster
   backup            Keep snapshots and changes, and restore any revision or moment
   migrate           Move a running etcd cluster to Stoa
+  kubeadm           Act on the member that runs as kubeadm's static pod
   usage             Show what fills the store, by prefix and by key
 
 {all-args}{after-help}";

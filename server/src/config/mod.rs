@@ -6,7 +6,7 @@ pub mod auth;
 mod check;
 mod default_host;
 pub mod discovery;
-mod file;
+pub mod file;
 pub mod flags;
 mod gates;
 pub mod identity;

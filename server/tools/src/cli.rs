@@ -5,7 +5,7 @@ use server::config::Flags;
 use server::fatal::Exit;
 use server::gateway;
 
-use crate::{backup, migrate, snapshot, usage};
+use crate::{backup, kubeadm, migrate, snapshot, usage};
 
 /// The first argument that selects a subcommand, its description, and the function that runs it.
 type Entry = (
@@ -26,6 +26,11 @@ const SUBCOMMANDS: &[Entry] = &[
         snapshot::cli::run,
     ),
     (usage::WORD, usage::Cli::command, usage::run),
+    (
+        kubeadm::cli::WORD,
+        kubeadm::cli::Cli::command,
+        kubeadm::cli::run,
+    ),
     (gateway::WORD, gateway::command, gateway::run),
     (
         migrate::cli::WORD,

@@ -5,6 +5,7 @@
 
 pub mod backup;
 pub mod cli;
+mod kubeadm;
 mod migrate;
 mod remote;
 mod snapshot;

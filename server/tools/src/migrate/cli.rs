@@ -176,7 +176,7 @@ fn restore_standby(args: &RestoreArgs, without_auth: bool) -> Result<()> {
         standby::mark(end);
         end.accounts.is_enabled &= !without_auth;
     })?);
-    print("it starts as a standby; use `stoa migrate restore` on every member\n");
+    print("it starts as a standby; run the same command on every member\n");
     Ok(())
 }
 
