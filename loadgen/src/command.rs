@@ -35,10 +35,15 @@ pub fn run<T>(
             .add_to(shape.add_to(report(&measured)))
             .publish(outputs);
         written.map_err(|e| e.to_string())?;
-        Ok(measured)
+        match verdict(&measured) {
+            0 if notes.left_alarm => {
+                Err("the run has left a NOSPACE alarm, so the server refuses puts".to_owned())
+            }
+            code => Ok(code),
+        }
     });
     match told {
-        Ok(measured) => ExitCode::from(verdict(&measured)),
+        Ok(code) => ExitCode::from(code),
         Err(why) => refuse(name, &why),
     }
 }

@@ -6,12 +6,14 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use testkit::cgroup::Cgroup;
 use testkit::client::{Client, pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::node::loadgen;
 use testkit::peer;
 use testkit::process::Process;
-use testkit::target::{Kind, Target};
+use testkit::target::{Kind, Launch, Target};
+use testkit::volume::Volume;
 
 pub const QUOTA: i64 = 16 << 20;
 
@@ -329,4 +331,53 @@ fn existing_alarm_blocks_run_and_is_kept() {
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("NOSPACE"), "{said}");
     assert_eq!(status(&target).errors.len(), 1);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn run_stops_short_of_the_memory_and_the_disk() {
+    let (memory, volume) = (Cgroup::new(128).unwrap(), Volume::mount(256).unwrap());
+    let small_memory = Launch {
+        cgroups: vec![memory.dir().to_owned()],
+        ..Launch::default()
+    };
+    let small_disk = Launch {
+        dir: volume.path().to_owned(),
+        ..Launch::default()
+    };
+    for (launch, load, cause) in [
+        (small_memory, "txn --txn-keys 100 --value-size 8", "index"),
+        (small_disk, "put --value-size 20000", "volume"),
+    ] {
+        let mut target = Target::prepare_as(Kind::Stoa(1), &[], launch).unwrap();
+        target.restart().unwrap();
+        put(&target, "foreign");
+        let (_, said) = end(start(
+            &target,
+            &format!("bench --keys 2000000 --duration 1h --workload {load}"),
+        ));
+        assert_eq!(status(&target).errors, [""; 0], "{said}");
+        assert!(said.contains(cause), "{said}");
+        put(&target, "foreign");
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn run_that_leaves_an_alarm_fails() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    put(&target, "foreign");
+    let mut process = start(&target, &format!("{BENCH} --workload put --duration 1h"));
+    wait_until(&mut process, || {
+        status(&target).header.unwrap().revision > 100
+    });
+    let alarm = pb::AlarmRequest {
+        action: pb::alarm_request::AlarmAction::Activate.into(),
+        member_id: 1,
+        alarm: pb::AlarmType::Nospace.into(),
+    };
+    ask(&target, async |client| client.alarm(&alarm).await).unwrap();
+    let (code, said) = end(process);
+    assert_eq!(code, Some(1), "{said}");
+    assert_eq!(report(&target)["target"]["left_alarm"], true);
 }

@@ -5,6 +5,7 @@
 //! run's leases and `keys` are removed, however it ended.
 
 mod admission;
+mod headroom;
 mod keys;
 mod names;
 mod notes;
@@ -17,9 +18,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::try_join_all;
+use futures::future::{join, try_join_all};
+use tokio::sync::Mutex;
 use tokio::task::{AbortHandle, spawn_local};
 
+use headroom::Headroom;
 pub use notes::Notes;
 use quota::{Limits, Usage};
 pub use quota::{Shortage, quota_for};
@@ -45,6 +48,9 @@ pub const SHARED: &str = "a store that may hold other keys is never compacted";
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A server that takes longer to report its size is left out of that look.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// A scrape costs the server far more than a status, so the metrics are read this seldom, unless
+/// the run has written a quarter of the room that they showed.
+const SCRAPE_INTERVAL: Duration = Duration::from_secs(10);
 /// Time until an acknowledged write shows in the size. etcd commits its database every 100 ms.
 const SIZE_LAG: Duration = Duration::from_millis(250);
 /// How long the cleanup waits for writes in flight.
@@ -124,6 +130,7 @@ pub struct Guard {
     is_shared: Cell<bool>,
     was_held_back: Cell<bool>,
     watcher: RefCell<Option<AbortHandle>>,
+    headroom: Mutex<Headroom>,
     notes: RefCell<Notes>,
     stop: Stop,
 }
@@ -146,7 +153,12 @@ impl Guard {
         let (limits, gate) = (admitted.limits, Arc::new(Gate::new(stop)));
         gate.set_budget(limits.room(admitted.usage.bytes, &scope));
         notes.quota_bytes = Some(limits.quota).filter(|quota| *quota < quota::UNLIMITED);
+        let headroom = Headroom::new(
+            admitted.is_shared,
+            if safety.keep_keys { 0 } else { scope.keys },
+        );
         let guard = Rc::new(Guard {
+            headroom: Mutex::new(headroom),
             options: Options {
                 shared: Some(gate.clone()),
                 ..options.clone()
@@ -169,6 +181,10 @@ impl Guard {
             let wiped = guard.delete_keys().await;
             wiped.map_err(|status| format!("cannot delete the earlier run's keys: {status}"))?;
         }
+        guard
+            .look_at_headroom()
+            .await
+            .map_err(|near| format!("{near}, which leaves too little room for a run"))?;
         guard.start_watching();
         Ok(guard)
     }
@@ -225,7 +241,8 @@ impl Guard {
     }
 
     fn start_watching(self: &Rc<Self>) {
-        let watcher = spawn_local(self.clone().watch()).abort_handle();
+        let watcher =
+            spawn_local(join(self.clone().watch(), self.clone().watch_headroom())).abort_handle();
         self.watcher.replace(Some(watcher));
     }
 
@@ -271,6 +288,30 @@ impl Guard {
             if size >= self.limits.stop || waiting > room || usage.has_alarm {
                 self.stop_at_quota(usage);
             }
+        }
+    }
+
+    async fn look_at_headroom(&self) -> Result<u64, String> {
+        match self.shape.product {
+            Some(Product::Stoa) => self.headroom.lock().await.look(&self.options).await,
+            _ => Ok(u64::MAX),
+        }
+    }
+
+    async fn watch_headroom(self: Rc<Self>) {
+        let near = loop {
+            let (ended, began) = (self.gate.ended(), Instant::now());
+            let room = match self.look_at_headroom().await {
+                Ok(room) => room,
+                Err(near) => break near,
+            };
+            while self.gate.ended() - ended <= room / 4 && began.elapsed() < SCRAPE_INTERVAL {
+                tokio::time::sleep(POLL_INTERVAL / 4).await;
+            }
+        };
+        if !self.stop.is_set() {
+            self.notes.borrow_mut().stopped_at_limit = true;
+            self.abort(&format!("The run stopped early because {near}."));
         }
     }
 
@@ -412,6 +453,8 @@ impl Guard {
         };
         if deleted.is_ok() {
             self.give_space_back().await;
+        } else {
+            self.notes.borrow_mut().left_alarm = self.usage.get().has_alarm;
         }
         let mut notes = self.notes.take();
         notes.cleaned_up = revoked.is_ok() && deleted.is_ok();
@@ -441,12 +484,13 @@ impl Guard {
         let Some(Usage { has_alarm, .. }) = self.poll_usage().await else {
             return;
         };
-        let is_large = self.has_grown() || self.notes.borrow().stopped_at_quota;
+        let is_large = self.has_grown() || self.notes.borrow().has_stopped_early();
         if !has_alarm && (self.keep_keys || !is_large) {
             return;
         }
         let is_freed = self.reclaim().await;
         if has_alarm && !(is_freed && self.servers.disarm().await.is_ok()) {
+            self.notes.borrow_mut().left_alarm = true;
             self.notes.borrow_mut().warn(
                 "The server's NOSPACE alarm is still raised. Compact and defragment it, then run \
                  etcdctl alarm disarm.",

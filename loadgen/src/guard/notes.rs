@@ -10,6 +10,12 @@ pub struct Notes {
     /// `None` if there is no quota.
     pub quota_bytes: Option<u64>,
     pub stopped_at_quota: bool,
+    /// Short of a member's memory or disk.
+    #[serde(default)]
+    pub stopped_at_limit: bool,
+    /// Whether the server refuses puts after the run.
+    #[serde(default)]
+    pub left_alarm: bool,
     /// Whether writes had to wait because they might have exceeded the quota.
     pub writes_held_back: bool,
     /// Whether the guard compacted and defragmented the store.
@@ -20,6 +26,10 @@ pub struct Notes {
 }
 
 impl Notes {
+    pub fn has_stopped_early(&self) -> bool {
+        self.stopped_at_quota || self.stopped_at_limit
+    }
+
     pub fn warn(&mut self, text: impl Into<String>) {
         let text = text.into();
         if !self.warnings.contains(&text) {
@@ -30,6 +40,8 @@ impl Notes {
     /// Adds the notes of another generator of the same run.
     pub fn add(&mut self, other: &Notes) {
         self.stopped_at_quota |= other.stopped_at_quota;
+        self.stopped_at_limit |= other.stopped_at_limit;
+        self.left_alarm |= other.left_alarm;
         self.writes_held_back |= other.writes_held_back;
         self.reclaimed |= other.reclaimed;
         self.cleaned_up &= other.cleaned_up;
@@ -48,7 +60,7 @@ impl Notes {
         let warnings = self.warnings.iter().cloned().map(Part::Warning);
         report.parts.splice(0..0, warnings);
         if let Some((tone, _)) = &mut report.verdict
-            && (self.stopped_at_quota || self.writes_held_back || !self.cleaned_up)
+            && (self.has_stopped_early() || self.writes_held_back || !self.cleaned_up)
         {
             *tone = Tone::Fair.max(*tone);
         }
