@@ -5,19 +5,23 @@ mod stop;
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
+use std::io::Write as _;
+use std::sync::{Mutex, Once, PoisonError};
+use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle, WeakProgressBar};
 
 pub use stop::Stop;
 
-/// A progress bar with an ETA on stderr. Hidden if stderr is not a terminal, as in CI.
+/// A progress bar with an ETA on stderr. If that is not a terminal, as in CI, it gets lines.
 pub struct Progress {
     bar: ProgressBar,
 }
 
 /// Redraw interval, which keeps the ETA current between updates.
 const TICK: Duration = Duration::from_millis(250);
+
+const LINE_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 30 });
 
 const TEMPLATE: &str = "{wide_msg} {bar:24} {percent:>3}% {eta:>4} left";
 
@@ -30,7 +34,9 @@ impl Progress {
         let style = style.unwrap_or_else(|_| ProgressStyle::default_bar());
         bar.set_style(style.progress_chars("━╸ "));
         bar.set_message(one_line(what));
-        if !bar.is_hidden() {
+        if bar.is_hidden() {
+            report_in_lines(&bar);
+        } else {
             bar.enable_steady_tick(TICK);
         }
         Progress { bar }
@@ -55,6 +61,35 @@ impl Progress {
     pub fn note(&self, what: &str) {
         self.bar.println(one_line(what));
     }
+}
+
+/// One thread reports the newest bar, so that many short ones print no more than one long one.
+fn report_in_lines(bar: &ProgressBar) {
+    static BARS: Mutex<Vec<WeakProgressBar>> = Mutex::new(Vec::new());
+    static THREAD: Once = Once::new();
+    let bars = || BARS.lock().unwrap_or_else(PoisonError::into_inner);
+    bars().retain(|it| it.upgrade().is_some());
+    bars().push(bar.downgrade());
+    let began = Instant::now();
+    let report = move || loop {
+        std::thread::sleep(LINE_INTERVAL);
+        let Some(bar) = bars().iter().rev().find_map(WeakProgressBar::upgrade) else {
+            continue;
+        };
+        let percent = bar
+            .position()
+            .saturating_mul(100)
+            .checked_div(bar.length().unwrap_or(0));
+        let done = percent.map_or(String::new(), |it| format!(", {}% done", it.min(100)));
+        let _ = writeln!(
+            std::io::stderr(),
+            "after {} s: {}{done}",
+            began.elapsed().as_secs(),
+            bar.message()
+        );
+    };
+    // A run is as good without it.
+    THREAD.call_once(|| drop(std::thread::Builder::new().spawn(report)));
 }
 
 /// Replaces control characters, e.g. from file names, that could move the cursor.

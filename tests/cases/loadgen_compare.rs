@@ -285,3 +285,10 @@ fn the_reports_of_every_command_compare_also_with_older_ones() {
         assert!(out.said.contains("not recorded"), "{}", out.said);
     }
 }
+
+#[test]
+fn whole_numbers_may_have_a_decimal_point() {
+    let with = |all: Value| bench(json!({ "server_rss_bytes": all, "server_cache_bytes": 1 }));
+    let figures = |all| compare(with(json!(3)), with(all)).json["figures"].take();
+    assert_eq!(figures(json!(5.0)), figures(json!(5)));
+}

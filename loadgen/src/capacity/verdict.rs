@@ -142,14 +142,14 @@ fn rate(args: &Args, one: &Found) -> String {
     let objective = String::from(args.objective(name));
     let why = limit.map_or(String::new(), |limit| format!("; {}", limit.text()));
     let doubt = match one.searched.answer() {
-        None => return format!("No rate of {name} met {objective}{why}."),
+        None => return format!("The {name} load met the objective ({objective}) at no rate{why}."),
         Some(step) if !step.attempt.is_full => " in a short trial",
         Some(step) if step.verdict == Verdict::Met => "",
         Some(_) => " in too few operations for that percentile (raise --hold)",
     };
     let bound = limit.map_or("", |_| "at least ");
     let rate = number::rate(one.searched.size());
-    format!("For {name}, {bound}{rate} met {objective}{doubt}{why}.")
+    format!("The {name} load met the objective ({objective}) with {bound}{rate}{doubt}{why}.")
 }
 
 fn answer(model: &Model, one: &Found, verdict: Verdict, says: &str) -> Value {

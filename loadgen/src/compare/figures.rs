@@ -118,8 +118,8 @@ impl Figures {
         self.add("server CPU per operation", Unit::Microseconds, cpu);
         self.add("server memory", Unit::Bytes, &json["server_rss_bytes"]);
         // The cache itself is no figure, since more of it is not worse.
-        let [all, cache] = ["server_rss_bytes", "server_cache_bytes"].map(|key| json[key].as_u64());
-        let rest = all.zip(cache).map(|(all, cache)| all.saturating_sub(cache));
+        let [all, cache] = ["server_rss_bytes", "server_cache_bytes"].map(|key| json[key].as_f64());
+        let rest = all.zip(cache).map(|(all, cache)| (all - cache).max(0.0));
         self.add("server memory without cache", Unit::Bytes, &rest.into());
     }
 

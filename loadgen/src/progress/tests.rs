@@ -90,14 +90,19 @@ fn second_signal_forces_exit() {
 }
 
 #[test]
-fn no_progress_bar_without_terminal() {
+fn progress_comes_in_plain_lines_without_a_terminal() {
     let (mut child, mut lines) = child("ends");
     assert!(lines.any(|line| line == "ready"));
+    let mut said = BufReader::new(child.stderr.take().unwrap())
+        .lines()
+        .map(Result::unwrap);
+    let line = said.find(|line| !line.ends_with(" 0% done")).unwrap();
     send(&child, Signal::INT);
-    assert!(lines.any(|line| line == "told"));
     assert!(child.wait().unwrap().success());
-    let said = std::io::read_to_string(child.stderr.take().unwrap()).unwrap();
-    assert_eq!(said, "");
+    assert!(
+        line.starts_with("after ") && line.ends_with(" s: measures, 30% done"),
+        "{line:?}"
+    );
 }
 
 /// Opens an 80-column pseudo-terminal and returns both ends.
