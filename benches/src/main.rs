@@ -2,6 +2,7 @@
 //! stoa-benches -- side_by_side --disk plain,throttled,busy`.
 #![allow(clippy::print_stdout, clippy::print_stderr)]
 
+mod cpus;
 mod fail_over;
 mod growth;
 mod idle;
@@ -13,6 +14,7 @@ mod migration;
 mod neighbours;
 mod performance;
 mod played;
+mod prove;
 mod rationed;
 mod repeat;
 mod requests;
@@ -49,6 +51,7 @@ enum Command {
     Migration(migration::Args),
     Performance(performance::Args),
     Played(played::Args),
+    Prove(prove::Args),
     Rationed(rationed::Args),
     Lists(lists::Args),
     Neighbours(neighbours::Args),
@@ -68,6 +71,7 @@ fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
         Command::Migration(args) => ("migration", migration::run(&args)),
         Command::Performance(args) => ("performance", performance::run(&args)),
         Command::Played(args) => ("played", played::run(&args)),
+        Command::Prove(args) => ("prove", prove::run(&args)),
         Command::Lists(args) => ("lists", lists::run(&args)),
         Command::Rationed(args) => ("rationed", rationed::run(&args)),
         Command::Neighbours(args) => ("neighbours", neighbours::run(&args)),

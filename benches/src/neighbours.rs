@@ -15,11 +15,12 @@ use loadgen::report::{Table, number};
 use loadgen::span;
 use testkit::target::Kind;
 
+use crate::cpus::Cpus;
 use crate::side_by_side::results::Spread;
 use crate::{Failure, markdown, wait};
 use canary::{CALLS, Canary, Latencies};
 use neighbour::Neighbour;
-use side::{Cpus, Side};
+use side::Side;
 
 /// Times a small client's puts, gets, renewals and events beside lists, floods and upkeep.
 #[derive(clap::Args)]

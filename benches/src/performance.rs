@@ -159,7 +159,7 @@ impl Args {
     }
 }
 
-fn parse(line: &str) -> Result<Command, clap::Error> {
+pub fn parse(line: &str) -> Result<Command, clap::Error> {
     Command::try_parse_from(["benches"].into_iter().chain(line.split(' ')))
 }
 

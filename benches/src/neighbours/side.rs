@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use loadgen::client::Options;
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+use rustix::thread::sched_setaffinity;
 use testkit::target::{Kind, Launch, Target};
 
 use super::{Args, Server};
+use crate::cpus::Cpus;
 use crate::rationed::Disks;
 use crate::side_by_side::tls::Tls;
 use crate::{Failure, NO_QUOTA, wait};
@@ -15,28 +16,6 @@ use crate::{Failure, NO_QUOTA, wait};
 /// at which they begin checkpoints.
 const QUIET: Duration = Duration::from_millis(600);
 const QUIET_TRIES: usize = 50;
-
-/// The CPUs of this process.
-pub struct Cpus(CpuSet);
-
-impl Cpus {
-    pub fn available() -> Result<Self, Failure> {
-        Ok(Self(sched_getaffinity(None)?))
-    }
-
-    /// Those for the servers, and those for the clients.
-    fn divide(&self, members: usize) -> [CpuSet; 2] {
-        let (mut own, mut rest) = (CpuSet::new(), self.0);
-        match (0..CpuSet::MAX_CPU).rfind(|cpu| self.0.is_set(*cpu)) {
-            Some(last) if members == 1 && self.0.count() > 1 => {
-                own.set(last);
-                rest.unset(last);
-                [own, rest]
-            }
-            _ => [self.0; 2],
-        }
-    }
-}
 
 pub struct Side {
     members: Vec<Target>,
@@ -66,7 +45,7 @@ impl Side {
             flags.extend(args.stoa_flag.iter().map(String::as_str));
         }
         let disks = args.iops.map(|iops| Disks::new(count, iops)).transpose()?;
-        let [of_servers, of_clients] = cpus.divide(count);
+        let [of_servers, of_clients] = cpus.divide((count == 1).then_some(1));
         // Processes and threads inherit it.
         sched_setaffinity(None, &of_servers)?;
         let (mut members, tls) = Tls::cluster(kind, count, &flags, launch)?;

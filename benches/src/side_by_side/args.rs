@@ -171,6 +171,7 @@ impl Args {
                 tls: self.tls,
                 go_max_procs: executors_max.and_then(crate::go_max_procs),
                 system_calls: self.system_calls,
+                own_cpus: None,
             },
         };
         self.add_sides(&mut plan)?;

@@ -12,6 +12,7 @@ use loadgen::progress::{Progress, Stop};
 use loadgen::report::number;
 use loadgen::threads::Share;
 use proto::etcdserverpb as pb;
+use rustix::thread::{CpuSet, sched_setaffinity};
 use serde::Serialize;
 use testkit::page::of_each_core;
 use testkit::target::{Kind, Launch, Target};
@@ -76,6 +77,8 @@ pub struct Settings {
     pub go_max_procs: Option<u16>,
     /// Whether system calls are counted.
     pub system_calls: bool,
+    /// Those of the servers and those of the clients, which then have a thread on each.
+    pub own_cpus: Option<[CpuSet; 2]>,
 }
 
 impl Settings {
@@ -234,7 +237,16 @@ impl Turn<'_> {
         let throttle = throttle.map(Arc::new);
         let begun = Instant::now();
         self.show_progress("starting");
+        // Processes and threads inherit it.
+        let move_to = |side: usize| {
+            settings
+                .own_cpus
+                .map_or(Ok(()), |it| sched_setaffinity(None, &it[side]))
+                .map_err(failed)
+        };
+        move_to(0)?;
         let (targets, tls) = self.start(loads, throttle.clone())?;
+        move_to(1)?;
         let started = begun.elapsed();
         let stoa = targets.first().filter(|it| it.is_stoa());
         let layout = stoa.and_then(|it| of_each_core(it.addr(), "stoa_core_shards").ok());
@@ -339,7 +351,10 @@ impl Turn<'_> {
     ) -> Result<Sample, Early> {
         let settings = self.settings;
         let seed = settings.seed.wrapping_add(self.round as u64);
-        let load = workload.load(settings.asked(), settings.warm_up, settings.duration, seed);
+        let mut load = workload.load(settings.asked(), settings.warm_up, settings.duration, seed);
+        if let Some([_, of_clients]) = settings.own_cpus {
+            load.threads = load.conns.min(of_clients.count() as usize);
+        }
         let named = |why: String| {
             failed(format!(
                 "{} of {} on a {} disk: {why}",

@@ -65,7 +65,7 @@ pub fn render(plan: &Plan, ended: &Ended, form: Form) -> String {
 }
 
 /// Names the servers, the machine and the disk.
-fn about(plan: &Plan) -> String {
+pub fn about(plan: &Plan) -> String {
     let named = |side: &Side| format!("{} {}", side.name, side.version);
     let servers = Vec::from_iter(plan.sides.iter().map(named)).join(" and ");
     let host = machine(&Run::now(false).machine);
