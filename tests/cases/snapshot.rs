@@ -7,6 +7,7 @@ mod behind;
 mod cut;
 mod mismatch;
 mod mistakes;
+mod pairs;
 mod permissions;
 mod replay;
 mod shards;

@@ -1,0 +1,263 @@
+//! One procedure is killed at each of its steps, and another then runs in the same directory.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use testkit::client::{Client, run};
+use testkit::process::{Process, READY, done};
+use testkit::target::{Kind, Target};
+use testkit::{node, peer, wait};
+use tests::snapshots::{restore_command, said};
+
+use super::{LIMIT, save};
+
+/// A library that kills its process before the Nth call that renames, removes or syncs a file.
+const KILLER: &str = r#"
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <signal.h>
+#include <stdlib.h>
+static _Atomic int calls;
+#define STEP(name, parameters, arguments) int name parameters { \
+    if (++calls == atoi(getenv("KILL_AT"))) raise(SIGKILL); \
+    return ((int (*) parameters) dlsym(RTLD_NEXT, #name)) arguments; }
+STEP(rename, (const char *from, const char *to), (from, to))
+STEP(unlink, (const char *path), (path))
+STEP(fsync, (int file), (file))
+"#;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Procedure {
+    Import,
+    Restore,
+    /// Its last step under kubeadm: a store from elsewhere takes the place of `member`.
+    Migration,
+    ForcedStart,
+    Replacement,
+}
+
+use Procedure::{ForcedStart, Import, Migration, Replacement, Restore};
+
+/// Each source of data has its own value under the key `source`.
+struct Site {
+    etcd: Target,
+    snapshot: PathBuf,
+    stoa: Target,
+    cluster: Vec<Target>,
+    lone: Target,
+    killer: PathBuf,
+}
+
+fn put(target: &Target, value: &str) {
+    run(async {
+        Client::connect(target.addr())
+            .await
+            .unwrap()
+            .put_pair("source", value)
+            .await
+            .unwrap()
+    });
+}
+
+fn copy(from: &Path, to: &Path) {
+    done(
+        Command::new("cp")
+            .args(["-aT", "--sparse=always"])
+            .args([from, to]),
+    )
+    .unwrap();
+}
+
+/// The paths in `dir`, down to the parts of a store.
+fn listing(dir: &Path) -> BTreeSet<String> {
+    let mut find = Command::new("find");
+    find.arg(dir).args(["-maxdepth", "3", "-printf", "%P\n"]);
+    said(find).unwrap().lines().map(str::to_owned).collect()
+}
+
+impl Site {
+    fn new() -> Self {
+        let [mut etcd, mut stoa] = [Kind::Etcd, Kind::Stoa(1)].map(super::start);
+        put(&etcd, "snapshot");
+        let snapshot = save(&etcd, &peer::reference("etcdctl").path, "saved.db");
+        let mut cluster = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
+        for (target, value) in [
+            (&mut etcd, "etcd"),
+            (&mut stoa, "stoa"),
+            (&mut cluster[0], "cluster"),
+        ] {
+            put(target, value);
+            target.stop().unwrap();
+        }
+        let [source, killer] = ["killer.c", "killer.so"].map(|name| etcd.home().join(name));
+        fs::write(&source, KILLER).unwrap();
+        done(
+            Command::new("cc")
+                .args(["-shared", "-fPIC", "-o"])
+                .args([&killer, &source]),
+        )
+        .unwrap();
+        Self {
+            etcd,
+            snapshot,
+            stoa,
+            cluster,
+            lone: Target::prepare(Kind::Stoa(1), &[]).unwrap(),
+            killer,
+        }
+    }
+
+    fn target(&mut self, procedure: Procedure) -> &mut Target {
+        if procedure == Replacement {
+            &mut self.cluster[0]
+        } else {
+            &mut self.lone
+        }
+    }
+
+    /// Gives the member a directory with the `leftovers` and with what the procedure starts from.
+    fn prepare(&mut self, procedure: Procedure, leftovers: Option<&Path>) -> PathBuf {
+        let target = self.target(procedure);
+        target.set_extra(&[
+            "--tuning-profile=virtio",
+            match procedure {
+                ForcedStart => "--force-new-cluster",
+                Replacement => "--initial-cluster-state=existing",
+                _ => "--initial-cluster-state=new",
+            },
+        ]);
+        let dir = target.data_dir();
+        let _ = fs::remove_dir_all(&dir);
+        fs::create_dir(&dir).unwrap();
+        leftovers.inspect(|it| copy(it, &dir));
+        match procedure {
+            Import => copy(&self.etcd.data_dir(), &dir),
+            Migration | ForcedStart => copy(&self.stoa.data_dir(), &dir),
+            Restore | Replacement => {}
+        }
+        dir
+    }
+
+    fn restore(&self) -> Command {
+        restore_command(
+            &self.lone,
+            &node::stoa().unwrap(),
+            &self.snapshot,
+            &["--shards=1"],
+        )
+    }
+
+    /// Returns its directory, or `None` if it has fewer steps.
+    fn kill_at(&mut self, procedure: Procedure, step: u32) -> Option<PathBuf> {
+        let dir = self.prepare(procedure, None);
+        let mut command = if procedure == Restore {
+            self.restore()
+        } else {
+            self.target(procedure).command()
+        };
+        command
+            .env("LD_PRELOAD", &self.killer)
+            .env("KILL_AT", step.to_string());
+        let mut process = Process::spawn(
+            &mut command,
+            &dir.with_extension(format!("{procedure:?}-{step}")),
+        )
+        .unwrap();
+        process.wait_for_line(READY, 0, LIMIT).err()?;
+        let status = process.wait_exit(LIMIT).unwrap();
+        assert!(
+            matches!(status.code(), None | Some(0)),
+            "{}",
+            process.log_text()
+        );
+        (!status.success()).then_some(dir)
+    }
+
+    fn finish(&mut self, procedure: Procedure) {
+        if procedure == Restore && !has_whole_store(&self.lone.data_dir()) {
+            said(self.restore()).unwrap();
+        }
+        let target = self.target(procedure);
+        target.restart().unwrap();
+        let found = run(async {
+            let client = Client::connect(target.addr()).await.unwrap();
+            wait::until_async(async || client.get("source", "").await).await
+        });
+        let expected = match procedure {
+            Import => "etcd",
+            Restore => "snapshot",
+            Migration | ForcedStart => "stoa",
+            Replacement => "cluster",
+        };
+        assert_eq!(found.kvs[0].value, expected);
+        target.kill();
+    }
+}
+
+fn has_whole_store(dir: &Path) -> bool {
+    dir.join("member/stoa/SUPERBLOCK").exists()
+        || dir.join("SUPERBLOCK").exists() && !dir.join("RESTORING").exists()
+}
+
+/// The manual has everything moved aside. Short of a whole store, `member` alone must be enough.
+fn give_up(dir: &Path) {
+    let is_whole = has_whole_store(dir);
+    server::whole_file::remove(&if is_whole {
+        dir.to_owned()
+    } else {
+        dir.join("member")
+    })
+    .unwrap();
+    fs::create_dir_all(dir).unwrap();
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn migration_follows_an_abandoned_import() {
+    let mut site = Site::new();
+    let is_halfway = |dir: &PathBuf| dir.join("pages").exists();
+    let dir = (1..)
+        .map_while(|step| site.kill_at(Import, step))
+        .find(is_halfway)
+        .unwrap();
+    fs::rename(dir.join("member"), dir.join("member.etcd")).unwrap();
+    copy(&site.stoa.data_dir(), &dir);
+    site.finish(Migration);
+    assert!(dir.join("member.etcd/snap/db").exists() && !dir.join("pages").exists());
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn any_procedure_follows_any_interrupted_one() {
+    let (mut site, mut left) = (Site::new(), BTreeSet::new());
+    let kept = site.etcd.home().join("leftovers");
+    // A migration begins with a restore.
+    for first in [Import, Restore, ForcedStart, Replacement] {
+        let mut seen = BTreeSet::new();
+        for step in 1.. {
+            let Some(dir) = site.kill_at(first, step) else {
+                break;
+            };
+            // A forced start changes only the contents of files.
+            if !seen.insert(listing(&dir)) && first != ForcedStart {
+                continue;
+            }
+            let _ = fs::remove_dir_all(&kept);
+            copy(&dir, &kept);
+            eprintln!("{first:?} goes on from step {step}");
+            site.finish(first);
+            give_up(&kept);
+            if !left.insert(listing(&kept)) {
+                continue;
+            }
+            for next in [Import, Restore, Migration, ForcedStart, Replacement] {
+                eprintln!("{next:?} follows, with {:?}", listing(&kept));
+                site.prepare(next, Some(&kept));
+                site.finish(next);
+            }
+        }
+        assert!(!seen.is_empty(), "{first:?} was never killed");
+    }
+}
