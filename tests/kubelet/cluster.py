@@ -9,7 +9,7 @@ from pathlib import Path
 
 from hosts import check, ran, wait
 from isolation import SHARED
-from nodes import DEADLINE, Node
+from nodes import DATA_DIR, DEADLINE, Node
 from pages import Block
 
 # Follows the head of a ClusterConfiguration. The add-ons get no pods, since their programs are
@@ -40,7 +40,7 @@ volumePluginDir: /opt/volumes
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 """
-HEAD = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\n"
+HEAD = "apiVersion: kubeadm.k8s.io/v1beta4\nkind: ClusterConfiguration\netcd:\n  local:\n"
 RECOVERY, MIGRATE = "kubeadm-recovery#", "kubeadm-migrate#"
 
 
@@ -93,7 +93,9 @@ class Cluster:
 
     def create(self, names_stoa: bool, init_settings: str = "") -> None:
         configure, init = self.pages["kubernetes#create-a-cluster"]
-        complete = f"cat >> cluster.yaml <<EOF\n{SETTINGS}{init_settings}\nEOF"
+        complete = (
+            f"cat >> cluster.yaml <<EOF\n    dataDir: {DATA_DIR}\n{SETTINGS}{init_settings}\nEOF"
+        )
         if names_stoa:
             self.first.run(configure)
             self.first.sh(complete)
@@ -196,7 +198,8 @@ class Cluster:
     def migrate_live(self) -> None:
         start, standby, cut, forward, move = self.pages[MIGRATE + "while-the-api-serves"]
         ran.add(start)
-        migration = self.first.start(f"exec &> /var/log/migrate.log\n{start.text}")
+        logged = Block(start.place, f"exec &> /var/log/migrate.log\n{start.text}")
+        migration = self.first.start(logged)
         wait("the seed is saved", (self.first.home / "seed.db").exists)
         self.hand_out("seed.db")
         self.run(standby)

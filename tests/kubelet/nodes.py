@@ -9,12 +9,16 @@ from typing import Any
 import images
 from hosts import Failure, check, ran, system, wait
 from isolation import SHARED, UNSHARE
-from pages import Block
+from pages import Block, in_ordinary_shell
 
 # Seconds for one command. An upgrade restarts four pods in turn.
 DEADLINE = 900
 PKI = "/etc/kubernetes/pki/etcd"
 PAUSE = "localhost/pause:1"
+# Not kubeadm's default.
+DATA_DIR = "/var/lib/store"
+# A block gets only those of these variables that it asks its reader for.
+INPUTS = {"NAME", "IP", "IMAGE", "CLUSTER", "ENDPOINTS", "LOST", "MEMORY", "MOMENT"}
 
 
 class Node:
@@ -26,7 +30,6 @@ class Node:
         self.home = SHARED / name
         self.home.mkdir()
         (self.home / "stoa-built.oci.tar").symlink_to(SHARED / "stoa.tar")
-        (self.home / "exports").touch()
         self.variables = {
             "PATH": f"{SHARED}/scripts:{SHARED}/kubernetes:/usr/sbin:/usr/bin:/sbin:/bin",
             "HOME": str(self.home),
@@ -52,10 +55,16 @@ class Node:
         wait("containerd runs", lambda: self.sh("ctr version"))
         self.sh(f"ctr -n k8s.io images import {SHARED}/kubernetes.tar")
 
-    def start(self, script: str) -> subprocess.Popen[str]:
+    def start(self, script: str | Block) -> subprocess.Popen[str]:
         enter = ["nsenter", f"--target={self.pid}", "--net", "--mount", "--pid", "--uts", "--ipc"]
+        if isinstance(script, Block):
+            unasked = " ".join(INPUTS - script.inputs())
+            shell = in_ordinary_shell(f"cd; unset {unasked}\n{script.text}")
+        else:
+            tools = "[ ! -e /opt/stoa/env ] || . /opt/stoa/env 2> /dev/null || true"
+            shell = ["bash", "-euo", "pipefail", "-c", f"cd; {tools}\n{script}"]
         return subprocess.Popen(
-            [*enter, "bash", "-euo", "pipefail", "-c", f"cd; . ./exports\n{script}"],
+            [*enter, *shell],
             env=self.variables,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -64,7 +73,7 @@ class Node:
             errors="replace",
         )
 
-    def sh(self, script: str) -> str:
+    def sh(self, script: str | Block) -> str:
         """Runs a script that has to succeed, and returns its output."""
         process = self.start(script)
         try:
@@ -78,12 +87,9 @@ class Node:
         return output.strip()
 
     def run(self, block: Block) -> str:
-        """Runs a page's commands. What they export stays set for later ones."""
+        """Runs a page's commands in a new shell."""
         ran.add(block)
-        output = self.sh(block.text)
-        with (self.home / "exports").open("a") as exports:
-            exports.writelines(it for it in block.commands() if it.startswith("export "))
-        return output
+        return self.sh(block)
 
     def power_off(self) -> None:
         self.holder.kill()

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from cluster import MIGRATE, RECOVERY, Cluster, expect_renewal, say
 from hosts import check, wait
+from nodes import DATA_DIR
 
 PATCHES = "/etc/kubernetes/patches"
 
@@ -43,14 +44,14 @@ def new(cluster: Cluster) -> None:
     objects = cluster.expect(objects, "a plain upgrade")
 
     # The kubelet starts the member again, without data, before anyone intervenes.
-    b.sh("kill -STOP $(pgrep -x etcd); rm -r /var/lib/etcd/member; kill -KILL $(pgrep -x etcd)")
+    b.sh("kill -STOP $(pgrep -x etcd); rm -r $DATA_DIR/member; kill -KILL $(pgrep -x etcd)")
     wait("the member refuses", lambda: b.sh("grep -r 'exit code 14' /var/log/pods/*_etcd-*"))
     for step in ["stop-the-member", "set-the-data-aside", "lost-member", "start-the-member"]:
         cluster.follow(RECOVERY + step, on=b)
     objects = cluster.expect(objects, "the loss of a member's data")
 
     c.sh("kubeadm reset --force")
-    check(c.sh("ls -A /var/lib/etcd") == "", "a reset deletes the data")
+    check(c.sh(f"ls -A {DATA_DIR}") == "", "a reset deletes the data")
     check(c.ip not in a.sh("etcdctl member list"), "a reset removes the member")
     a.kubectl("delete node c")
     cluster.join(c)
@@ -69,7 +70,7 @@ def recovery(cluster: Cluster) -> None:
     a.variables["MOMENT"] = a.sh("date -u +%FT%T.%3NZ")
     cluster.write()
     (make_snapshot, _) = cluster.pages["backup#restore-a-revision-or-moment"]
-    wait("the backup has reached the moment", lambda: a.run(make_snapshot))
+    wait("the backup has reached the moment", lambda: a.sh(make_snapshot.text))
     cluster.restore()
     objects = cluster.expect(objects, "a restore from the continuous backup")
 

@@ -31,11 +31,13 @@ def lose_and_fetch(pages: Pages, host: Host, service: subprocess.Popen[bytes]) -
     host.run(create, OFF_SITE=f"{host.home}/off-site")
     for _ in range(2):
         host.run(copy)
-    check(host.sh("restic snapshots --json | jq length") == "2\n", "no copy displaces a recent one")
+    copies = host.sh(". /etc/default/stoa-restic; restic snapshots --json | jq length")
+    check(copies == "2\n", "no copy displaces a recent one")
     check(host.attempt("grep -r STOACHNG off-site").returncode == 1, "the copy is not readable")
     service.terminate()
     service.wait()
     restore = next(it for it in fetch.commands() if "restic restore" in it)
+    restore = f". /etc/default/stoa-restic; {restore}"
     check(host.attempt(restore).returncode != 0, "surviving files are not overwritten")
     host.sh("rm -r /var/lib/stoa-backup/* .cache/restic")
     check(host.attempt("/etc/cron.hourly/stoa-restic").returncode != 0, "an empty backup fails")
@@ -85,7 +87,7 @@ def continuous_backup(pages: Pages) -> None:
     lose_and_fetch(pages, a, service)
     save, look = pages["backup#restore-a-revision-or-moment"]
     a.run(save, MOMENT=moment)
-    failed = [a.attempt(command).returncode != 0 for command in save.commands()]
+    failed = [a.attempt(command, MOMENT=moment).returncode != 0 for command in save.commands()]
     check(all(failed), "the data of an earlier restore is not saved again")
     a.serve(look)
     end_lease = f"etcdctl --endpoints 127.0.0.1:12379 lease revoke {lease}"

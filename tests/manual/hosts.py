@@ -15,12 +15,14 @@ from collections.abc import Callable
 from pathlib import Path
 
 import stand_ins
-from pages import Block
+from pages import Block, in_ordinary_shell
 from stand_ins import BUILT, LOG_FILE, REPOSITORY, ROOT, SERVER_SETTINGS
 
 DEADLINE = 180
 PASSWORD = "secret"
 TOOLS = ROOT / "tools"
+PROFILE = "/etc/profile.d/etcdctl.sh"
+LOGIN = f"cd; [ ! -e {PROFILE} ] || . {PROFILE}\n"
 
 # etcd's errors after which an operator repeats a command, as on a stalled machine.
 TRANSIENT = re.compile(
@@ -95,8 +97,6 @@ class Host:
             "ETCDCTL_KEEPALIVE_TIME": "60s",
             "ETCDCTL_KEEPALIVE_TIMEOUT": "60s",
         }
-        # The `export` and `.` commands so far, which each later command starts with.
-        self.shell_state = ""
         self.holder = subprocess.Popen(["unshare", "--net", "--mount", "sleep", "infinity"])
         program = Path(f"/proc/{self.holder.pid}/comm")
         wait("the host has its namespaces", lambda: program.read_text() == "sleep\n")
@@ -112,7 +112,8 @@ class Host:
                 mount -t overlay -o lowerdir=$directory,upperdir=$layer/upper,workdir=$layer/work \\
                     overlay $directory
             done
-            rm -rf /etc/hosts /etc/default/stoa /etc/stoa; echo 127.0.0.1 localhost > /etc/hosts
+            rm -rf /etc/hosts /etc/default/stoa /etc/stoa {PROFILE}
+            echo 127.0.0.1 localhost > /etc/hosts
             mount -t tmpfs -o mode=755 lib /var/lib
             mkdir /var/lib/stoa; mount -t tmpfs -o size=128m data /var/lib/stoa
         """)
@@ -121,11 +122,14 @@ class Host:
         """Returns where this process finds the host's file at an absolute path."""
         return Path(f"/proc/{self.holder.pid}/root{path}")
 
-    def shell(self, script: str) -> list[str]:
+    def shell(self, script: str | Block) -> list[str]:
         enter = ["nsenter", f"--target={self.holder.pid}", "--net", "--mount"]
-        return [*enter, "bash", "-euo", "pipefail", "-c", f"cd\n{self.shell_state}{script}"]
+        if isinstance(script, str):
+            return [*enter, "bash", "-euo", "pipefail", "-c", LOGIN + script]
+        unasked = " ".join({"NAME", "IP"} - script.inputs())
+        return [*enter, *in_ordinary_shell(f"{LOGIN}unset {unasked}\n{script.text}")]
 
-    def attempt(self, script: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    def attempt(self, script: str | Block, **variables: str) -> subprocess.CompletedProcess[str]:
         """Runs a script once, at a terminal on which every prompt is answered with PASSWORD."""
         keyboard, terminal = os.openpty()
         os.write(keyboard, f"{PASSWORD}\n".encode() * 4)
@@ -146,7 +150,7 @@ class Host:
             os.close(keyboard)
             os.close(terminal)
 
-    def sh(self, script: str, **variables: str) -> str:
+    def sh(self, script: str | Block, **variables: str) -> str:
         """Runs a script that has to succeed, and returns its output."""
         end, repeated = time.monotonic() + DEADLINE, False
         while True:
@@ -163,24 +167,27 @@ class Host:
         """Runs a page's commands one by one, with the variables that the page has a reader set."""
         print(f"{self.name}: {block.place}", flush=True)
         ran.add(block)
-        output = ""
+        output, settings = "", ""
         for command in block.commands():
             try:
-                output += self.sh(command, **variables)
+                output += self.sh(Block(block.place, settings + command), **variables)
             except Failure as failure:
                 raise Failure(f"{block.place}: {failure}") from None
-            if command.startswith(("export ", ". ")):
-                self.shell_state += command
+            if command.startswith(("export ", ". ")) and "&&" not in command:
+                settings += command
         return output
 
     def serve(self, command: Block | str) -> subprocess.Popen[bytes]:
         """Starts a command that stays in the foreground, as in another terminal."""
         if isinstance(command, Block):
             ran.add(command)
-            command = command.text
+            *settings, last = command.commands()
+            command = Block(command.place, f"{''.join(settings)}exec {last}")
+        else:
+            command = f"exec {command}"
         with (self.home / LOG_FILE).open("a") as log:
             return subprocess.Popen(
-                self.shell(f"exec {command}"),
+                self.shell(command),
                 env=self.variables | SERVER_SETTINGS,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -199,7 +206,7 @@ class Host:
 
     def page(self, path: str) -> str:
         """Fetches one of the server's HTTP pages, with the client's certificate if there is one."""
-        if "ETCDCTL_CERT" not in self.shell_state:
+        if not self.file(PROFILE).exists():
             return self.sh(f"curl -fsS http://127.0.0.1:2379{path}")
         files = "--cacert $ETCDCTL_CACERT --cert $ETCDCTL_CERT --key $ETCDCTL_KEY"
         return self.sh(f"curl -fsS {files} https://127.0.0.1:2379{path}")

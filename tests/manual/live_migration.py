@@ -202,7 +202,7 @@ def migration_that_loses_etcd(pages: Pages) -> None:
         shutil.copy(old.home / "seed.db", member.home)
     on_all(members, restore)
     wait_for_line("copied the kept changes")
-    said = old.attempt("stoa migrate status").stdout
+    said = old.attempt(". migration.env; stoa migrate status").stdout
     check("Stoa: revision 2, refuses writes" in said, f"Stoa's state without etcd, not {said}")
     stop(follower)
 

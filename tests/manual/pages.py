@@ -17,6 +17,13 @@ FENCED = r"^ *```(?P<language>\w*)\n(?P<fenced>(?:.*\n)*?) *```$"
 INDENTED = r"(?<=\n\n)(?P<indented>(?: {4}.*\n)+)"
 HEADING = r"^#+ (?P<heading>.*)$"
 
+# The variables that a command gets by reading a file first.
+SOURCED = {
+    "/etc/default/stoa": r"ETCD_\w+",
+    "/opt/stoa/image": "REPOSITORY|TAG",
+    "/opt/stoa/env": r"REPOSITORY|TAG|NAME|IP|\w+_URL|\w*DATA_DIR|ETCDCTL_\w+|STOA_MIGRATE_TO",
+}
+
 
 @dataclass(frozen=True)
 class Block:
@@ -35,6 +42,27 @@ class Block:
                 commands.append(pending)
                 pending = ""
         return commands + [pending] if pending else commands
+
+    def inputs(self) -> set[str]:
+        """Returns the variables that the reader has to set."""
+        return set(re.findall(r"\$\{(\w+):\?\}", self.text))
+
+    def unguarded(self) -> set[str]:
+        """Returns the variables without which a command would still run, as in a new shell."""
+        found = set()
+        for command in self.commands():
+            for use in re.finditer(r"\$\{?([A-Z]\w*)(:\?)?", command):
+                name, before = use[1], command[: use.end()]
+                known = [names for file, names in SOURCED.items() if f". {file} &&" in before]
+                is_set = re.fullmatch("|".join(["PATH|PWD", *known]), name) or f" {name}=" in before
+                if not is_set and f"{{{name}:?" not in before:
+                    found.add(name)
+        return found
+
+
+def in_ordinary_shell(script: str) -> list[str]:
+    """Returns a shell that goes on after a failed command, as an operator's does, but then fails."""
+    return ["bash", "-c", f"trap 'failed=$?' ERR\n{script}\nexit $(($? | failed))"]
 
 
 def needs_kubelet(section: str) -> bool:

@@ -7,7 +7,7 @@ root and Python 3.11. The scenario runs in namespaces of its own and keeps its f
 its processes, addresses and data end with it. stand_ins.py lists what is not real.
 
 Every scenario fails if a page has a command block that none of them runs, except for the pages of
-tests/kubelet.
+tests/kubelet. Each block starts in a new shell, with only the variables that it asks a reader for.
 """
 
 import argparse
@@ -38,6 +38,8 @@ def run(name: str, binaries: dict[str, Path], etcd_directory: Path) -> None:
     covered = {section for _, names in SCENARIOS.values() for section in names}
     differing = sorted(covered ^ {it for it in sections if not pages.needs_kubelet(it)})
     hosts.check(not differing, f"both commands and a scenario for {differing}")
+    loose = {b.place: b.unguarded() for it in sections.values() for b in it if b.unguarded()}
+    hosts.check(not loose, f"no command runs with an unset variable: {loose}")
     tests = "".join(file.read_text() for file in repository.glob("tests/cases/*.rs"))
     untested = sorted(set(SCENARIOS) - set(re.findall(r'run(?:_with)?\("(\w+)"', tests)))
     hosts.check(not untested, f"a test in tests/cases for {untested}")

@@ -396,7 +396,8 @@ def migration(pages: Pages) -> None:
     check(a.get("owner") == "stoa", "etcd serves Stoa's writes")
     stop(server)
 
-    a.shell_state += "cd /var/lib/etcd\n"
-    a.run(pages["migrate#undo-a-migration"][0])
+    for _ in range(2):
+        a.run(pages["migrate#undo-a-migration"][0], DATA_DIR="/var/lib/etcd")
+    a.sh("test -e /var/lib/etcd/member.~1~/stoa/SUPERBLOCK")
     serve("etcd", "/var/lib/etcd")
     check(a.get("owner") == "etcd", "etcd serves its data from before the migration")
