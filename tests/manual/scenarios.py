@@ -228,7 +228,13 @@ def backup_and_restore(pages: Pages) -> None:
     check_cluster(hosts)
 
 
-@covers("recovery#a-refused-put", "recovery#nospace", "monitoring#endpoints")
+@covers(
+    "recovery#a-refused-put",
+    "recovery#nospace",
+    "monitoring#endpoints",
+    "usage#read-the-report",
+    "usage#look-closer",
+)
 def nospace(pages: Pages) -> None:
     hosts = configured(pages, "abc")
     for host in hosts:
@@ -239,7 +245,10 @@ def nospace(pages: Pages) -> None:
     overview = a.run(pages["monitoring#endpoints"][0])
     check(all(host.ip in overview for host in hosts), f"all members are listed: {overview}")
     check("NOSPACE" in overview, f"the alarm is listed: {overview}")
-    causes = a.run(pages["recovery#a-refused-put"][0])
+    usage, limits = pages["recovery#a-refused-put"]
+    for block in [usage, *pages["usage#read-the-report"], *pages["usage#look-closer"]]:
+        check("unneeded/more-0" in a.run(block), "the report names what has filled the store")
+    causes = a.run(limits)
     for line in ["stoa_disk_full 0", "stoa_memory_full 0", "size_in_use", "quota_backend_bytes"]:
         check(line in causes, f"{line} helps to find the cause: {causes}")
     a.run(pages["recovery#nospace"][0])
