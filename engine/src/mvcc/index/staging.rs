@@ -1,15 +1,12 @@
 //! The list of staged versions, in revision order. The shard reads it to seal them, then records
 //! their page slots with [`Index::mark_sealed`].
 
-use std::hint::black_box;
 use std::ops::ControlFlow;
 
 use super::Index;
 use crate::limits::READ_TURN_KEYS;
 use crate::mvcc::history::Change;
 use crate::mvcc::{Key, PageSlot, Value, Version};
-
-const PREFETCH_VERSIONS: usize = 32;
 
 /// A handle to a staged version, which avoids a lookup by key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,35 +28,13 @@ impl Index {
         let upto = changes
             .range(start..)
             .take_while(|change| change.main <= upto);
-        for (at, change) in (start..).zip(upto) {
-            if at.is_multiple_of(PREFETCH_VERSIONS) {
-                self.prefetch_unsealed(
-                    changes
-                        .range(at..)
-                        .take(PREFETCH_VERSIONS)
-                        .map(|it| Unsealed(*it)),
-                );
-            }
+        for change in upto {
             if let Some(version) = self.staged(*change)
                 && take(Unsealed(*change), self.tree.leaves.key(change.id), version).is_break()
             {
                 return;
             }
         }
-    }
-
-    /// By the time that a version is sealed, it has left the CPU's cache. Reaching it takes three
-    /// loads in a row, and in these passes those of many versions overlap.
-    pub fn prefetch_unsealed(&self, all: impl Iterator<Item = Unsealed> + Clone) {
-        let entries = all.filter_map(|it| self.tree.leaves.entries.get(it.0.id));
-        let newest = entries.filter_map(|entry| entry.versions().last());
-        black_box(newest.clone().count());
-        black_box(newest.clone().fold(0, |sum, it| sum ^ it.main()));
-        black_box(
-            newest
-                .filter_map(|it| it.staged())
-                .fold(0, |sum, it| sum ^ it.revision.sub as usize ^ it.value_len()),
-        );
     }
 
     /// Marks a version from [`Index::unsealed`] as sealed in `slot`. Returns `false` if it is gone

@@ -164,7 +164,6 @@ async fn recheck_free_space(shard: &ShardData) -> Result<(), PageError> {
 /// Points newly sealed versions at their page slots.
 fn relocate(shard: &ShardData, places: &[Unsealed], slots: &[PageSlot]) {
     let mut store = shard.store.borrow_mut();
-    store.index.prefetch_unsealed(places.iter().copied());
     for (place, slot) in places.iter().zip(slots) {
         if !store.index.mark_sealed(*place, *slot) {
             store.pages.dead(slot);
