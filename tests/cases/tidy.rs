@@ -97,6 +97,29 @@ fn no_import_cycles() {
     }
 }
 
+/// The data may be the only copy, whatever the program believes.
+#[test]
+fn no_message_advises_deleting_data() {
+    let is_advice = |words: &[&str]| {
+        ["delete", "remove", "empty", "wipe", "erase"].contains(&words[0])
+            && ["the", "its", "this", "that", "their"].contains(&words[1])
+            && words[2..]
+                .iter()
+                .any(|it| ["data", "directory"].contains(it))
+    };
+    let mut found = Vec::new();
+    for (name, source) in rust_files() {
+        if name.starts_with("engine/") || name.starts_with("server/") {
+            let lines = source.lines().filter(|it| !it.trim().starts_with("//"));
+            let words = lines.flat_map(|it| it.split([' ', '\\', '"', ',', ';']));
+            let words = Vec::from_iter(words.filter(|it| !it.is_empty()));
+            let advice = words.windows(5).filter(|it| is_advice(it));
+            found.extend(advice.map(|it| format!("{name}: {}", it.join(" "))));
+        }
+    }
+    assert!(found.is_empty(), "advise moving it aside: {found:#?}");
+}
+
 #[test]
 fn no_machine_specific_paths() {
     let readable = files().into_iter().filter_map(|(name, path)| {
