@@ -173,6 +173,11 @@ impl Ledger {
         bytes <= NEGLIGIBLE_BYTES || bytes.saturating_add(self.margin(bytes)) <= self.free()
     }
 
+    /// The same, once the cache has given way.
+    pub fn could_fit(&self, bytes: u64) -> bool {
+        bytes.saturating_add(self.margin(bytes)) <= self.room()
+    }
+
     fn margin(&self, bytes: u64) -> u64 {
         bytes.saturating_mul(4).min(self.limit() / 16)
     }

@@ -27,6 +27,12 @@ const PROGRESS_EVERY_MIN: Duration = Duration::from_millis(50);
 /// Responses taken from a watch stream at a time.
 const WATCH_DRAIN_MAX: usize = 128;
 
+/// A step through the history takes about this multiple of its bytes.
+const STEP_MEMORY_MULTIPLE: u64 = 5;
+
+/// The revisions of a step while the memory is short.
+const SMALL_STEP_REVISIONS: usize = 16;
+
 /// Serves the watches of a core's clients.
 pub struct Watches {
     context: Rc<CoreContext>,
@@ -86,8 +92,16 @@ impl Watches {
         }
     }
 
-    async fn read_history(&self, job: Job) {
+    async fn read_history(&self, mut job: Job) {
         let id = job.id;
+        if !self
+            .context
+            .memory
+            .could_fit(STEP_MEMORY_MULTIPLE * job.bytes_max as u64)
+        {
+            job.bytes_max = job.bytes_max.min(history::SMALL_BYTES / 4);
+            job.revisions_max = job.revisions_max.min(SMALL_STEP_REVISIONS);
+        }
         match self.history(&job).await {
             Ok((events, through)) => {
                 self.context

@@ -16,6 +16,10 @@ use crate::mvcc::{Value, Version};
 use crate::node::shard::data::ShardData;
 use crate::node::shard::store::{Store, pair};
 
+/// So much is read within the ledger's headroom. A full index leaves no room for as long as it
+/// stays full, and a core reads one step at a time.
+pub(crate) const SMALL_BYTES: usize = 64 << 10;
+
 /// Which past events to read.
 #[derive(Clone, Debug)]
 pub struct History {
@@ -111,6 +115,9 @@ async fn find(shard: &ShardData, wanted: &History) -> Result<Past, Error> {
 /// A revision comes whole, so it can be far larger than what is wanted.
 async fn wait_for_room(shard: &ShardData, wanted: &History, past: &Past) -> Result<(), Error> {
     let bytes = past.bytes + past.events.len() * size_of::<Event>();
+    if bytes <= SMALL_BYTES && !shard.context.memory.is_overdrawn() {
+        return Ok(());
+    }
     // If they are many, the other shards have about as much. All of it is copied twice.
     let shards = match past.events.len() {
         ..16 => 1,

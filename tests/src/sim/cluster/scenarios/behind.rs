@@ -2,7 +2,9 @@
 
 use engine::error::Obstacle;
 use engine::keys::KeyRange;
+use engine::memory::Purpose;
 use engine::request::{DeleteRequest, Op, RangeRequest, TxnRequest};
+use engine::watch::{CreateRequest, Kind};
 use proto::grpc::health::v1::HealthCheckResponse;
 use proto::v3lockpb::LockRequest;
 use server::rpc::Method;
@@ -96,6 +98,30 @@ fn full_members_that_cannot_report_it_refuse_puts_and_take_deletes() {
         );
         remedies::delete_unneeded(cluster).unwrap();
     });
+}
+
+#[test]
+fn member_without_room_delivers_history_to_a_watch() {
+    let cluster = without_observer(1, 0, |_| ());
+    let [member] = cluster.started();
+    let revisions = [(); 20].map(|()| cluster.request(cluster.put_to(0, 10_000)).unwrap());
+    let watched = cluster.begin_call(member, async move |core| {
+        let memory = &core.context().memory;
+        let _all = memory.charge(Purpose::Reserved, memory.limit());
+        let request = CreateRequest::new(KeyRange::One(key_in(0).into()), revisions[0]);
+        let (stream, mut seen) = (core.watches.open(0), Vec::new());
+        stream.create(&request).await.unwrap();
+        while seen.len() < revisions.len() {
+            for response in stream.next().await {
+                if let Kind::Events { batch, .. } = response.kind {
+                    seen.extend(batch.events().iter().map(|it| it.revision.main));
+                }
+            }
+        }
+        seen
+    });
+    cluster.wait(30);
+    assert_eq!(watched.take(), Some(revisions.to_vec()));
 }
 
 /// Runs `script` with the leader, a member that is out of memory, and the third.
