@@ -55,6 +55,11 @@ impl Cluster {
             Trial::StalledConnection if faulty.id == leader.id => {
                 let is_urgent = self.fate.borrow_mut().one_in(3);
                 self.stall_connections_of(leader, self.any_core(leader), is_urgent);
+                // A leader notices by its entries, and the followers' calls may all hang. Without
+                // entries, only the server's pings end the stall, and those are not simulated.
+                for shard in 0..self.shards() {
+                    self.send(leader, self.put_to(shard, 0));
+                }
                 self.outlast(leader, "a connection to each member", CUT_OFF_TIMEOUTS)?;
             }
             Trial::StalledConnection => {
