@@ -33,6 +33,9 @@ const STEP_MEMORY_MULTIPLE: u64 = 5;
 /// The revisions of a step while the memory is short.
 const SMALL_STEP_REVISIONS: usize = 16;
 
+/// What a shard may read beyond its equal share. It is read again for the next response.
+const SURPLUS_BYTES_MAX: usize = 192 << 10;
+
 /// Serves the watches of a core's clients.
 pub struct Watches {
     context: Rc<CoreContext>,
@@ -151,7 +154,8 @@ impl Watches {
                 no_delete: job.filters.no_delete,
                 previous: job.prev_kv,
                 revisions_max: share(job.revisions_max),
-                bytes_max: share(job.bytes_max),
+                bytes_max: share(job.bytes_max)
+                    .min(job.bytes_max / shards.len() + SURPLUS_BYTES_MAX),
             };
             let ask = |at: &usize| {
                 let (wanted, bytes) = (wanted.clone(), size::alone(&wanted.range));
