@@ -6,7 +6,7 @@
 //! writes stand in a queue somewhere, and the window shrinks.
 
 /// The least window of the flooded cores together.
-const BYTES_MIN: usize = 768 << 10;
+const BYTES_MIN: usize = 1280 << 10;
 
 /// A burst finds a window that is wide enough for 100 MB/s: a byte for so much of the latency.
 const IDLE_NS_PER_BYTE: u64 = 10;
