@@ -14,6 +14,7 @@ use testkit::target::{Kind, Launch, Target, disk_dir};
 use testkit::throttle::Throttle;
 
 use crate::large_store::{Figures, compare};
+use crate::neighbours::canary::Canary;
 use crate::neighbours::pods;
 use crate::side_by_side::tls::Tls;
 use crate::{Failure, NO_QUOTA, wait};
@@ -47,12 +48,21 @@ pub struct Args {
     /// Reads a second, and as many writes, that the disk allows once the store is filled
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     iops: Option<u32>,
+    /// Times the puts of a small steady client beside each step; its CPU time counts too
+    #[arg(long)]
+    steady: bool,
     /// Number of rounds, each on fresh data
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// Leaves out etcd
     #[arg(long)]
     stoa_only: bool,
+}
+
+impl Args {
+    fn updated_pods(&self) -> usize {
+        self.pods as usize * self.updated_percent as usize / 100
+    }
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
@@ -81,11 +91,14 @@ fn measure(args: &Args, kind: &Kind) -> Result<Figures, Failure> {
     Target::restart_all(&mut members)?;
     let (member, options) = (&members[0], tls.options(&[0]));
     let pid = member.process().pid();
+    let start_canary = || args.steady.then(|| Canary::start(options.clone()));
+    let canary = start_canary();
     let compacted = wait(async { age(args, &Channel::connect(&options, 0).await?, member).await })?;
     let mut figures = vec![
         ("MB written".to_owned(), io_mb(pid, "write_bytes:")?),
         ("CPU for that, s".to_owned(), cpu_s(member)?),
     ];
+    figures.extend(felt("writes and compactions", canary)?);
     disk.slow(pid)?;
     for (name, read) in [
         ("first list", Read::Stream),
@@ -95,7 +108,7 @@ fn measure(args: &Args, kind: &Kind) -> Result<Figures, Failure> {
         ("hash", Read::Hash),
         ("watch of the history", Read::Watch(compacted)),
     ] {
-        let began = Instant::now();
+        let (canary, began) = (start_canary(), Instant::now());
         let now = || {
             Ok::<_, Failure>([
                 began.elapsed().as_secs_f64(),
@@ -116,9 +129,35 @@ fn measure(args: &Args, kind: &Kind) -> Result<Figures, Failure> {
                 .into_iter()
                 .zip(spent),
         );
+        figures.extend(felt(name, canary)?);
     }
     figures.push(("peak memory, MB".to_owned(), peak_of(pid)? as f64 / 1e6));
+    members[0].kill();
+    let began = Instant::now();
+    members[0].restart()?;
+    figures.push((
+        "start after a kill, s".to_owned(),
+        began.elapsed().as_secs_f64(),
+    ));
     Ok(figures)
+}
+
+/// Stops the steady client, and returns what it has felt of `step`.
+fn felt(step: &str, canary: Option<Canary>) -> Result<Figures, Failure> {
+    let Some(canary) = canary else {
+        return Ok(Figures::new());
+    };
+    let latencies = canary.stop()?;
+    let failures = latencies.failures as f64;
+    let [[p50, p99], ..] = latencies.percentiles_ms();
+    let figures = [
+        ("a put's p50, ms", p50),
+        ("a put's p99, ms", p99),
+        ("failed calls", failures),
+    ];
+    Ok(figures
+        .map(|(name, figure)| (format!("{step}: {name}"), figure))
+        .into())
 }
 
 /// Returns the revision of the last compaction.
@@ -129,11 +168,7 @@ async fn age(args: &Args, channel: &Channel, member: &Target) -> Result<i64, Fai
     let (all, mut revision) = (args.pods as usize, newest(channel).await?);
     for _ in 0..args.compactions {
         revision = newest(channel).await?;
-        let chosen = rand::seq::index::sample(
-            &mut rand::rng(),
-            all,
-            all * args.updated_percent as usize / 100,
-        );
+        let chosen = rand::seq::index::sample(&mut rand::rng(), all, args.updated_pods());
         pods::write(channel, chosen.len() as u32, |at| {
             put(chosen.index(at as usize) as u32)
         })
@@ -144,9 +179,9 @@ async fn age(args: &Args, channel: &Channel, member: &Target) -> Result<i64, Fai
                 physical: true,
             })
             .await?;
-        wait_until_quiet(member).await?;
+        wait_until_quiet(args, member).await?;
     }
-    wait_until_quiet(member).await?;
+    wait_until_quiet(args, member).await?;
     Ok(revision)
 }
 
@@ -181,7 +216,8 @@ impl Read {
                     .await
                     .map(drop)?);
             }
-            Self::Watch(after) => return watch(channel, after).await,
+            Self::Watch(_) if args.compactions == 0 => return Ok(()),
+            Self::Watch(after) => return watch(channel, after, args.updated_pods()).await,
         }
         match bytes < args.pods as usize * args.pod_bytes as usize {
             true => Err("a response lacks pods".into()),
@@ -190,26 +226,21 @@ impl Read {
     }
 }
 
-async fn watch(channel: &Channel, mut seen: i64) -> Result<(), Failure> {
-    let (pb::RangeRequest { key, range_end, .. }, last) =
-        (pods::range(0, 0), newest(channel).await?);
+async fn watch(channel: &Channel, after: i64, events: usize) -> Result<(), Failure> {
+    let (pb::RangeRequest { key, range_end, .. }, mut seen) = (pods::range(0, 0), 0);
     let mut stream = channel.watch(pb::WatchCreateRequest {
         key,
         range_end,
-        start_revision: seen + 1,
+        start_revision: after + 1,
         ..Default::default()
     })?;
-    while seen < last {
+    while seen < events {
         let response = stream
             .next()
             .await?
             .filter(|it| !it.canceled)
             .ok_or("the watch has ended")?;
-        seen = response
-            .events
-            .last()
-            .and_then(|it| it.kv.as_ref())
-            .map_or(seen, |it| it.mod_revision);
+        seen += response.events.len();
     }
     Ok(())
 }
@@ -224,11 +255,17 @@ async fn newest(channel: &Channel) -> Result<i64, Failure> {
 }
 
 /// Lets the upkeep end.
-async fn wait_until_quiet(member: &Target) -> Result<(), Failure> {
+async fn wait_until_quiet(args: &Args, member: &Target) -> Result<(), Failure> {
+    // The steady client keeps the CPU from resting, but writes little.
+    let (pid, quiet) = (member.process().pid(), if args.steady { 5.0 } else { 0.03 });
+    let work = || match args.steady {
+        true => io_mb(pid, "write_bytes:"),
+        false => cpu_s(member),
+    };
     loop {
-        let before = cpu_s(member)?;
+        let before = work()?;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        if cpu_s(member)? - before < 0.03 {
+        if work()? - before < quiet {
             return Ok(());
         }
     }

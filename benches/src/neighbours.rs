@@ -1,7 +1,7 @@
 //! What a small steady client feels of each thing that another client or a member can do at scale.
 //! All servers stay up and take turns at each neighbour, so that noise affects them alike.
 
-mod canary;
+pub mod canary;
 mod neighbour;
 pub mod pods;
 mod side;

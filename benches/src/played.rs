@@ -48,6 +48,9 @@ pub struct Args {
     /// Size of a stored pod [default: the model's]
     #[arg(long)]
     pod_bytes: Option<u32>,
+    /// Round trip between members, such as 20ms, added by a relay in front of each
+    #[arg(long, value_parser = loadgen::span::parse)]
+    distance: Option<Duration>,
     /// Uses mutual TLS for clients and peers
     #[arg(long)]
     tls: bool,
@@ -134,7 +137,11 @@ fn prepare(
         Server::Etcd => ("etcd", Kind::EtcdAt(crate::find_etcd()?.path)),
     };
     let flags = Vec::from_iter(flags.iter().map(String::as_str));
-    let (count, launch) = (args.members.into(), Launch::bound());
+    let count = args.members.into();
+    let launch = Launch {
+        peer_delay: args.distance.map(|round_trip| round_trip / 2),
+        ..Launch::bound()
+    };
     if args.tls {
         let (members, tls) = Tls::prepare(&kind, count, &flags, launch)?;
         return Ok((name, members, Some(tls)));

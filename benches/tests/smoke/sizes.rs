@@ -32,7 +32,8 @@ fn played_bench_measures_both_servers() {
 #[test]
 #[ignore = "tests/run release"]
 fn played_bench_kills_a_leader_behind_tls() {
-    let rows = table("played --nodes 20 --duration 20s --servers stoa --tls --kill-leader");
+    let rows =
+        table("played --nodes 20 --duration 20s --servers stoa --tls --distance 2ms --kill-leader");
     let words = &rows[0][7];
     // Whether the retries were in time depends on the machine.
     assert!(
@@ -65,8 +66,8 @@ fn rationed_bench_restarts_both_servers_cold() {
 #[test]
 #[ignore = "tests/run release"]
 fn lists_bench_reads_both_servers_in_every_way() {
-    let rows = table("lists --pods 500 --compactions 1");
-    assert_eq!(rows.len(), 2 + 6 * 4 + 1, "{rows:?}");
+    let rows = table("lists --pods 500 --compactions 1 --steady");
+    assert_eq!(rows.len(), (2 + 3) + 6 * (4 + 3) + 2, "{rows:?}");
     assert!(
         rows[0][1..3]
             .iter()
