@@ -14,8 +14,6 @@ use crate::shape::samples;
 /// An upper estimate of what deleting a key adds to the index.
 const DELETE_BYTES: u64 = 128;
 
-const SCRAPE_TIMEOUT: Duration = Duration::from_secs(2);
-
 pub struct Headroom {
     is_shared: bool,
     /// The most keys that the cleanup deletes.
@@ -37,8 +35,8 @@ impl Headroom {
     }
 
     /// Returns the bytes until the nearest limit, or which limit is too near to go on.
-    pub async fn look(&mut self, options: &Options) -> Result<u64, String> {
-        let scrape = |number| tokio::time::timeout(SCRAPE_TIMEOUT, metrics::page(options, number));
+    pub async fn look(&mut self, options: &Options, timeout: Duration) -> Result<u64, String> {
+        let scrape = |number| tokio::time::timeout(timeout, metrics::page(options, number));
         let mut room = u64::MAX;
         for (number, page) in join_all((0..options.endpoints.len()).map(scrape))
             .await

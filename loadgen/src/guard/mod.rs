@@ -293,7 +293,13 @@ impl Guard {
 
     async fn look_at_headroom(&self) -> Result<u64, String> {
         match self.shape.product {
-            Some(Product::Stoa) => self.headroom.lock().await.look(&self.options).await,
+            Some(Product::Stoa) => {
+                self.headroom
+                    .lock()
+                    .await
+                    .look(&self.options, POLL_TIMEOUT)
+                    .await
+            }
             _ => Ok(u64::MAX),
         }
     }
