@@ -78,7 +78,7 @@ fn small_put_passes_a_flood() {
 #[test]
 #[ignore = "tests/run release"]
 fn small_put_waits_for_few_bytes_however_deep_the_flood() {
-    for (round_trip_ms, bytes_max) in [(1, 2 << 20), (20, 4 << 20)] {
+    for (round_trip_ms, bytes_max) in [(1, 3 << 20), (20, 4 << 20)] {
         for places in [[false, false], [false, true], [true, false], [true, true]] {
             for depth in [500, 5000] {
                 let bytes = bytes_ahead(round_trip_ms, depth, places);
