@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use serde_json::json;
 use testkit::client::{Client, run};
 use testkit::process::{Process, READY, done};
 use testkit::target::{Kind, Target};
@@ -48,6 +49,17 @@ struct Site {
     cluster: Vec<Target>,
     lone: Target,
     killer: PathBuf,
+    has_wal_dir: bool,
+}
+
+fn wal_dir(target: &Target) -> PathBuf {
+    target.home().join("separate-wal")
+}
+
+/// Without a directory, the flag has no effect.
+fn wal_flag(target: &Target, has_wal_dir: bool) -> String {
+    let dir = has_wal_dir.then(|| wal_dir(target));
+    format!("--wal-dir={}", dir.unwrap_or_default().display())
 }
 
 fn put(target: &Target, value: &str) {
@@ -78,8 +90,13 @@ fn listing(dir: &Path) -> BTreeSet<String> {
 }
 
 impl Site {
-    fn new() -> Self {
-        let [mut etcd, mut stoa] = [Kind::Etcd, Kind::Stoa(1)].map(super::start);
+    fn new(has_wal_dir: bool) -> Self {
+        let [mut etcd, mut stoa] = [Kind::Etcd, Kind::Stoa(1)].map(|kind| {
+            let mut target = Target::prepare(kind, &[]).unwrap();
+            target.set_extra(&[&wal_flag(&target, has_wal_dir)]);
+            target.restart().unwrap();
+            target
+        });
         put(&etcd, "snapshot");
         let snapshot = save(&etcd, &peer::reference("etcdctl").path, "saved.db");
         let mut cluster = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
@@ -106,6 +123,7 @@ impl Site {
             cluster,
             lone: Target::prepare(Kind::Stoa(1), &[]).unwrap(),
             killer,
+            has_wal_dir,
         }
     }
 
@@ -119,8 +137,9 @@ impl Site {
 
     /// Gives the member a directory with the `leftovers` and with what the procedure starts from.
     fn prepare(&mut self, procedure: Procedure, leftovers: Option<&Path>) -> PathBuf {
-        let target = self.target(procedure);
+        let (has_wal_dir, target) = (self.has_wal_dir, self.target(procedure));
         target.set_extra(&[
+            &wal_flag(target, has_wal_dir),
             "--tuning-profile=virtio",
             match procedure {
                 ForcedStart => "--force-new-cluster",
@@ -128,25 +147,31 @@ impl Site {
                 _ => "--initial-cluster-state=new",
             },
         ]);
-        let dir = target.data_dir();
-        let _ = fs::remove_dir_all(&dir);
+        let (dir, wal) = (target.data_dir(), wal_dir(target));
+        let _ = [&dir, &wal].map(fs::remove_dir_all);
         fs::create_dir(&dir).unwrap();
         leftovers.inspect(|it| copy(it, &dir));
-        match procedure {
-            Import => copy(&self.etcd.data_dir(), &dir),
-            Migration | ForcedStart => copy(&self.stoa.data_dir(), &dir),
-            Restore | Replacement => {}
+        let source = match procedure {
+            Import => &self.etcd,
+            Migration | ForcedStart => &self.stoa,
+            Restore | Replacement => return dir,
+        };
+        copy(&source.data_dir(), &dir);
+        if has_wal_dir {
+            copy(&wal_dir(source), &wal);
         }
         dir
     }
 
     fn restore(&self) -> Command {
-        restore_command(
+        let mut command = restore_command(
             &self.lone,
             &node::stoa().unwrap(),
             &self.snapshot,
             &["--shards=1"],
-        )
+        );
+        command.args(self.has_wal_dir.then(|| wal_flag(&self.lone, true)));
+        command
     }
 
     /// Returns its directory, or `None` if it has fewer steps.
@@ -177,6 +202,8 @@ impl Site {
 
     fn finish(&mut self, procedure: Procedure) {
         if procedure == Restore && !has_whole_store(&self.lone.data_dir()) {
+            // A restore cannot tell whose log that is, so the operator moves it aside.
+            let _ = fs::remove_dir_all(wal_dir(&self.lone));
             said(self.restore()).unwrap();
         }
         let target = self.target(procedure);
@@ -216,7 +243,7 @@ fn give_up(dir: &Path) {
 #[test]
 #[ignore = "tests/run compat"]
 fn migration_follows_an_abandoned_import() {
-    let mut site = Site::new();
+    let mut site = Site::new(false);
     let is_halfway = |dir: &PathBuf| dir.join("pages").exists();
     let dir = (1..)
         .map_while(|step| site.kill_at(Import, step))
@@ -231,7 +258,17 @@ fn migration_follows_an_abandoned_import() {
 #[test]
 #[ignore = "tests/run release"]
 fn any_procedure_follows_any_interrupted_one() {
-    let (mut site, mut left) = (Site::new(), BTreeSet::new());
+    try_all_pairs(Site::new(false));
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn any_procedure_follows_any_interrupted_one_with_a_wal_dir() {
+    try_all_pairs(Site::new(true));
+}
+
+fn try_all_pairs(mut site: Site) {
+    let mut left = BTreeSet::new();
     let kept = site.etcd.home().join("leftovers");
     // A migration begins with a restore.
     for first in [Import, Restore, ForcedStart, Replacement] {
@@ -259,5 +296,66 @@ fn any_procedure_follows_any_interrupted_one() {
             }
         }
         assert!(!seen.is_empty(), "{first:?} was never killed");
+    }
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn take_over_under_kubeadm_goes_on_after_a_kill_at_any_step() {
+    let mut site = Site::new(false);
+    let manifests = site.lone.home().to_owned();
+    let take_over = || {
+        let mut command = Command::new(node::stoa().unwrap());
+        command
+            .args(["kubeadm", "take-over", "--kubernetes-dir"])
+            .arg(&manifests);
+        command
+    };
+    for step in 1.. {
+        let dir = site.prepare(Import, None);
+        copy(&site.stoa.data_dir(), &dir.join("standby"));
+        for (name, in_pod) in [("etcd", "/data"), ("stoa", "/data/standby")] {
+            let container = json!({
+                "name": "etcd",
+                "image": format!("{name}:1"),
+                "command": [name, format!("--data-dir={in_pod}")],
+                "volumeMounts": [{"name": "data", "mountPath": "/data"}],
+            });
+            let volume = json!({"name": "data", "hostPath": {"path": dir}});
+            let pod = json!({"spec": {"containers": [container], "volumes": [volume]}});
+            fs::write(manifests.join(format!("{name}.yaml")), pod.to_string()).unwrap();
+        }
+        let mut first = take_over();
+        first
+            .env("LD_PRELOAD", &site.killer)
+            .env("KILL_AT", step.to_string());
+        let was_killed = said(first).is_err();
+        // The shell may have been lost after the command had ended.
+        said(take_over()).unwrap();
+        assert!(
+            fs::read_to_string(manifests.join("etcd.yaml"))
+                .unwrap()
+                .contains("stoa:1")
+        );
+        assert!(dir.join("member.etcd/snap/db").exists());
+        site.finish(Migration);
+        if !was_killed {
+            return assert!(step > 4, "only {step} steps");
+        }
+    }
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn manuals_test_for_start_scripts_tells_a_member_with_data_from_a_new_one() {
+    let page = include_str!("../../../docs/operate/kubernetes.md");
+    let test = page
+        .split('`')
+        .find(|it| it.starts_with("[ -e member"))
+        .unwrap();
+    let has_data =
+        |dir: &Path| done(Command::new("sh").args(["-c", test]).current_dir(dir)).is_ok();
+    for member in [Kind::Etcd, Kind::Stoa(1)].map(super::start) {
+        assert!(has_data(&member.data_dir()) && !has_data(member.home()));
     }
 }

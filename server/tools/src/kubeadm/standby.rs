@@ -1,5 +1,5 @@
 //! The standby of a live migration, as a second static pod on etcd's node. Both commands can be
-//! interrupted and run again.
+//! interrupted and run again, but a finished restore is never replaced.
 
 use std::fs::{self, File};
 use std::io;
@@ -142,11 +142,17 @@ fn shift_ports(value: &mut Value) {
 }
 
 pub fn take_over(dir: &Path, etcd: &Manifest) -> Result<(), Exit> {
-    let (standby, stopped) = (Manifest::find(dir, MANIFEST)?, dir.join(MANIFEST));
+    let (data, stopped) = (etcd.data_dir()?, dir.join(MANIFEST));
+    let has_standby =
+        stopped.exists() || dir.join(RUNNING).join(MANIFEST).exists() || data.join(DIR).exists();
+    if !has_standby && state(&data)? == State::Store {
+        print(&format!("{} already has Stoa's data\n", data.display()));
+        return Ok(());
+    }
+    let standby = Manifest::find(dir, MANIFEST)?;
     if etcd.is_running {
         return Err(etcd.bad("the member still runs; cut over, and stop it first"));
     }
-    let data = etcd.data_dir()?;
     if standby.is_running {
         announce_peer_urls(&standby, etcd.flag("initial-advertise-peer-urls")?)?;
         fs::rename(&standby.path, &stopped).map_err(failed(&stopped))?;
