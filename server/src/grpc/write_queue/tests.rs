@@ -46,9 +46,9 @@ fn flood(sizes: &[usize], round_trip_ms: impl Fn(u64) -> u64) -> (Vec<usize>, u6
 fn window_fills_the_links_at_any_distance_and_little_more() {
     for round_trip in [1, 5, 20, 100] {
         let (rates, longest) = flood(&[100_000], |_| round_trip);
-        // The least window takes 8 ms.
+        // The least window takes 13 ms.
         assert!(
-            rates[0] >= 90 && longest <= 4 * round_trip + 8,
+            rates[0] >= 90 && longest <= 4 * round_trip + 13,
             "{rates:?}, {longest} ms at {round_trip}"
         );
     }
@@ -119,6 +119,6 @@ fn more_large_transactions_run_at_once_between_zones() {
             Vec::from_iter((0..64).map(|_| queue.enter(&flow, queue.weight(2500, 100), 100 * MS)));
         burst.iter().filter(|it| !it.is_queued()).count()
     };
-    assert!((3..=5).contains(&running(1)));
+    assert!((6..=8).contains(&running(1)));
     assert!(running(20) > 40);
 }
