@@ -102,7 +102,7 @@ fn full_members_that_cannot_report_it_refuse_puts_and_take_deletes() {
 
 #[test]
 fn member_without_room_delivers_history_to_a_watch() {
-    let cluster = without_observer(1, 0, |_| ());
+    let cluster = scripted(1, 0, |_| ());
     let [member] = cluster.started();
     let revisions = [(); 20].map(|()| cluster.request(cluster.put_to(0, 10_000)).unwrap());
     let watched = cluster.begin_call(member, async move |core| {
