@@ -83,6 +83,8 @@ impl Calls {
             Activity::Request,
             boxed(|| async move {
                 let _reservation = reservation;
+                // The follower does not say whether it was queued there.
+                let _running = api.core.writes.note_running(false);
                 let (method, meta) = (
                     head.method,
                     Metadata::of(head.credentials).vouched(head.vouch),

@@ -280,6 +280,10 @@ impl Service for Api {
         cost::write_operations(method, message)
     }
 
+    fn begin_write(&self, was_queued: bool) -> impl Sized {
+        self.core.writes.note_running(was_queued)
+    }
+
     fn needs_confirmation(&self, method: Method, message: &[u8]) -> bool {
         !self.is_alone()
             && cost::is_linearizable(method, message)

@@ -210,6 +210,7 @@ async fn answer<S: Service, T: Time>(
         return Err(deadline_exceeded());
     }
     let mut ticket = None;
+    let _running;
     if !wanted.is_read
         && let Some(operations) = service.write_operations(method, message)
     {
@@ -218,9 +219,11 @@ async fn answer<S: Service, T: Time>(
             context.node.writes.weight(message.len(), operations),
             context.deadlines.now(),
         ));
-        if ticket.is_queued() {
+        let is_queued = ticket.is_queued();
+        if is_queued {
             Box::pin(wait_in_queue(context, ticket, meta, id, message.len())).await?;
         }
+        _running = service.begin_write(is_queued);
     }
     let mut repeats = 0;
     let reply = loop {

@@ -50,6 +50,11 @@ pub trait Service: 'static {
         None
     }
 
+    /// Called as such a write begins. The result is dropped when it ends.
+    fn begin_write(&self, was_queued: bool) -> impl Sized {
+        let _ = was_queued;
+    }
+
     /// Whether a read waits for other members, and [`Service::confirm`] can do that first.
     fn needs_confirmation(&self, method: Method, message: &[u8]) -> bool {
         let _ = (method, message);

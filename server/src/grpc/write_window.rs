@@ -18,7 +18,7 @@ const BYTES_MAX: usize = 64 << 20;
 
 /// What stands for the CPU time of one operation in a transaction, far away and nearby.
 const OPERATION_BYTES_MIN: u64 = 384;
-const OPERATION_BYTES_MAX: u64 = 2048;
+const OPERATION_BYTES_MAX: u64 = 1536;
 
 /// Up to this latency, the disks and the other members are nearby.
 const NEARBY_NS: u64 = 2_000_000;

@@ -11,6 +11,7 @@ use crate::limits::WRITE_ATTEMPTS_MAX;
 use crate::memory::Charge;
 use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::{Reply, RunTxn, WaitForRoom, Written, size};
+use crate::node::cores::shared::flood::RunningWrite;
 use crate::node::execution::shards::Shards;
 use crate::node::execution::write::participant::Participant;
 use crate::node::execution::write::{across, here};
@@ -49,6 +50,13 @@ impl Writes {
             txn_ops_max: limits.txn_ops_max,
             large_delete_keys: limits.large_delete_keys as u32,
         }
+    }
+
+    /// Call it as a write begins. Those that have waited in the server's queue are a flood, and
+    /// share larger batches while no other write runs.
+    #[inline]
+    pub fn note_running(&self, was_queued: bool) -> RunningWrite<'_> {
+        self.context.writes.rounds.flood.enter(was_queued)
     }
 
     /// This node's `--max-txn-ops`.

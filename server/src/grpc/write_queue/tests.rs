@@ -119,6 +119,6 @@ fn more_large_transactions_run_at_once_between_zones() {
             Vec::from_iter((0..64).map(|_| queue.enter(&flow, queue.weight(2500, 100), 100 * MS)));
         burst.iter().filter(|it| !it.is_queued()).count()
     };
-    assert!((6..=8).contains(&running(1)));
+    assert!((8..=10).contains(&running(1)));
     assert!(running(20) > 40);
 }

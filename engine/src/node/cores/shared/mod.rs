@@ -3,6 +3,7 @@
 
 pub mod alarms;
 pub mod data_level;
+pub mod flood;
 mod multicast;
 pub mod order;
 pub(crate) mod rounds;
