@@ -1,4 +1,4 @@
-//! Tells the [rounds](super::rounds) whether a flood of writes has the leader to itself. Such a
+//! Tells the `rounds` whether a flood of writes has the leader to itself. Such a
 //! flood runs as bulk work, which gives way to each round, so its batches would stay small.
 
 use std::sync::atomic::AtomicU32;
