@@ -4,8 +4,10 @@
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// One per node, shared by all cores. Without a flood, nothing writes to it.
+/// One per node, shared by all cores. Every write reads it, and without a flood nothing writes to
+/// its cache line.
 #[derive(Debug, Default)]
+#[repr(align(128))]
 pub(crate) struct Flood {
     /// The running writes that had to wait for their turn.
     queued: AtomicU32,
