@@ -120,9 +120,15 @@ impl Cluster {
             let network = self.network.clone();
             let options = options(*id, self.caches_pages);
             self.run_in(*id, async move {
-                boot(&network, options, limits::UNSETTLED_MAX, 0)
-                    .await
-                    .unwrap()
+                boot(
+                    &network,
+                    options,
+                    limits::UNSETTLED_MAX,
+                    0,
+                    Default::default(),
+                )
+                .await
+                .unwrap()
             });
         }
         for id in ids {

@@ -214,9 +214,10 @@ async fn answer<S: Service, T: Time>(
     if !wanted.is_read
         && let Some(operations) = service.write_operations(method, message)
     {
+        let bytes = context.node.limits.write_call_bytes + message.len();
         let ticket = ticket.insert(context.node.writes.enter(
             &context.writes,
-            context.node.writes.weight(message.len(), operations),
+            context.node.writes.weight(bytes, operations),
             context.deadlines.now(),
         ));
         let is_queued = ticket.is_queued();

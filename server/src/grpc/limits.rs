@@ -92,6 +92,8 @@ pub struct Limits {
     pub memory: Arc<Ledger>,
     /// The number of cores on which writes wait. They all share it.
     pub flooded_cores: Arc<AtomicUsize>,
+    /// What stands for the CPU time of a put in the window of writes.
+    pub write_call_bytes: usize,
     /// The writes that may wait on this core.
     pub core_waiting_writes_max: LoadMax,
     /// Maximum message size. As in etcd, `--max-request-bytes` plus [`MESSAGE_OVERHEAD_BYTES`].
@@ -137,6 +139,7 @@ impl Limits {
         Self {
             memory: Arc::default(),
             flooded_cores: Arc::default(),
+            write_call_bytes: 512,
             core_waiting_writes_max: LoadMax::of_core(1),
             message_bytes_max,
             partial_bytes_max: PARTIAL_BYTES_MAX.max(message_bytes_max),

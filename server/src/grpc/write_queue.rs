@@ -18,9 +18,6 @@ use engine::error::{Error, Limit};
 
 use super::write_window::WriteWindow;
 
-/// What stands for the CPU time of a put.
-const CALL_BYTES: usize = 512;
-
 /// A connection may overdraw while it has no more in flight than 1/N of the unused overdraft.
 const OVERDRAFT_PARTS: usize = 4;
 
@@ -81,11 +78,11 @@ impl WriteQueue {
         }))
     }
 
-    /// The size of a write, plus bytes that stand for its CPU time.
+    /// The size of a write, plus bytes that stand for the CPU time of its operations.
     pub(super) fn weight(&self, bytes: usize, operations: usize) -> usize {
         match operations {
-            0 => CALL_BYTES + bytes,
-            _ => CALL_BYTES + bytes + operations * self.0.borrow().window.operation_bytes(),
+            0 => bytes,
+            _ => bytes + operations * self.0.borrow().window.operation_bytes(),
         }
     }
 

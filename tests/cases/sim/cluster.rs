@@ -1,7 +1,7 @@
 //! Simulated clusters under faults. More seeds: `STOA_CLUSTER_SEEDS=1000..2000`.
 
 use tests::sim::cluster::{ClusterPlan, ClusterSummary, run, summarize};
-use tests::sim::coverage::Coverage;
+use tests::sim::coverage::{Coverage, Rare};
 use tests::sim::heap::Metered;
 
 #[global_allocator]
@@ -38,6 +38,8 @@ fn cluster_invariants_hold_under_faults() {
     println!("{}", summarize(&runs));
     let coverage = Vec::from_iter(runs.iter().map(|run| run.coverage));
     assert_eq!(Coverage::unanswered(&coverage), []);
+    let has_reached = |state| coverage.iter().any(|run| run.with_state(state) == *run);
+    assert!(has_reached(Rare::FloodGathered), "no flood was gathered");
     assert!(sum(|run| run.crashes) > 0, "too few crashes");
     assert!(sum(|run| run.multi_part) > 0, "no multi-part revision");
     assert!(sum(|run| run.compared) > count, "too few hash checks");

@@ -26,12 +26,13 @@ use crate::sim::tasks::spawn_on;
 const OWN_PERCENT: u64 = 25;
 
 /// Call it in the life of the member that `options` name. `window` is the most unsettled revisions.
-/// The member has yet to catch up.
+/// `limits` are those of all cores together. The member has yet to catch up.
 pub async fn boot(
     net: &Rc<Network>,
     options: NodeOptions,
     window: u64,
     quota_bytes: u64,
+    limits: Limits,
 ) -> Result<Rc<Vec<SimCore>>, BootError> {
     let member = net.member(options.identity.member).expect("it is a member");
     let heap = ScaledHeap {
@@ -56,7 +57,7 @@ pub async fn boot(
     });
     let cores = Rc::new(started.await?);
     follow_limit();
-    member.servers.replace(serve(&cores, &links));
+    member.servers.replace(serve(&cores, &links, &limits));
     member.cores.replace(Some(cores.clone()));
     for at in 0..CORES_MAX {
         let receive = net.clone().receive(cores.clone(), at);
@@ -65,7 +66,7 @@ pub async fn boot(
     Ok(cores)
 }
 
-fn serve(cores: &[SimCore], links: &[Rc<Links>]) -> Vec<Rc<Server>> {
+fn serve(cores: &[SimCore], links: &[Rc<Links>], limits: &Limits) -> Vec<Rc<Server>> {
     let auth = Arc::new(Authenticator {
         jwt: None,
         has_simple_tokens: true,
@@ -78,7 +79,9 @@ fn serve(cores: &[SimCore], links: &[Rc<Links>]) -> Vec<Rc<Server>> {
         let api = Api::new(core.clone(), REQUEST_BYTES_DEFAULT, auth.clone())
             .with_links(links[at].clone(), Arc::clone(&removal))
             .with_winners(Arc::clone(&winners));
-        let limits = Limits::default().shared_by(cores.len(), core.context().memory.clone());
+        let limits = limits
+            .clone()
+            .shared_by(cores.len(), core.context().memory.clone());
         Rc::new(Server {
             core: core.clone(),
             clients: Node::new(api, SimTime, limits),

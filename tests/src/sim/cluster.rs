@@ -28,7 +28,7 @@ use crate::sim::invariants::healing::Deadline;
 use crate::sim::invariants::log_matching::Logs;
 use crate::sim::invariants::one_leader::Leaders;
 use crate::sim::invariants::voters;
-use crate::sim::member::Member;
+use crate::sim::member::{Member, Server};
 use crate::sim::network::{Network, OUTSIDE};
 use crate::sim::node::{RESERVE_BYTES, Shape, SimCore};
 use crate::sim::stream::Stream;
@@ -553,6 +553,15 @@ fn note_rare_states(member: &Member, book: &Recorder) {
     book.reach_if(
         cores[0].owned().any(|it| it.group.is_refused()),
         Rare::RefusedCandidate,
+    );
+    book.reach_if(
+        context.order.is_open() && cores[0].writes.is_gathering_flood(),
+        Rare::FloodGathered,
+    );
+    let has_queue = |server: &Rc<Server>| server.clients.writes.stats().waiting_bytes > 0;
+    book.reach_if(
+        context.status.leader().is_none() && member.servers.borrow().iter().any(has_queue),
+        Rare::QueuedWithoutLeader,
     );
     book.reach_if(context.space.is_reserve_released(), Rare::ReserveReleased);
 }

@@ -37,6 +37,8 @@ rare! {
     WatchCompacted "a compaction ends a watch",
     TokenRenewed "a token has to be renewed",
     AccessWithdrawn "a user is refused after losing access",
+    FloodGathered "a leader gathers a flood of writes",
+    QueuedWithoutLeader "writes queue on a member without a leader",
     GrewOld "a cluster grows old",
 }
 

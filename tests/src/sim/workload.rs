@@ -191,6 +191,19 @@ impl Workload {
         }
     }
 
+    /// A put, a delete or a transaction.
+    pub fn draw_key_write(&mut self) -> Request {
+        loop {
+            let request = self.draw();
+            if matches!(
+                request,
+                Request::Put(_) | Request::Delete(_) | Request::Txn(_)
+            ) {
+                return request;
+            }
+        }
+    }
+
     /// As [`Workload::draw`], but half of the requests use, revoke or replace `lease`.
     pub fn draw_for_lease(&mut self, lease: i64) -> Request {
         self.shared = Some(lease);

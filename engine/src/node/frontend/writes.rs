@@ -59,6 +59,11 @@ impl Writes {
         self.context.writes.rounds.flood.enter(was_queued)
     }
 
+    /// Whether a round would now wait for more writes of a flood.
+    pub fn is_gathering_flood(&self) -> bool {
+        self.context.writes.rounds.flood.revisions_to_gather() > Some(0)
+    }
+
     /// This node's `--max-txn-ops`.
     pub fn txn_ops_max(&self) -> usize {
         self.txn_ops_max

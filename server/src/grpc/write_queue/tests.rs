@@ -116,7 +116,7 @@ fn more_large_transactions_run_at_once_between_zones() {
         let (queue, flow) = (WriteQueue::new(Arc::default()), Rc::default());
         queue.enter(&flow, 1, 0).end(true, latency_ms * MS);
         let burst =
-            Vec::from_iter((0..64).map(|_| queue.enter(&flow, queue.weight(2500, 100), 100 * MS)));
+            Vec::from_iter((0..64).map(|_| queue.enter(&flow, queue.weight(3000, 100), 100 * MS)));
         burst.iter().filter(|it| !it.is_queued()).count()
     };
     assert!((8..=10).contains(&running(1)));

@@ -56,7 +56,8 @@ impl Cluster {
         settings.apply(&mut options);
         delay_syncs(member);
         drop(spawn_in(life, async move {
-            let started = boot(&net, options, settings.window, settings.quota_bytes).await;
+            let limits = settings.server_limits();
+            let started = boot(&net, options, settings.window, settings.quota_bytes, limits).await;
             let member = net.member(id).expect("it is a member");
             let cores = match started {
                 Ok(cores) => cores,

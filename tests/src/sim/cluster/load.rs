@@ -1,6 +1,6 @@
 //! The clients and watchers of a simulated cluster.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -26,6 +26,10 @@ const CONTENDERS: u64 = 2;
 
 /// The numbers of the other clients begin here, after those with a workload.
 const OTHERS: u64 = 100;
+const FLOODER: u64 = OTHERS + 4 + CONTENDERS;
+
+/// The writes that a flood sends at once.
+const FLOOD_WRITES: usize = 24;
 
 /// Counts the bursts of requests that have begun, one before each fault.
 #[derive(Default)]
@@ -90,6 +94,13 @@ impl Cluster {
                 plan,
                 async move |client, round| locks::contend(client, number, round).await,
             ));
+        }
+        if plan.has_flood {
+            let work = RefCell::new(workload(FLOODER, plan.seed));
+            clients.push(self.in_each_burst(FLOODER, plan, async move |client, _| {
+                let requests = [(); FLOOD_WRITES].map(|()| work.borrow_mut().draw_key_write());
+                keys::flood(client, requests).await;
+            }));
         }
         clients
     }

@@ -93,6 +93,8 @@ pub struct ClusterPlan {
     pub has_locks: bool,
     pub has_users: bool,
     pub has_operator: bool,
+    /// One connection sends more writes at once than their window holds.
+    pub has_flood: bool,
     pub shortage: Option<Shortage>,
     /// After the audit, run a light load through many checkpoints and compactions.
     pub grows_old: bool,
@@ -160,6 +162,7 @@ impl ClusterPlan {
             is_slow,
             has_small_limits: random.one_in(if ends_forced { 2 } else { 4 }),
             parts_hang: random.one_in(6),
+            has_flood: random.one_in(6),
             trial,
             ends_forced,
         }

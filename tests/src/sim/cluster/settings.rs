@@ -7,6 +7,7 @@ use engine::env::memory::SyncDelay;
 use engine::group::Timing;
 use engine::limits;
 use engine::node::startup::NodeOptions;
+use server::grpc::Limits;
 
 use super::{Cluster, ClusterPlan, Trial, shortages};
 use crate::sim::member::Member;
@@ -30,6 +31,7 @@ pub(super) struct Settings {
     /// 0 for none.
     pub quota_bytes: u64,
     pub token_ttl: Option<Duration>,
+    pub write_call_bytes: usize,
 }
 
 impl Default for Settings {
@@ -42,6 +44,7 @@ impl Default for Settings {
             page_file_bytes: limits::PAGE_FILE_BYTES,
             quota_bytes: 0,
             token_ttl: None,
+            write_call_bytes: Limits::default().write_call_bytes,
         }
     }
 }
@@ -50,6 +53,13 @@ impl Settings {
     /// How many times longer than usual things take.
     pub fn stretch(self) -> u32 {
         self.election_ms.div_ceil(ELECTION_MS_DEFAULT) as u32
+    }
+
+    pub fn server_limits(self) -> Limits {
+        Limits {
+            write_call_bytes: self.write_call_bytes,
+            ..Limits::default()
+        }
     }
 
     pub fn apply(self, options: &mut NodeOptions) {
@@ -110,6 +120,10 @@ impl Cluster {
         }
         if !plan.is_slow && plan.trial.is_none() && random.one_in(8) {
             self.net.round_trip.set(Duration::from_millis(20));
+        }
+        if plan.has_flood {
+            // So that a few writes fill the window.
+            settings.write_call_bytes = random.pick(&[128 << 10, 512 << 10]);
         }
         self.checkpoints_leases.set(plan.grows_old);
         self.settings.set(settings);
