@@ -23,7 +23,7 @@ const LOADS: [&str; 5] = ["put-1", "put-64", "put-512", "get-64", "swap-2k"];
 const WARM_UP: Duration = Duration::from_millis(300);
 
 /// Compares one member with mem_etcd in its synced mode. That listens on all addresses, so this
-/// runs only in a network namespace of its own.
+/// runs only in a network namespace of its own: as root, `unshare --net` and `ip link set lo up`.
 #[derive(clap::Args)]
 pub struct Args {
     /// The mem_etcd program, from the repository bchess/k8s-1m

@@ -21,7 +21,7 @@ const LARGE_HOSTS: &str = "--nodes 3 --executors 16 --shards 8";
 /// Measures the figures of the manual's pages on performance and scaling, and updates them.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Parts to run, separated by commas; slow-disks needs root and scaling valgrind [default: all]
+    /// Parts to run, separated by commas; scaling needs valgrind [default: all]
     #[arg(long, value_delimiter = ',')]
     parts: Vec<Part>,
     /// The folder of the manual to update
@@ -44,22 +44,16 @@ pub struct Args {
 #[derive(Clone, Copy, ValueEnum)]
 enum Part {
     ThreeNodes,
-    Rates,
     Distance,
     Shards,
     OneNode,
-    Executors,
-    Transactions,
-    Kubernetes,
     ClusterKubernetes,
     LargeStore,
-    Growth,
     ClusterScaling,
     Scaling,
     Runtimes,
     FailOver,
     Idle,
-    SlowDisks,
 }
 
 impl Part {
@@ -83,10 +77,8 @@ impl Args {
         let Part::Distance = part else {
             return vec![line];
         };
-        let at = |distance| {
-            ["leader", "follower"].map(|role| format!("{line} --distance {distance} --{role}-only"))
-        };
-        ["2ms", "20ms"].map(at).concat()
+        let at = |role| format!("{line} --distance 20ms --{role}-only");
+        ["leader", "follower"].map(at).to_vec()
     }
 
     fn line(&self, part: Part) -> String {
@@ -113,35 +105,18 @@ impl Args {
             Part::ThreeNodes => {
                 compare_for(3, 5000, &format!("{cluster} --shards 8 --tls {mixed}"))
             }
-            Part::Rates => {
-                let loads = "--only get-steady,put-steady --rates 200,500,1000,1500";
-                let time = time(3, 5000);
-                // New members fill their WAL segments at first.
-                format!("side_by_side {time} --warm-up 2s {LARGE_HOSTS} {loads} --connections 24")
-            }
             Part::Distance => {
                 let loads = "--only get-steady,put-steady,grant-steady,renew-steady";
                 compare_for(3, 1500, &format!("{cluster} --shards 8 --tls {loads}"))
             }
-            Part::Transactions => {
-                let reads = "txn-gets-1,txn-gets-64,txn-prefixes-1,txn-prefixes-64";
-                let loads = format!("--only {reads},txn-deletes-1,txn-deletes-256");
-                compare_for(3, 4000, &format!("--executors 2 --shards 8 {loads}"))
-            }
             Part::Shards => {
                 compare_for(3, 1500, &format!("{cluster} --shards 1,4,16,64 {sharded}"))
             }
-            Part::Executors => {
-                let layouts = "--executors 1,2,2 --shards 1,2,16";
-                compare(3, &format!("{layouts} {mixed},lease-life,page-10000"))
-            }
             Part::OneNode => compare(4, &format!("{loads},{more}")),
-            Part::Kubernetes => compare(4, "--only kubernetes"),
             Part::ClusterKubernetes => {
                 let flags = format!("{LARGE_HOSTS} --tls --only kubernetes-1000");
                 compare_for(3, 20_000, &flags)
             }
-            Part::Growth => "growth".to_owned(),
             Part::LargeStore => format!("large_store {}", time(3, 2000)),
             Part::ClusterScaling => {
                 let loads = "--loads put,get,transaction,mutex,watched-put,apiserver-swap";
@@ -154,7 +129,6 @@ impl Args {
                 let millis = self.duration.map_or(20_000, |time| time.as_millis());
                 format!("idle --duration {millis}ms")
             }
-            Part::SlowDisks => compare(4, "--disk throttled,busy --only put-1,put-64"),
         }
     }
 }
@@ -196,9 +170,8 @@ fn measure(args: &Args, line: &str, part: Part, stop: Stop) -> Result<String, Fa
         compared.stoa.clone_from(&args.stoa);
         let form = match part {
             Part::ThreeNodes => Form::Headline,
-            Part::Shards | Part::Executors => Form::Layouts,
-            Part::Rates => Form::Rates,
-            Part::Kubernetes | Part::ClusterKubernetes | Part::SlowDisks => Form::WithMedian,
+            Part::Shards => Form::Layouts,
+            Part::ClusterKubernetes => Form::WithMedian,
             Part::Distance => Form::Latency,
             Part::Runtimes => Form::Runtimes,
             _ => Form::Table,

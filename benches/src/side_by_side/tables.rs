@@ -41,8 +41,6 @@ pub enum Form {
     Runtimes,
     /// The latencies of both servers, with the distance and the clients' member.
     Latency,
-    /// The latencies of both servers against the offered rate.
-    Rates,
 }
 
 pub fn render(plan: &Plan, ended: &Ended, form: Form) -> String {
@@ -54,7 +52,6 @@ pub fn render(plan: &Plan, ended: &Ended, form: Form) -> String {
     let ran = |table| format!("Stoa ran {layout}.\n\n{}", markdown::table(&table));
     match form {
         Form::Full => about(plan) + &ran(full(plan, &measured)) + system_calls(plan),
-        Form::Rates => ran(rates(&measured)),
         Form::Table => ran(table(&measured, &[])),
         Form::WithMedian => ran(table(&measured, &[("p50", Figure::P50)])),
         Form::Headline => headline(plan, &measured, ran(table(&measured, &[]))),
@@ -194,31 +191,6 @@ fn latency_cells(load: &Measured<'_>) -> Vec<String> {
     let cell = |side, figure| millis(load, side, figure).map(number::plain);
     let both = |figure| [STOA, ETCD].map(|side| cell(side, figure).unwrap_or_default());
     [Figure::P50, Figure::P99].map(both).concat()
-}
-
-fn offered(load: &Measured<'_>) -> String {
-    number::plain(load.workload.rate().map_or(f64::NAN, f64::from))
-}
-
-fn rates(measured: &[Measured<'_>]) -> Table {
-    let row = |load: &Measured<'_>| {
-        let mut row = vec![load.workload.name.to_owned(), offered(load)];
-        row.extend(latency_cells(load));
-        let ratio = |figure| markdown::spread(load.ratio(figure, (STOA, ETCD)));
-        row.extend([Figure::ServerCpu, Figure::WakeUps].map(ratio));
-        row
-    };
-    let columns = [
-        "load",
-        "offered a second",
-        "p50, ms",
-        "etcd's",
-        "p99, ms",
-        "etcd's",
-        "CPU / etcd's",
-        "wake-ups / etcd's",
-    ];
-    Table::new("", columns, measured.iter().map(row))
 }
 
 fn runtimes(plan: &Plan, measured: &[Measured<'_>]) -> Table {

@@ -123,7 +123,7 @@ pub(super) fn of_one(kind: &Kind, newcomers: usize) -> Vec<Target> {
     targets
 }
 
-/// For docs/reference/performance.md. Not asserted, because it depends on the machine.
+/// Not asserted, because it depends on the machine.
 fn print_pause(log: &ClientLog, targets: &[Target]) {
     let pause = log.longest_pause(..);
     let server = if targets[0].is_stoa() { "stoa" } else { "etcd" };
