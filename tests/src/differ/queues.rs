@@ -1,7 +1,7 @@
 //! Elections and locks in a contest. A request may block, so its response is compared at the step
 //! that unblocks it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +23,9 @@ pub(super) struct Queues {
     waits: BTreeMap<usize, Wait>,
     /// Observed elections, with the last reported leader key and revision.
     followed: BTreeMap<Bytes, Option<(Bytes, i64)>>,
+    /// The create revisions of the keys that locks and campaigns have taken. A put or a
+    /// proclamation can create such a key too.
+    taken: BTreeSet<i64>,
     /// The revision at the last restart.
     pub restarted_at: i64,
 }
@@ -99,12 +102,12 @@ impl Contest {
             // There is no way to detect when a duplicate request has started to wait.
             return self.skip();
         }
-        let is_forgotten =
-            |kv: &pb::KeyValue| kv.version == 1 && kv.create_revision <= self.queues.restarted_at;
-        if all
-            .first()
-            .is_some_and(|kv| kv.key == mine && is_forgotten(kv))
-        {
+        let has_won_here = |created: i64| {
+            created > self.queues.restarted_at && self.queues.taken.contains(&created)
+        };
+        if all.first().is_some_and(|kv| {
+            kv.key == mine && kv.version == 1 && !has_won_here(kv.create_revision)
+        }) {
             // Unlike etcd, Stoa would write the key again (docs/reference/limits.md).
             return self.skip();
         }
@@ -116,6 +119,9 @@ impl Contest {
         join_all(stand).await;
         let all = self.sessions[0].look(&queue(name)).await;
         let own = all.iter().position(|kv| kv.key == mine);
+        self.queues
+            .taken
+            .extend(own.map(|at| all[at].create_revision));
         let Some(entered) = own.filter(|at| *at > 0).map(|at| all[at].create_revision) else {
             let answers = join_all(self.sessions.iter_mut().map(|s| s.end(number))).await;
             return self.compare(step, answers);
