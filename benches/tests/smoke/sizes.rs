@@ -19,7 +19,7 @@ fn table(line: &str) -> Vec<Vec<String>> {
 #[test]
 #[ignore = "tests/run release"]
 fn played_bench_measures_both_servers() {
-    let rows = table("played --nodes 20 --duration 2s");
+    let rows = table("played --nodes 20 --duration 2s --tls");
     assert_eq!(
         Vec::from_iter(rows.iter().map(|row| &row[0])),
         ["stoa", "etcd"]
