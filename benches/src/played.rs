@@ -258,8 +258,12 @@ fn measure(args: &Args, server: Server, nodes: u32) -> Result<(bool, Vec<String>
     ];
     row.extend(figures.map(|it| (it / 1_000_000).to_string()));
     // With TLS, etcd's client port serves no metrics.
-    let cache: Option<u64> = members.iter().map(|it| cache_bytes(it).ok()).sum();
-    row.push(cache.map_or("–".to_owned(), |it| (it / 1_000_000).to_string()));
+    row.push(if args.tls && !members[0].is_stoa() {
+        "–".to_owned()
+    } else {
+        let cache: Result<u64, Failure> = members.iter().map(cache_bytes).sum();
+        (cache? / 1_000_000).to_string()
+    });
     let report = serde_json::from_slice(&std::fs::read(json).unwrap_or_default());
     let (is_held, words) = verdict(&report.unwrap_or_default(), killed.is_some());
     row.push(words);
