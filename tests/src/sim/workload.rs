@@ -20,6 +20,9 @@ const LEASES_EACH: i64 = 1_000_000;
 /// Several clients try to grant the ids from here on. None is revoked, so none is granted twice.
 const CONTESTED: i64 = 1000 * LEASES_EACH;
 
+/// For [`Workload::draw_except`]: leaves puts, deletes and transactions that may write.
+pub const ALL_BUT_KEY_WRITES: u16 = !0b11;
+
 /// The errors that depend on the store's contents.
 pub const REFUSALS: [Error; 5] = [
     Error::KeyNotFound,
@@ -186,19 +189,6 @@ impl Workload {
         loop {
             let request = self.draw();
             if request.kind_bit() & kinds == 0 {
-                return request;
-            }
-        }
-    }
-
-    /// A put, a delete or a transaction.
-    pub fn draw_key_write(&mut self) -> Request {
-        loop {
-            let request = self.draw();
-            if matches!(
-                request,
-                Request::Put(_) | Request::Delete(_) | Request::Txn(_)
-            ) {
                 return request;
             }
         }

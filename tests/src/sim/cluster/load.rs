@@ -16,7 +16,7 @@ use crate::sim::clients::{keys, locks, operator, users, watches};
 use crate::sim::network::{Network, OUTSIDE};
 use crate::sim::stream::Stream;
 use crate::sim::tasks::{self, JoinHandle, spawn_in, spawn_on};
-use crate::sim::workload::Workload;
+use crate::sim::workload::{ALL_BUT_KEY_WRITES, Workload};
 
 /// Stretches a client's pauses so that its requests last about as long as the faults.
 const STEADY_STRETCH: u64 = 16;
@@ -98,7 +98,8 @@ impl Cluster {
         if plan.has_flood {
             let work = RefCell::new(workload(FLOODER, plan.seed));
             clients.push(self.in_each_burst(FLOODER, plan, async move |client, _| {
-                let requests = [(); FLOOD_WRITES].map(|()| work.borrow_mut().draw_key_write());
+                let draw = |()| work.borrow_mut().draw_except(ALL_BUT_KEY_WRITES);
+                let requests = [(); FLOOD_WRITES].map(draw);
                 keys::flood(client, requests).await;
             }));
         }
