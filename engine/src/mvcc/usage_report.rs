@@ -1,8 +1,11 @@
-//! Sums up keys by every prefix that ends in a slash, and keeps the largest. Keys come in order, so
-//! only the prefixes of the latest one are open.
+//! Sums up keys by every prefix that ends in a separator, and keeps the largest. Keys come in
+//! order, so only the prefixes of the latest one are open.
 
 use super::index::usage::Usage;
 use super::version::{Key, shared_len};
+
+/// These separate the parts of a key up to its first slash. After it they are parts of names.
+const OTHER_SEPARATORS: &[u8] = b":.-_|#";
 
 /// Each list has the largest first.
 #[derive(Debug, Default)]
@@ -48,8 +51,11 @@ impl UsageTally {
         debug_assert!(key >= self.last, "keys come in order");
         let shared = shared_len(&self.last, &key);
         self.close_beyond(shared);
-        let ends =
-            (self.prefix_len_min.max(shared + 1)..=key.len()).filter(|len| key[len - 1] == b'/');
+        let first_slash = key.iter().position(|it| *it == b'/').unwrap_or(key.len());
+        let ends = (self.prefix_len_min.max(shared + 1)..=key.len()).filter(|len| {
+            let last = key[len - 1];
+            last == b'/' || *len <= first_slash && OTHER_SEPARATORS.contains(&last)
+        });
         self.open.extend(ends.map(|len| OpenPrefix {
             len,
             ..OpenPrefix::default()
@@ -104,5 +110,29 @@ fn offer<R: Ord>(
     if place < rows_max {
         rows.truncate(rows_max - 1);
         rows.insert(place, (Key::from_slice(name), usage));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_without_slashes_are_summed_up_by_their_punctuation() {
+        let mut tally = UsageTally::new(0, 10);
+        let usage = Usage {
+            keys: 1,
+            live_bytes: 1,
+            versions: 1,
+            ..Usage::default()
+        };
+        for key in "my-app/a-1 my-app/a-2 my-app/b user:1 user:2 user:3 user:4/x word".split(' ') {
+            tally.add(Key::from_slice(key.as_bytes()), usage);
+        }
+        let rows = tally.finish().prefixes;
+        assert_eq!(
+            Vec::from_iter(rows.iter().map(|(name, usage)| (&**name, usage.keys))),
+            [(&b"user:"[..], 4), (b"my-app/", 3), (b"user:4/", 1)]
+        );
     }
 }
