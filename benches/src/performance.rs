@@ -46,7 +46,6 @@ enum Part {
     ThreeNodes,
     Distance,
     Shards,
-    OneNode,
     ClusterKubernetes,
     LargeStore,
     ClusterScaling,
@@ -89,33 +88,29 @@ impl Args {
                 self.rounds.unwrap_or(rounds)
             )
         };
-        let compare_for = |rounds, millis, flags: &str| {
+        let compare = |rounds, millis, flags: &str| {
             format!(
                 "side_by_side {} --warm-up 300ms {flags}",
                 time(rounds, millis)
             )
         };
-        let compare = |rounds, flags: &str| compare_for(rounds, 1000, flags);
         let cluster = format!("--nodes 3 --executors {}", self.executors);
-        let sharded = "--only put-64,put-512,mutex,prefix-5,page-500";
-        let mixed = format!("{sharded},put-1,get-2k,swap-2k");
-        let loads = "--only put-1,put-64,put-512,get-64";
-        let more = "txn-64,range-1000,watch-64,watch-10000,keep-alive-64";
         match part {
             Part::ThreeNodes => {
-                compare_for(3, 5000, &format!("{cluster} --shards 8 --tls {mixed}"))
+                let loads = "--only put-1,put-64,put-512,mutex,get-2k,prefix-5,page-500,swap-2k";
+                compare(3, 3000, &format!("{cluster} --shards 8 --tls {loads}"))
             }
             Part::Distance => {
                 let loads = "--only get-steady,put-steady,grant-steady,renew-steady";
-                compare_for(3, 1500, &format!("{cluster} --shards 8 --tls {loads}"))
+                compare(3, 1500, &format!("{cluster} --shards 8 --tls {loads}"))
             }
             Part::Shards => {
-                compare_for(3, 1500, &format!("{cluster} --shards 1,4,16,64 {sharded}"))
+                let loads = "--only put-64,put-512";
+                compare(3, 1500, &format!("{cluster} --shards 1,4,16,64 {loads}"))
             }
-            Part::OneNode => compare(4, &format!("{loads},{more}")),
             Part::ClusterKubernetes => {
                 let flags = format!("{LARGE_HOSTS} --tls --only kubernetes-1000");
-                compare_for(3, 20_000, &flags)
+                compare(3, 20_000, &flags)
             }
             Part::LargeStore => format!("large_store {}", time(3, 2000)),
             Part::ClusterScaling => {
@@ -123,7 +118,7 @@ impl Args {
                 format!("scaling --nodes 3 --only counted --counted 1,4,16 {loads} --brief")
             }
             Part::Scaling => format!("scaling {} --counted 1,4,16 --brief", time(3, 1000)),
-            Part::Runtimes => compare(6, &format!("{loads} --runtimes")),
+            Part::Runtimes => compare(4, 1000, "--only put-1,put-64,get-64 --runtimes"),
             Part::FailOver => format!("fail_over --rounds {}", self.rounds.unwrap_or(10)),
             Part::Idle => {
                 let millis = self.duration.map_or(20_000, |time| time.as_millis());
