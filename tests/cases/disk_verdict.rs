@@ -125,6 +125,22 @@ fn throttled_disk_is_never_fit() {
     }
 }
 
+#[test]
+#[ignore = "tests/run system"]
+fn manuals_first_command_measures_a_host_without_a_data_directory() {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operate/qualify.md");
+    let page = fs::read_to_string(page).unwrap();
+    let block = page.split("\n\n").find(|it| it.starts_with("    "));
+    let script = block.unwrap().replace("/var/lib/", "./");
+    let script = script.replace("stoa-loadgen", r#""$0""#) + " --duration 2s";
+    let dir = dir_on_disk();
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &script]).arg(loadgen().unwrap());
+    let output = shell.current_dir(&dir).output().unwrap();
+    let report = String::from_utf8_lossy(&output.stdout);
+    assert!(report.contains("verdict: "), "{output:?}");
+}
+
 /// The kernel's limit sets the pace here, not the machine: filling the files to their full size
 /// takes more than a minute.
 #[test]

@@ -115,7 +115,8 @@ fn a_search_that_the_quota_stops_gives_a_lower_bound() {
     let target = with_small_quota(Kind::Stoa(1));
     let revision = put(&target, "theirs");
     let args = "--objective p50<20s --keys 9 --value-size 50000 --max-rate 100 --trial 100ms";
-    let json = capacity(&target, args, 5, "at least 100/s");
+    let sentence = "load met the objective (p50<20s) with at least 100/s";
+    let json = capacity(&target, args, 5, sentence);
     assert_eq!(json["searches"][0]["steady_state"], false);
     assert_eq!(keys_at(&target, revision), ["theirs"]);
 }

@@ -92,7 +92,12 @@ fn report_adds_up_to_the_store_and_names_what_fills_it_under_an_alarm() {
         column(&json(&member, &["/r/pods/3"])["prefixes"], "keys"),
         [("/r/pods/3/", 100)]
     );
+}
 
+#[test]
+#[ignore = "tests/run system"]
+fn status_page_shows_the_index_and_the_memory() {
+    let member = Target::start(Kind::Stoa(1), &[]).unwrap();
     let (_, html) = page(member.addr(), "/stoa/").unwrap();
     assert!(html.contains("Index in memory") && html.contains("Memory, with the cache"));
 }
