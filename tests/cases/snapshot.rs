@@ -277,6 +277,7 @@ fn corrupt_and_truncated_snapshots_are_rejected() {
     assert!(dir.join("member/stoa/SUPERBLOCK").exists());
     let (code, said) = refused(&[&restore[..], &["--skip-hash-check"]].concat());
     assert!(code == 10 && said.contains("not empty"), "{said}");
+    assert!(said.contains(r#"it has "member""#), "{said}");
 }
 
 /// Restore progress is shown on a terminal but not on a pipe.

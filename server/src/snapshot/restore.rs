@@ -230,8 +230,11 @@ impl TargetDir {
                 && !left.contains(&self.path.join(&name))
                 && !whole_file::is_temporary(&name)
             {
-                let what = "exists and is not empty; move its files aside, or choose another";
-                return Err(Exit::BadConfig(format!("{} {what}", self.path.display())));
+                return Err(Exit::BadConfig(format!(
+                    "{} exists and is not empty: it has {name:?}; move its files out of it, or \
+                     choose another",
+                    self.path.display()
+                )));
             }
         }
         Ok(())
