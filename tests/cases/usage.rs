@@ -87,7 +87,9 @@ fn report_adds_up_to_the_store_and_names_what_fills_it_under_an_alarm() {
     );
     let odd = r"odd\n\u{1b}[2J\xff";
     assert_eq!(column(&all["largest_keys"], "live_bytes")[0], (odd, 9045));
-    assert!(usage(&member, &[]).unwrap().contains(odd));
+    assert_eq!(all["other_keys"]["live_bytes"], 9045);
+    let table = usage(&member, &[]).unwrap();
+    assert!(table.contains(odd) && table.contains(" 1  (all other keys)"));
     assert_eq!(
         column(&json(&member, &["/r/pods/3"])["prefixes"], "keys"),
         [("/r/pods/3/", 100)]

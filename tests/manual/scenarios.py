@@ -234,6 +234,7 @@ def backup_and_restore(pages: Pages) -> None:
     "monitoring#endpoints",
     "usage#read-the-report",
     "usage#look-closer",
+    "usage#delete-a-key-with-odd-bytes",
 )
 def nospace(pages: Pages) -> None:
     hosts = configured(pages, "abc")
@@ -241,6 +242,7 @@ def nospace(pages: Pages) -> None:
         host.sh("echo ETCD_QUOTA_BACKEND_BYTES=1000000 >> /etc/default/stoa")
     start(pages, hosts)
     a = hosts[0]
+    a.sh(r"etcdctl put odd kept; etcdctl put $'odd\n' unwanted")
     fill(a, 200_000)
     overview = a.run(pages["monitoring#endpoints"][0])
     check(all(host.ip in overview for host in hosts), f"all members are listed: {overview}")
@@ -248,6 +250,9 @@ def nospace(pages: Pages) -> None:
     usage, limits = pages["recovery#a-refused-put"]
     for block in [usage, *pages["usage#read-the-report"], *pages["usage#look-closer"]]:
         check("unneeded/more-0" in a.run(block), "the report names what has filled the store")
+    largest = "stoa usage odd -w json | jq -r '.largest_keys[0].name_base64'"
+    a.run(pages["usage#delete-a-key-with-odd-bytes"][0], KEY_BASE64=a.sh(largest).strip())
+    check(a.sh("etcdctl get --prefix odd").split() == ["odd", "kept"], "only that key is deleted")
     causes = a.run(limits)
     for line in ["stoa_disk_full 0", "stoa_memory_full 0", "size_in_use", "quota_backend_bytes"]:
         check(line in causes, f"{line} helps to find the cause: {causes}")

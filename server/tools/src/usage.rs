@@ -100,11 +100,39 @@ fn tables(usage: &UsageResponse) -> String {
         HumanBytes(usage.index_bytes),
         HumanBytes(usage.index_limit_bytes)
     );
-    head + &table(["KEYS", "LARGEST PREFIXES"], &usage.prefixes, |it| it.keys)
+    let others = UsageRow {
+        name: "(all other keys)".into(),
+        ..other_keys(usage)
+    };
+    let mut prefixes = usage.prefixes.clone();
+    prefixes.extend(Some(others).filter(|it| it.versions > 0));
+    head + &table(["KEYS", "LARGEST PREFIXES"], &prefixes, |it| it.keys)
         + &table(["PUTS", "LARGEST KEYS"], &usage.largest, |it| it.puts)
         + &table(["PUTS", "MOST REWRITTEN KEYS"], &usage.rewritten, |it| {
             it.puts
         })
+}
+
+/// The sum of the keys that are under none of the listed prefixes.
+fn other_keys(usage: &UsageResponse) -> UsageRow {
+    let is_outermost = |row: &&UsageRow| {
+        let holds = |outer: &UsageRow| outer.name != row.name && row.name.starts_with(&outer.name);
+        !usage.prefixes.iter().any(holds)
+    };
+    let subtract = |rest: UsageRow, row: &UsageRow| UsageRow {
+        name: rest.name,
+        keys: rest.keys.saturating_sub(row.keys),
+        live_bytes: rest.live_bytes.saturating_sub(row.live_bytes),
+        history_bytes: rest.history_bytes.saturating_sub(row.history_bytes),
+        versions: rest.versions.saturating_sub(row.versions),
+        puts: rest.puts.saturating_sub(row.puts),
+    };
+    let total = usage.total.clone().unwrap_or_default();
+    usage
+        .prefixes
+        .iter()
+        .filter(is_outermost)
+        .fold(total, subtract)
 }
 
 fn table([counted, title]: [&str; 2], rows: &[UsageRow], count: fn(&UsageRow) -> u64) -> String {
@@ -149,6 +177,7 @@ fn json(usage: &UsageResponse) -> Value {
         "index_limit_bytes": usage.index_limit_bytes,
         "total": usage.total.as_ref().map(row),
         "prefixes": rows(&usage.prefixes),
+        "other_keys": row(&other_keys(usage)),
         "largest_keys": rows(&usage.largest),
         "most_rewritten_keys": rows(&usage.rewritten),
     })
