@@ -76,6 +76,7 @@ mod tests {
         let partial = "RESTORING SUPERBLOCK.new pages/0 checkpoint/MANIFEST";
         let import = &format!("IMPORTING member.import/input {partial}");
         let built = "IMPORTING SUPERBLOCK pages/0 wal/lane-0/1";
+        let behind = "IMPORTING member.import/member/stoa.behind";
         let (store, etcd) = (
             "member/stoa/SUPERBLOCK member/stoa/pages/0",
             "member/snap/db",
@@ -90,7 +91,15 @@ mod tests {
             ("", "RESTORING SUPERBLOCK", State::Restoring),
             (&format!("{etcd} {import}"), "", State::Etcd),
             (&format!("{etcd} {built}"), "", State::Etcd),
-            (built, "", State::Imported),
+            (&format!("member.etcd/snap/db {built}"), "", State::Imported),
+            (&format!("member/stoa/wal/0 {built}"), "", State::Imported),
+            (
+                &format!("member.etcd/snap/db {behind}"),
+                "",
+                State::Imported,
+            ),
+            ("member.old/snap/db", built, State::New),
+            ("", behind, State::New),
             ("SUPERBLOCK pages/0", "", State::Store),
             ("pages/0 wal/lane-0/1", "", State::Damaged),
             ("member/stoa/pages/0", import, State::Damaged),
@@ -101,7 +110,7 @@ mod tests {
                 |names: &str| Vec::from_iter(names.split_whitespace().map(|it| dir.join(it)));
             for path in [paths(kept), paths(gone)].concat() {
                 fs::create_dir_all(path.parent().unwrap()).unwrap();
-                fs::write(path, "").unwrap();
+                fs::write(path, "member.etcd").unwrap();
             }
             assert_eq!(State::of(dir, None).unwrap(), state, "{kept}; {gone}");
             discard(dir, None).unwrap();

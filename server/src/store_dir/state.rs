@@ -1,8 +1,8 @@
 //! What a data directory holds. Every procedure asks here, so that none takes the leftovers of an
 //! interrupted one for its own.
 
-use std::io;
 use std::path::Path;
+use std::{fs, io};
 
 use engine::format::superblock;
 use engine::mvcc::{checkpoint, pages};
@@ -42,8 +42,8 @@ impl State {
             (true, true) => Self::Both,
             (true, false) => Self::Store,
             (false, true) => Self::Etcd,
-            _ if is_importing && (is_built || is_behind) => Self::Imported,
-            _ if is_behind => Self::Behind,
+            _ if is_importing && (is_built || is_behind) && is_committed(dir)? => Self::Imported,
+            _ if has(BEHIND)? => Self::Behind,
             _ if has_parts(&[&store], wal) => Self::Damaged,
             _ if is_importing => Self::New,
             _ if is_restoring => Self::Restoring,
@@ -64,6 +64,13 @@ impl State {
             Self::Etcd | Self::Imported | Self::Behind | Self::Both
         )
     }
+}
+
+/// Whether etcd's files are where the import moves them, or it has gone on from there. Otherwise
+/// the operator has moved them, and etcd may have taken writes that the import's copy lacks.
+fn is_committed(dir: &Path) -> io::Result<bool> {
+    let aside = dir.join(fs::read_to_string(dir.join(IMPORTING))?);
+    Ok(aside.try_exists()? || super::of(dir).try_exists()? || dir.join(BEHIND).try_exists()?)
 }
 
 fn has_parts(places: &[&Path], wal: Option<&Path>) -> bool {

@@ -224,8 +224,9 @@ impl Site {
 }
 
 fn has_whole_store(dir: &Path) -> bool {
-    dir.join("member/stoa/SUPERBLOCK").exists()
-        || dir.join("SUPERBLOCK").exists() && !dir.join("RESTORING").exists()
+    let has = |name| dir.join(name).exists();
+    let is_unfinished = has("RESTORING") || has("IMPORTING") && !has("member.etcd");
+    has("member/stoa/SUPERBLOCK") || has("SUPERBLOCK") && !is_unfinished
 }
 
 /// The manual has everything moved aside. Short of a whole store, `member` alone must be enough.
@@ -253,6 +254,21 @@ fn migration_follows_an_abandoned_import() {
     copy(&site.stoa.data_dir(), &dir);
     site.finish(Migration);
     assert!(dir.join("member.etcd/snap/db").exists() && !dir.join("pages").exists());
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn replaced_member_does_not_serve_an_import_that_was_abandoned_at_its_end() {
+    let mut site = Site::new(false);
+    let is_built =
+        |dir: &PathBuf| dir.join("SUPERBLOCK").exists() && !dir.join("RESTORING").exists();
+    let dir = (1..)
+        .map_while(|step| site.kill_at(Import, step))
+        .find(is_built)
+        .unwrap();
+    fs::rename(dir.join("member"), dir.join("member.old")).unwrap();
+    site.prepare(Replacement, Some(&dir));
+    site.finish(Replacement);
 }
 
 #[test]
