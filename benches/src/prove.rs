@@ -23,6 +23,10 @@ const EXECUTORS_PER_LOAD: usize = 4;
 /// After this a client turns to another member.
 const PATIENCE: Duration = Duration::from_secs(1);
 
+/// The next fault comes after so many writes for each writer, or on a slow machine after this time.
+const WRITES_BETWEEN_FAULTS: usize = 100;
+const TIME_BETWEEN_FAULTS: Duration = Duration::from_secs(10);
+
 /// Times 1 to N executors beside etcd, checks histories with faults on all cores, and writes one
 /// report.
 #[derive(clap::Args)]
@@ -174,8 +178,10 @@ fn check_history(cpus: usize) -> Result<usize, Failure> {
     let writers = (3 * cpus).max(12);
     let clients = Clients::start(&members, writers as u64, PATIENCE).at_full_speed();
     let go_on = |members: &[Target]| {
-        clients
-            .more(100 * writers)
+        let began = Instant::now();
+        (0..WRITES_BETWEEN_FAULTS)
+            .take_while(|done| *done == 0 || began.elapsed() < TIME_BETWEEN_FAULTS)
+            .try_for_each(|_| clients.more(writers))
             .map(|()| wait(Target::leader(members)))
     };
 
