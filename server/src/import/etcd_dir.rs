@@ -5,17 +5,18 @@
 //! place. etcd can start there until its files are moved aside, and an interrupted import resumes
 //! if it has not.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::fs::{self, File, Metadata};
+use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use engine::format::superblock;
 use engine::node::options::WAL_DIR;
 
+use crate::config::version;
 use crate::fatal::{Exit, lock};
 use crate::snapshot::etcd;
-use crate::store_dir::{self, IMPORTING, State, leftovers, relocate};
+use crate::store_dir::{self, IMPORTING, State, import_aside, leftovers, relocate};
 use crate::whole_file::{self, create_dir, remove, sync};
 
 /// The directories that hold etcd's files and the store built from them.
@@ -28,14 +29,6 @@ pub struct EtcdDir<'a> {
 impl EtcdDir<'_> {
     fn mark(&self) -> PathBuf {
         self.dir.join(IMPORTING)
-    }
-
-    /// The directory name that etcd's files will move to. `None` if no import is in progress.
-    fn aside(&self) -> io::Result<Option<PathBuf>> {
-        match fs::read_to_string(self.mark()) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            read => read.map(|name| Some(name.into())),
-        }
     }
 
     /// etcd's WAL directory.
@@ -116,7 +109,7 @@ impl EtcdDir<'_> {
             return Err(self.conflict(&[log]));
         }
         let is_built = self.dir.join(superblock::NAME).exists();
-        match self.aside().map_err(|error| self.failed(&error))? {
+        match import_aside(self.dir).map_err(|error| self.failed(&error))? {
             Some(aside) if !self.dir.join(&aside).exists() => return Ok(()),
             Some(_) if is_built => {
                 return Err(self.refused(&format!(
@@ -181,8 +174,9 @@ impl EtcdDir<'_> {
         self.dir.join(store_dir::IMPORT_WORK)
     }
 
-    /// Keeps the progress of an earlier attempt only if that had the same `input`.
-    pub fn resume(&self, input: &str) -> io::Result<()> {
+    /// Keeps the progress of an earlier attempt only if that had the same input.
+    pub fn resume(&self, database: &Metadata, is_forced: bool) -> io::Result<()> {
+        let input = format!("({:?}, {}, {is_forced})", version::OWN, stamp(database));
         let work = self.work();
         if fs::read_to_string(work.join("input")).is_ok_and(|it| it == input) {
             remove(&self.dir.join(superblock::NAME))?;
@@ -191,7 +185,7 @@ impl EtcdDir<'_> {
         self.clear()?;
         create_dir(&work)?;
         create_dir(&work.join("member"))?;
-        whole_file::write(&work, "input", input)
+        whole_file::write(&work, "input", &input)
     }
 
     /// Removes the partial store and leaves etcd's files untouched.
@@ -211,7 +205,7 @@ impl EtcdDir<'_> {
 
     /// Moves etcd's `member` directory aside. This is the commit point of the import.
     pub fn set_aside(&self) -> Result<(), Exit> {
-        let aside = self.aside().map_err(|error| self.failed(&error))?;
+        let aside = import_aside(self.dir).map_err(|error| self.failed(&error))?;
         let aside = self.dir.join(aside.expect("the import has begun"));
         fs::rename(self.dir.join("member"), &aside).map_err(|error| {
             self.refused(&format!(
@@ -227,10 +221,30 @@ impl EtcdDir<'_> {
         sync(self.dir).map_err(|error| self.failed(&error))
     }
 
+    /// Refuses a finished copy of a database that has changed since. The operator may have gone
+    /// back to etcd, and later given its files the name that [`Self::set_aside`] would have.
+    pub fn check_unchanged(&self) -> Result<(), Exit> {
+        let aside = import_aside(self.dir).map_err(|error| self.failed(&error))?;
+        let aside = self.dir.join(aside.expect("the import has begun"));
+        let input = fs::read_to_string(self.work().join("input"));
+        match (input, aside.join("snap/db").metadata()) {
+            (Ok(input), Ok(database)) if !input.contains(&stamp(&database)) => {
+                Err(self.refused(&format!(
+                    "the database in {} has changed since an unfinished import copied it; rename \
+                     that directory to `member` to import it again, or move it out of the data \
+                     directory to start without its data",
+                    aside.display()
+                )))
+            }
+            // The import removes its input once it is past this point.
+            _ => Ok(()),
+        }
+    }
+
     /// Puts the store of an import in place, and removes the marker.
     pub fn end(&self) -> Result<(), Exit> {
         let failed = |error| self.failed(&error);
-        let Some(aside) = self.aside().map_err(failed)? else {
+        let Some(aside) = import_aside(self.dir).map_err(failed)? else {
             return Ok(());
         };
         self.move_other_files(&aside).map_err(failed)?;
@@ -267,4 +281,9 @@ impl EtcdDir<'_> {
         }
         remove(&self.work())
     }
+}
+
+/// Changes whenever etcd starts, since that writes to its database. 0.3.0 stored the same text.
+fn stamp(database: &Metadata) -> String {
+    format!("{}, {:?}", database.len(), database.modified().ok())
 }

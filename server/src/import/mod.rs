@@ -31,7 +31,7 @@ use self::etcd_dir::EtcdDir;
 use self::etcd_log::EtcdLog;
 use self::plan::Plan;
 use self::replay::Replayed;
-use crate::config::{Config, version};
+use crate::config::Config;
 use crate::fatal::Exit;
 use crate::peer::callers::Callers;
 use crate::peer::offer::{self, Offer, Stance};
@@ -77,13 +77,11 @@ pub fn run(
     };
     let failed = |error: io::Error| found.failed(&error);
     let mut held = None;
+    let state = State::of(found.dir, found.wal).map_err(failed)?;
     if found.has_stray().map_err(failed)? {
         tracing::warn!("etcd was started on Stoa's data directory; moving its database aside");
         found.remove_stray()?;
-    } else if matches!(
-        State::of(found.dir, found.wal).map_err(failed)?,
-        State::Etcd | State::Both
-    ) {
+    } else if matches!(state, State::Etcd | State::Both) {
         found.begin()?;
         match signals.exit_on_signal_during(|| import_database(config, tls, &found)) {
             Ok(database) => held = Some(database),
@@ -94,6 +92,8 @@ pub fn run(
             }
         }
         found.set_aside()?;
+    } else if state == State::Imported {
+        found.check_unchanged()?;
     } else {
         found.check_new()?;
     }
@@ -116,14 +116,9 @@ fn import_database(
     let about = database.metadata().map_err(failed)?;
     tracing::info!(file = %path.display(), bytes = about.len(), "importing etcd data");
     let file = SnapshotFile::open(&path, true, false)?;
-    // Every start of etcd writes to its database.
-    let input = (
-        version::OWN,
-        about.len(),
-        about.modified().ok(),
-        config.flags.force_new_cluster,
-    );
-    found.resume(&format!("{input:?}")).map_err(failed)?;
+    found
+        .resume(&about, config.flags.force_new_cluster)
+        .map_err(failed)?;
     let saved = Plan::load(&work).map_err(failed)?;
     let peer_tls = tls.map(Arc::as_ref);
     let (log, members) = read_cluster(config, peer_tls, &file, found, saved.is_some())?;

@@ -6,7 +6,7 @@ pub mod relocate;
 mod state;
 pub mod upgrade;
 
-use std::io::Read;
+use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use engine::format::superblock::{self, Superblock};
@@ -36,6 +36,14 @@ pub const BUILT: &str = "member/stoa.built";
 /// The directory of the store whose data directory is `dir`.
 pub fn of(dir: &Path) -> PathBuf {
     dir.join(STORE)
+}
+
+/// The name that etcd's files move to. `None` if no import is in progress.
+pub fn import_aside(dir: &Path) -> io::Result<Option<PathBuf>> {
+    match std::fs::read_to_string(dir.join(IMPORTING)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => read.map(|name| Some(name.into())),
+    }
 }
 
 /// Places the store's WAL under `--wal-dir`, if given, in the form that the runtime's disk takes.

@@ -1,8 +1,8 @@
 //! What a data directory holds. Every procedure asks here, so that none takes the leftovers of an
 //! interrupted one for its own.
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use engine::format::superblock;
 use engine::mvcc::{checkpoint, pages};
@@ -69,8 +69,8 @@ impl State {
 /// Whether etcd's files are where the import moves them, or it has gone on from there. Otherwise
 /// the operator has moved them, and etcd may have taken writes that the import's copy lacks.
 fn is_committed(dir: &Path) -> io::Result<bool> {
-    let aside = dir.join(fs::read_to_string(dir.join(IMPORTING))?);
-    Ok(aside.try_exists()? || super::of(dir).try_exists()? || dir.join(BEHIND).try_exists()?)
+    let is_aside = super::import_aside(dir)?.map_or(Ok(false), |it| dir.join(it).try_exists())?;
+    Ok(is_aside || super::of(dir).try_exists()? || dir.join(BEHIND).try_exists()?)
 }
 
 fn has_parts(places: &[&Path], wal: Option<&Path>) -> bool {

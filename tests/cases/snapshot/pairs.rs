@@ -200,6 +200,13 @@ impl Site {
         (!status.success()).then_some(dir)
     }
 
+    fn kill_import_when(&mut self, has_got_there: fn(&Path) -> bool) -> PathBuf {
+        (1..)
+            .map_while(|step| self.kill_at(Import, step))
+            .find(|dir| has_got_there(dir))
+            .unwrap()
+    }
+
     fn finish(&mut self, procedure: Procedure) {
         if procedure == Restore && !has_whole_store(&self.lone.data_dir()) {
             // A restore cannot tell whose log that is, so the operator moves it aside.
@@ -221,6 +228,10 @@ impl Site {
         assert_eq!(found.kvs[0].value, expected);
         target.kill();
     }
+}
+
+fn has_whole_copy(dir: &Path) -> bool {
+    dir.join("SUPERBLOCK").exists() && !dir.join("RESTORING").exists()
 }
 
 fn has_whole_store(dir: &Path) -> bool {
@@ -245,11 +256,7 @@ fn give_up(dir: &Path) {
 #[ignore = "tests/run compat"]
 fn migration_follows_an_abandoned_import() {
     let mut site = Site::new(false);
-    let is_halfway = |dir: &PathBuf| dir.join("pages").exists();
-    let dir = (1..)
-        .map_while(|step| site.kill_at(Import, step))
-        .find(is_halfway)
-        .unwrap();
+    let dir = site.kill_import_when(|dir| dir.join("pages").exists());
     fs::rename(dir.join("member"), dir.join("member.etcd")).unwrap();
     copy(&site.stoa.data_dir(), &dir);
     site.finish(Migration);
@@ -260,15 +267,35 @@ fn migration_follows_an_abandoned_import() {
 #[ignore = "tests/run release"]
 fn replaced_member_does_not_serve_an_import_that_was_abandoned_at_its_end() {
     let mut site = Site::new(false);
-    let is_built =
-        |dir: &PathBuf| dir.join("SUPERBLOCK").exists() && !dir.join("RESTORING").exists();
-    let dir = (1..)
-        .map_while(|step| site.kill_at(Import, step))
-        .find(is_built)
-        .unwrap();
+    let dir = site.kill_import_when(has_whole_copy);
     fs::rename(dir.join("member"), dir.join("member.old")).unwrap();
     site.prepare(Replacement, Some(&dir));
     site.finish(Replacement);
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn import_is_not_served_if_etcd_has_taken_writes_since() {
+    let mut site = Site::new(false);
+    let write = |etcd: &mut Target, value| {
+        etcd.restart().unwrap();
+        put(etcd, value);
+        etcd.stop().unwrap();
+    };
+    write(&mut site.etcd, "outdated");
+    let dir = site.kill_import_when(has_whole_copy);
+    let [member, aside] = ["member", "member.etcd"].map(|name| dir.join(name));
+    write(&mut site.etcd, "etcd");
+    copy(&site.etcd.data_dir(), &dir);
+    fs::rename(&member, &aside).unwrap();
+
+    let refusal = site.lone.restart().unwrap_err().to_string();
+    assert!(
+        refusal.contains("member.etcd has changed since"),
+        "{refusal}"
+    );
+    fs::rename(aside, member).unwrap();
+    site.finish(Import);
 }
 
 #[test]
