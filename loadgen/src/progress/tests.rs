@@ -54,9 +54,12 @@ fn child_process_entry() {
     progress.note("a note");
     println!("\nready");
     let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
         .build()
         .unwrap();
-    runtime.block_on(stop.wait());
+    // Bounded, so that a parent that waits for missing output fails.
+    let stopped = async { tokio::time::timeout(Duration::from_secs(120), stop.wait()).await };
+    runtime.block_on(stopped).unwrap();
     // The stop is also visible to synchronous code and to later `listen` callers.
     assert!(stop.is_set() && Stop::listen().unwrap().is_set());
     println!("told");
