@@ -17,7 +17,7 @@ use crate::large_store::{Figures, compare};
 use crate::neighbours::canary::Canary;
 use crate::neighbours::pods;
 use crate::side_by_side::tls::Tls;
-use crate::{Failure, NO_QUOTA, wait};
+use crate::{Failure, NO_QUOTA, io_mb, wait};
 
 const PAGE_KEYS: u32 = 10_000;
 
@@ -273,13 +273,4 @@ async fn wait_until_quiet(args: &Args, member: &Target) -> Result<(), Failure> {
 
 fn cpu_s(member: &Target) -> Result<f64, Failure> {
     Ok(member.process().usage()?.cpu_ns as f64 / 1e9)
-}
-
-fn io_mb(pid: u32, field: &str) -> Result<f64, Failure> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/io"))?;
-    let bytes = text
-        .lines()
-        .find_map(|it| it.strip_prefix(field))
-        .ok_or("the kernel does not count I/O")?;
-    Ok(bytes.trim().parse::<f64>()? / 1e6)
 }

@@ -153,6 +153,16 @@ fn measured_time(text: &str) -> Result<Duration, String> {
     time.ok_or("must be longer than 0s".to_owned())
 }
 
+/// A counter of a process's I/O since its start, such as `read_bytes:`.
+fn io_mb(pid: u32, field: &str) -> Result<f64, Failure> {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/io"))?;
+    let bytes = text
+        .lines()
+        .find_map(|it| it.strip_prefix(field))
+        .ok_or("the kernel does not count I/O")?;
+    Ok(bytes.trim().parse::<f64>()? / 1e6)
+}
+
 /// The space that `path` and all below it take. The server may remove files meanwhile.
 fn disk_bytes(path: &Path) -> Result<u64, Failure> {
     let Ok(about) = path.metadata() else {

@@ -16,7 +16,7 @@ use testkit::target::{Kind, Launch, Target};
 
 use crate::rationed::Disks;
 use crate::side_by_side::tls::Tls;
-use crate::{Failure, cache_bytes, disk_bytes, markdown};
+use crate::{Failure, cache_bytes, disk_bytes, io_mb, markdown};
 
 /// How long a killed leader stays down.
 const OUTAGE: Duration = Duration::from_secs(10);
@@ -88,6 +88,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         "peak memory of all, MB",
         "of one",
         "disk of one, MB",
+        "read from it, MB",
         "cache of all at the end, MB",
         "objectives",
     ];
@@ -240,7 +241,7 @@ fn measure(args: &Args, server: Server, nodes: u32) -> Result<(bool, Vec<String>
     let (mut cpu_ns, mut peaks) = (0, Vec::new());
     for process in members.iter().map(Target::process) {
         let Ok(peak) = peak_of(process.pid()) else {
-            row.extend(["–", "–", "–", "–", "–", "a member died"].map(str::to_owned));
+            row.extend(["–", "–", "–", "–", "–", "–", "a member died"].map(str::to_owned));
             return Ok((false, row));
         };
         cpu_ns += process.usage()?.cpu_ns;
@@ -257,6 +258,11 @@ fn measure(args: &Args, server: Server, nodes: u32) -> Result<(bool, Vec<String>
         disk_bytes(&members[0].data_dir())?,
     ];
     row.extend(figures.map(|it| (it / 1_000_000).to_string()));
+    // If etcd has read much, the kernel has dropped its file from the cache.
+    row.push(format!(
+        "{:.0}",
+        io_mb(members[0].process().pid(), "read_bytes:")?
+    ));
     // With TLS, etcd's client port serves no metrics.
     row.push(if args.tls && !members[0].is_stoa() {
         "–".to_owned()
