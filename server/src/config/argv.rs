@@ -46,6 +46,8 @@ pub fn read(
 ) -> Result<Request, String> {
     let mut given: BTreeMap<String, Setting> = BTreeMap::new();
     let mut version = false;
+    // The flag before the current argument, if it is a switch without a value.
+    let mut bare_switch = None;
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
         if arg == "--" {
@@ -56,8 +58,9 @@ pub fn read(
             }
         }
         let Some((name, value)) = split(arg)? else {
-            return Err(not_a_flag(arg));
+            return Err(not_a_flag(arg, bare_switch));
         };
+        bare_switch = (value.is_none() && kind_of(name) == Some(Kind::Switch)).then_some(name);
         match name {
             "h" | "help" => return Ok(Request::Help),
             "version" => {
@@ -197,7 +200,7 @@ fn split(arg: &str) -> Result<Option<(&str, Option<&str>)>, String> {
         return Ok(None);
     }
     if body.starts_with(['-', '=']) {
-        return Err(format!("bad flag syntax {arg:?}; write --name=value"));
+        return Err(format!("bad flag syntax {arg:?}; write --FLAG=VALUE"));
     }
     Ok(Some(match body.split_once('=') {
         Some((name, value)) => (name, Some(value)),
@@ -205,12 +208,14 @@ fn split(arg: &str) -> Result<Option<(&str, Option<&str>)>, String> {
     }))
 }
 
-fn not_a_flag(word: &str) -> String {
-    match word {
-        "grpc-proxy" => {
+fn not_a_flag(word: &str, bare_switch: Option<&str>) -> String {
+    match (word, bare_switch) {
+        ("grpc-proxy", _) => {
             "grpc-proxy is not included; run etcd's grpc-proxy in front of Stoa".to_owned()
         }
-        "true" | "false" => format!("{word:?} is not a flag; write --name={word}"),
+        (_, Some(name)) if parse_bool(word).is_some() => {
+            format!("{word:?} is not a flag; write --{name}={word}")
+        }
         _ => format!("{word:?} is not a flag; flags begin with a dash"),
     }
 }
