@@ -275,9 +275,10 @@ fn corrupt_and_truncated_snapshots_are_rejected() {
     std::fs::write(&bad, &whole[..whole.len() - 32]).unwrap();
     stoa(&[&restore[..], &["--skip-hash-check"]].concat());
     assert!(dir.join("member/stoa/SUPERBLOCK").exists());
+    std::fs::create_dir(dir.join("member.etcd")).unwrap();
     let (code, said) = refused(&[&restore[..], &["--skip-hash-check"]].concat());
     assert!(code == 10 && said.contains("not empty"), "{said}");
-    assert!(said.contains(r#"it has "member""#), "{said}");
+    assert!(said.contains(r#"has "member", "member.etcd";"#), "{said}");
 }
 
 /// Restore progress is shown on a terminal but not on a pipe.

@@ -27,6 +27,9 @@ use crate::{sizing, whole_file};
 
 const LOST_AND_FOUND: &str = "lost+found";
 
+/// Of the files that keep a restore from starting.
+const NAMES_SHOWN_MAX: usize = 10;
+
 /// The arguments of `stoa snapshot restore`.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
@@ -223,6 +226,7 @@ impl TargetDir {
             entries => entries.map_err(|error| self.unusable(&error))?,
         };
         let left = leftovers::find(&self.path, None).map_err(|error| self.unusable(&error))?;
+        let mut names = Vec::new();
         for entry in entries {
             let name = entry.map_err(|error| self.unusable(&error))?.file_name();
             if name != LOST_AND_FOUND
@@ -230,14 +234,21 @@ impl TargetDir {
                 && !left.contains(&self.path.join(&name))
                 && !whole_file::is_temporary(&name)
             {
-                return Err(Exit::BadConfig(format!(
-                    "{} exists and is not empty: it has {name:?}; move its files out of it, or \
-                     choose another",
-                    self.path.display()
-                )));
+                names.push(format!("{name:?}"));
             }
         }
-        Ok(())
+        if names.is_empty() {
+            return Ok(());
+        }
+        names.sort();
+        if names.len() > NAMES_SHOWN_MAX {
+            names.splice(NAMES_SHOWN_MAX.., ["and more".to_owned()]);
+        }
+        Err(Exit::BadConfig(format!(
+            "{} exists and is not empty: it has {}; move its files out of it, or choose another",
+            self.path.display(),
+            names.join(", ")
+        )))
     }
 
     fn unusable(&self, error: &std::io::Error) -> Exit {
