@@ -42,6 +42,9 @@ pub struct Args {
     /// Each member's memory limit; needs root, and with --iops cgroup v1
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     memory_mib: Option<u32>,
+    /// Gives etcd --memory-mlock, so that the kernel keeps its file in memory; needs root
+    #[arg(long)]
+    etcd_mlock: bool,
     /// Each member's quota
     #[arg(long, default_value_t = 1 << 20, value_parser = value_parser!(u32).range(1..))]
     quota_mib: u32,
@@ -135,7 +138,10 @@ fn prepare(
             flags.extend(args.executors.map(|count| format!("--cores={count}")));
             ("stoa", Kind::StoaByDefault)
         }
-        Server::Etcd => ("etcd", Kind::EtcdAt(crate::find_etcd()?.path)),
+        Server::Etcd => {
+            flags.extend(args.etcd_mlock.then(|| "--memory-mlock".to_owned()));
+            ("etcd", Kind::EtcdAt(crate::find_etcd()?.path))
+        }
     };
     let flags = Vec::from_iter(flags.iter().map(String::as_str));
     let count = args.members.into();

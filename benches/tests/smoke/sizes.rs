@@ -19,7 +19,7 @@ fn table(line: &str) -> Vec<Vec<String>> {
 #[test]
 #[ignore = "tests/run release"]
 fn played_bench_measures_both_servers() {
-    let rows = table("played --nodes 20 --duration 2s --tls");
+    let rows = table("played --nodes 20 --duration 2s --tls --etcd-mlock");
     assert_eq!(
         Vec::from_iter(rows.iter().map(|row| &row[0])),
         ["stoa", "etcd"]
@@ -34,7 +34,7 @@ fn played_bench_measures_both_servers() {
 fn played_bench_kills_a_leader_behind_tls() {
     let rows =
         table("played --nodes 20 --duration 20s --servers stoa --tls --distance 2ms --kill-leader");
-    let words = &rows[0][7];
+    let words = rows[0].last().unwrap();
     // Whether the retries were in time depends on the machine.
     assert!(
         words.contains("calls failed") || words.contains(" missed;"),
