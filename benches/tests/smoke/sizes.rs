@@ -34,7 +34,7 @@ fn played_bench_measures_both_servers() {
 fn played_bench_kills_a_leader_behind_tls() {
     let rows =
         table("played --nodes 20 --duration 20s --servers stoa --tls --distance 2ms --kill-leader");
-    let words = rows[0].last().unwrap();
+    let words = &rows[0][8];
     // Whether the retries were in time depends on the machine.
     assert!(
         words.contains("calls failed") || words.contains(" missed;"),
