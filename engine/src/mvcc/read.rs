@@ -39,15 +39,11 @@ pub struct Run {
 
 impl Run {
     pub fn with_room_for(places: &[Place], shares: bool) -> Self {
-        let is_shared = |it: &Place| shares && it.bytes as usize >= SHARED_BYTES_MIN + KEY_BYTES;
-        let bytes = places.iter().map(|it| {
-            ENTRY_BYTES
-                + if is_shared(it) {
-                    KEY_BYTES
-                } else {
-                    it.bytes as usize
-                }
-        });
+        let shared_bytes = |it: &Place| if shares { Self::shared_bytes(it) } else { 0 };
+        let is_shared = |it: &Place| shared_bytes(it) > 0;
+        let bytes = places
+            .iter()
+            .map(|it| ENTRY_BYTES + it.bytes as usize - shared_bytes(it));
         Self {
             bytes: Vec::with_capacity(bytes.sum()),
             ends: SmallVec::with_capacity(places.len()),
@@ -56,6 +52,14 @@ impl Run {
             } else {
                 0
             }),
+        }
+    }
+
+    /// About how many of a pair's bytes stay in their page, if the run shares its values.
+    pub fn shared_bytes(place: &Place) -> usize {
+        match (place.bytes as usize).saturating_sub(KEY_BYTES) {
+            value @ SHARED_BYTES_MIN.. => value,
+            _ => 0,
         }
     }
 

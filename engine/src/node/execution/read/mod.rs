@@ -108,6 +108,16 @@ impl Selection {
 /// Pairs that cores have encoded, each core's by turn and in the order of the response.
 pub(super) type Encoded = Vec<(CoreId, Vec<Run>)>;
 
+/// The memory for the pairs of some turns.
+#[derive(Default)]
+struct Memory {
+    /// For a heavy read.
+    reserved: Option<Arc<Charge>>,
+    /// Whether large values are sent from their pages. Nothing is reserved for those, and each core
+    /// reserves for the ones that it has to load.
+    shares: bool,
+}
+
 /// One attempt at a range.
 pub(crate) struct RangeRead<'a> {
     pub shards: &'a Shards,
@@ -168,8 +178,8 @@ impl RangeRead<'_> {
         if turns.is_empty() {
             return Ok(Vec::new());
         }
-        let reserved = self.reserve(&turns, bytes, resort.map(|_| 0)).await?;
-        let runs = self.encode(turns, encoded, &reserved).await?;
+        let memory = self.reserve(&turns, bytes, resort.map(|_| 0)).await?;
+        let runs = self.encode(turns, encoded, &memory).await?;
         let Some(mut sorter) = resort.map(|it| sort::Sorter::new(it, self.request.limit())) else {
             return Ok(runs);
         };
@@ -198,7 +208,7 @@ impl RangeRead<'_> {
         let mut sorter = selection
             .resort
             .map(|sort| sort::Sorter::new(sort, request.limit()));
-        let (mut runs, mut turns, mut reserved) = (Vec::new(), Vec::new(), None);
+        let (mut runs, mut turns, mut memory) = (Vec::new(), Vec::new(), Memory::default());
         let (mut pairs, mut bytes, mut loaded_bytes) = (0, 0, 0);
         while places.peek().is_some() {
             let turn = next_turn(&mut places, sorter.is_some());
@@ -213,8 +223,8 @@ impl RangeRead<'_> {
             if places.peek().is_none()
                 || sorter.is_some() && turns.len() * STEP_KEYS >= READ_TURN_KEYS
             {
-                reserved.take();
-                reserved = self
+                memory.reserved.take();
+                memory = self
                     .reserve(
                         &turns,
                         bytes - loaded_bytes,
@@ -225,7 +235,7 @@ impl RangeRead<'_> {
                     .encode(
                         std::mem::take(&mut turns),
                         std::mem::take(&mut encoded),
-                        &reserved,
+                        &memory,
                     )
                     .await?;
                 loaded_bytes = bytes;
@@ -256,19 +266,36 @@ impl RangeRead<'_> {
         turns: &[Vec<Place>],
         bytes: u64,
         sorted: Option<u64>,
-    ) -> Result<Option<Arc<Charge>>, Error> {
+    ) -> Result<Memory, Error> {
         check_response_size(bytes)?;
+        let (context, pairs) = (
+            &self.shards.context,
+            turns.iter().map(Vec::len).sum::<usize>(),
+        );
+        let is_by_key = matches!(self.request.way(), ReadStrategy::ByKey);
+        let mut memory = Memory {
+            reserved: None,
+            // A shared value pins its whole page until it is sent.
+            shares: self.shares && is_by_key && !self.is_get(pairs) && !context.memory.is_scarce(),
+        };
         if !self.is_heavy {
-            return Ok(None);
+            return Ok(memory);
         }
-        let encoded = bytes + PAIR_BYTES * turns.iter().map(Vec::len).sum::<usize>() as u64;
-        let all = encoded + sorted.map_or(0, |sorted| 2 * (sorted + encoded));
-        let reserved = self
-            .shards
-            .context
-            .pressure
-            .reserve(all, Error::NoMemoryToRead);
-        Ok(Some(Box::pin(reserved).await?.into()))
+        let encoded = bytes + PAIR_BYTES * pairs as u64;
+        let mut needed = encoded + sorted.map_or(0, |sorted| 2 * (sorted + encoded));
+        // The values that are not cached need room beside those that the response pins.
+        memory.shares &= context.memory.could_fit(needed);
+        for turn in turns.iter().filter(|_| memory.shares) {
+            needed -= turn.iter().map(Run::shared_bytes).sum::<usize>() as u64;
+            pace().await;
+        }
+        let reserved = context.pressure.reserve(needed, Error::NoMemoryToRead);
+        memory.reserved = Some(Box::pin(reserved).await?.into());
+        Ok(memory)
+    }
+
+    fn is_get(&self, pairs: usize) -> bool {
+        !self.is_heavy && pairs <= GET_PAIRS_MAX
     }
 
     async fn cost(&self) -> Result<ReadCost, Error> {
@@ -320,18 +347,16 @@ impl RangeRead<'_> {
         &self,
         turns: Vec<Vec<Place>>,
         mut encoded: Encoded,
-        reserved: &Option<Arc<Charge>>,
+        memory: &Memory,
     ) -> Result<Vec<Run>, Error> {
         let context = &self.shards.context;
         let (pairs, is_by_key) = (
             turns.iter().map(Vec::len).sum::<usize>(),
             matches!(self.request.way(), ReadStrategy::ByKey),
         );
-        let is_get = !self.is_heavy && pairs <= GET_PAIRS_MAX;
+        let is_get = self.is_get(pairs);
         let is_list =
             is_by_key && self.held.is_none() && (self.is_heavy || pairs >= LIST_PAIRS_MIN);
-        // A shared value keeps its whole page in memory until it is sent.
-        let shares = self.shares && is_by_key && !is_get && !context.memory.is_scarce();
         if turns.len() > 1 {
             // What came with the picks is not divided by turn.
             encoded.clear();
@@ -347,8 +372,8 @@ impl RangeRead<'_> {
                 access: if is_get { Access::Get } else { Access::List },
                 is_heavy: self.is_heavy,
                 held: self.held.cloned(),
-                reserved: reserved.clone(),
-                shares,
+                reserved: memory.reserved.clone(),
+                shares: memory.shares,
                 list: is_list.then(|| self.request.range.clone()),
             };
             let runs = match core == context.core {

@@ -14,6 +14,7 @@ use crate::format::kv_wire::KvFields;
 use crate::format::page::Page;
 use crate::ids::ShardId;
 use crate::limits::{READ_TURN_KEYS, STEP_KEYS};
+use crate::memory::Charge;
 use crate::mvcc::packed::Packed;
 use crate::mvcc::pages::{Access, Fetch, ListPlace, PagesView, Reading};
 use crate::mvcc::read::{Picker, Picks, Place, Run, SHARED_BYTES_MIN, listed};
@@ -94,6 +95,11 @@ pub(crate) async fn encode(shards: &Shards, ask: &EncodePairs) -> Result<Vec<Run
         if let (Some(reserved), Some(run)) = (&ask.reserved, encoder.runs.last()) {
             reserved.spend(run.bytes.capacity() as u64);
         }
+    }
+    if ask.reserved.is_some() && encoder.lacking_shared_bytes > 0 {
+        let pressure = &shards.context.pressure;
+        let reserved = pressure.reserve(encoder.lacking_shared_bytes, Error::NoMemoryToRead);
+        encoder.reserved = Some(Box::pin(reserved).await?);
     }
     while !encoder.lacking.is_empty() {
         // The pages of a list queue for the disk, and those of a get do not.
@@ -184,6 +190,10 @@ struct Encoder<'a> {
     shares: bool,
     runs: Vec<Run>,
     lacking: BTreeMap<ShardId, Fetch<Blank>>,
+    /// The size of the lacking values that get a buffer of their own.
+    lacking_shared_bytes: u64,
+    /// For those values.
+    reserved: Option<Charge>,
 }
 
 impl<'a> Encoder<'a> {
@@ -195,6 +205,8 @@ impl<'a> Encoder<'a> {
             shares,
             runs: Vec::new(),
             lacking: BTreeMap::new(),
+            lacking_shared_bytes: 0,
+            reserved: None,
         }
     }
 
@@ -282,7 +294,10 @@ impl<'a> Encoder<'a> {
                 Err(slot) => {
                     let offset = match slot.len as usize {
                         len if len < shared_min => out.push_blank(fields, suffix, len),
-                        len => out.push_shared(fields, suffix, len, Bytes::new()),
+                        len => {
+                            self.lacking_shared_bytes += len as u64;
+                            out.push_shared(fields, suffix, len, Bytes::new())
+                        }
                     };
                     let blank = Blank {
                         place,
@@ -306,6 +321,7 @@ impl<'a> Encoder<'a> {
             std::mem::take(&mut self.lacking),
             RefCell::new(&mut self.runs),
         );
+        let reserved = self.reserved.as_ref();
         let how = Reading {
             list: list.as_ref(),
             access: self.access,
@@ -314,11 +330,12 @@ impl<'a> Encoder<'a> {
         };
         let fill = |blank: Blank, value: &[u8]| {
             let run = &mut runs.borrow_mut()[blank.run];
-            match value.len() >= shared_min {
-                // The copy lets go of the read's buffer.
-                true => run.shared[blank.offset].1 = Bytes::copy_from_slice(value),
-                false => run.bytes[blank.offset..][..value.len()].copy_from_slice(value),
+            if value.len() < shared_min {
+                return run.bytes[blank.offset..][..value.len()].copy_from_slice(value);
             }
+            // The copy lets go of the read's buffer.
+            run.shared[blank.offset].1 = Bytes::copy_from_slice(value);
+            reserved.inspect(|it| it.spend(value.len() as u64));
         };
         let fetch = async |(shard, fetch): (ShardId, Fetch<Blank>)| {
             let pages = self.shards.own(shard).pages();
