@@ -1,44 +1,52 @@
-//! The member's one ledger of memory. The allocator counts every byte, whoever holds it, and what
-//! the kernel reports beyond that counts as overhead. All limits derive from what is left:
+//! The member's one ledger of memory. The allocator counts every byte of the heap, whoever holds
+//! it, and the page caches count their [segments]. The kernel reports what else is resident, and
+//! what other processes use of the same limit. All limits derive from what is left:
 //!
-//! 1. The page cache gets what keeps all allocations within two thirds of the limit, and leaves an
+//! 1. The page cache gets what keeps all of that within three quarters of the limit, and leaves an
 //!    eighth of it free. So it gives way first, and sets off no alert at 80% of the limit.
 //! 2. A queue may hold a fraction of what is left, as in a switch with shared buffers. Its own
 //!    bytes lower that, so any number of queues together never take it all.
 //! 3. Large work reserves its bytes. It waits for them, and is then refused
 //!    (`node/resources/memory_pressure.rs`).
 
+mod mapping;
 mod padded;
+pub mod segments;
 
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+pub use self::mapping::Mapping;
+use self::mapping::OnHeap;
 pub(crate) use self::padded::Padded;
+use crate::limits::PAGE_CACHE_BYTES_MIN;
 
 /// Stands for no limit, and leaves room for sums.
 const UNLIMITED: u64 = 1 << 56;
 /// For the program's code and the kernel's buffers, beside a sixteenth of the limit.
 const HEADROOM_BYTES: u64 = 12 << 20;
-/// With a lower limit, what is freed goes back to the kernel promptly.
-pub const LITTLE_BYTES: u64 = 1 << 30;
 /// A queue may always hold this much.
 const SHARE_BYTES_MIN: u64 = 2 << 20;
 /// A response up to this size takes no more than its call does.
 const NEGLIGIBLE_BYTES: u64 = 16 << 10;
 
-/// With little memory, a busy member measures it this often.
+/// A busy member measures its memory this often.
 const MEASURE_INTERVAL_NS: u64 = 10_000_000;
 
 /// The process's memory.
 pub trait Heap: Debug + Send + Sync {
-    /// Bytes that are allocated and not freed. Cheap enough for every request.
+    /// Bytes of the heap that are allocated and not freed. Cheap enough for every request.
     fn allocated(&self) -> u64;
-    /// Bytes that the kernel has given the process, without mapped files.
+    /// Bytes that the kernel has given the process, with segments and without mapped files.
     fn resident(&self) -> u64;
     /// Gives the kernel what this thread has freed.
     fn release(&self);
+    /// A segment of `len` bytes from the kernel. With `None`, it comes from the heap.
+    fn map(&self, _len: usize) -> Option<Box<dyn Mapping>> {
+        None
+    }
 }
 
 /// One per node. Requests only read it.
@@ -46,23 +54,28 @@ pub trait Heap: Debug + Send + Sync {
 #[repr(align(128))]
 pub struct Ledger {
     heap: Option<Box<dyn Heap>>,
-    limit: AtomicU64,
+    /// With what other processes use.
+    total: AtomicU64,
+    /// What other processes use of `total`.
+    others: AtomicU64,
     cache_max: AtomicU64,
-    /// Resident but not allocated, when that was last measured.
+    /// What was resident of the heap but not allocated, when that was last measured.
     overhead: AtomicU64,
     /// What was allocated then.
     measured_at: AtomicU64,
     /// When its age calls for the next measurement.
     stale_at_ns: AtomicU64,
     /// By [`Purpose`].
-    accounts: [AtomicU64; 4],
+    accounts: [AtomicU64; 5],
     refusals: AtomicU64,
 }
 
 /// What the allocator cannot tell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Allocated, but can be evicted.
+    /// What the page caches have from the kernel, with the pages that responses pin.
+    Segments,
+    /// The part of the segments that can be given back.
     Cache,
     /// About to be allocated.
     Reserved,
@@ -83,7 +96,8 @@ impl Ledger {
     pub fn new(heap: Option<Box<dyn Heap>>) -> Self {
         Self {
             heap,
-            limit: UNLIMITED.into(),
+            total: UNLIMITED.into(),
+            others: 0.into(),
             cache_max: UNLIMITED.into(),
             overhead: 0.into(),
             measured_at: 0.into(),
@@ -93,14 +107,30 @@ impl Ledger {
         }
     }
 
-    /// Sets the memory of the process, and the most that the page caches may take of it.
+    /// Sets the memory that the process may use if no other does, and the most that the page caches
+    /// may take of it.
     pub fn set_limit(&self, bytes: u64, cache_max: u64) {
-        self.limit.store(bytes.min(UNLIMITED), Relaxed);
+        self.total.store(bytes.min(UNLIMITED), Relaxed);
         self.cache_max.store(cache_max, Relaxed);
     }
 
+    /// Sets what other processes use of that memory.
+    pub fn set_others(&self, bytes: u64) {
+        self.others.store(bytes, Relaxed);
+    }
+
+    /// The limit, with what other processes use of it.
+    pub fn total(&self) -> u64 {
+        self.total.load(Relaxed)
+    }
+
+    pub fn others(&self) -> u64 {
+        self.others.load(Relaxed)
+    }
+
+    /// What other processes leave to this one now.
     pub fn limit(&self) -> u64 {
-        self.limit.load(Relaxed)
+        self.total().saturating_sub(self.others())
     }
 
     /// The part of the limit that the ledger hands out.
@@ -108,8 +138,19 @@ impl Ledger {
         (self.limit() / 16 * 15).saturating_sub(HEADROOM_BYTES.min(self.limit() / 4))
     }
 
+    /// In the heap and in segments.
     pub fn allocated(&self) -> u64 {
+        self.heap_allocated() + self.balance(Purpose::Segments)
+    }
+
+    fn heap_allocated(&self) -> u64 {
         self.heap.as_ref().map_or(0, |heap| heap.allocated())
+    }
+
+    /// The memory for a segment.
+    fn map(&self, len: usize) -> Box<dyn Mapping> {
+        let mapped = self.heap.as_ref().and_then(|heap| heap.map(len));
+        mapped.unwrap_or_else(|| Box::new(OnHeap::new(len)))
     }
 
     pub fn used(&self) -> u64 {
@@ -149,18 +190,29 @@ impl Ledger {
         (self.unclaimed() / 4).max(SHARE_BYTES_MIN) as usize
     }
 
-    /// What the page caches may hold now.
+    /// What the page caches' segments may take now. Nothing that a cache does changes this.
     pub fn cache_bytes_max(&self) -> u64 {
-        let spare = self.unclaimed().saturating_sub(self.limit() / 8);
-        // Evicting turns allocations into overhead for a while, so the usual bound leaves that out.
-        let usual =
-            (self.limit() / 3 * 2 + self.balance(Purpose::Cache)).saturating_sub(self.allocated());
-        spare.min(usual).min(self.cache_max.load(Relaxed))
+        let (limit, heap) = (
+            self.limit(),
+            self.heap_allocated() + self.overhead.load(Relaxed),
+        );
+        let claimed = self.balance(Purpose::Reserved) + self.balance(Purpose::Wanted);
+        let spare = self.usable().saturating_sub(heap + claimed + limit / 8);
+        let usual = (self.total() / 4 * 3).saturating_sub(heap + self.others());
+        let least = (limit / 8).min(PAGE_CACHE_BYTES_MIN as u64);
+        spare
+            .min(usual.max(least))
+            .min(self.cache_max.load(Relaxed))
     }
 
-    /// Whether caches and freed memory should be given back at once.
+    /// Whether caches and freed memory should be given back: memory is short, or work waits for it.
     pub fn is_scarce(&self) -> bool {
         self.free() < self.limit() / 16 + self.balance(Purpose::Wanted)
+    }
+
+    /// Whether so little is free that caches have no time to choose what they keep.
+    pub fn is_short(&self) -> bool {
+        self.free() < self.limit() / 16
     }
 
     /// Whether half of the headroom is gone too.
@@ -204,28 +256,25 @@ impl Ledger {
     /// Checks the count against what the process really holds.
     pub fn measure(&self) {
         if let Some(heap) = &self.heap {
-            let allocated = heap.allocated();
-            self.measured_at.store(allocated, Relaxed);
-            self.overhead
-                .store(heap.resident().saturating_sub(allocated), Relaxed);
+            // Another core may free a segment meanwhile, which must not count as the heap's.
+            let before = self.allocated();
+            let resident = heap.resident();
+            self.measured_at.store(heap.allocated(), Relaxed);
+            let overhead = resident.saturating_sub(before.max(self.allocated()));
+            self.overhead.store(overhead, Relaxed);
         }
     }
 
-    /// The same, if the count has changed by a few percent since. With little memory, also
-    /// if that was long ago: one thread may take new pages while another keeps what it has freed.
-    pub fn measure_if_stale(&self, now_ns: impl Fn() -> u64) {
-        let (before, is_little) = (self.measured_at.load(Relaxed), self.limit() < LITTLE_BYTES);
-        if self.allocated().abs_diff(before) > (before / 16).max(SHARE_BYTES_MIN)
-            || is_little && now_ns() >= self.stale_at_ns.load(Relaxed)
+    /// The same, if the heap has changed by a few percent since, or if that was long ago: one
+    /// thread may take new pages while another keeps what it has freed.
+    pub fn measure_if_stale(&self, now_ns: u64) {
+        let before = self.measured_at.load(Relaxed);
+        if self.heap_allocated().abs_diff(before) > (before / 16).max(SHARE_BYTES_MIN)
+            || now_ns >= self.stale_at_ns.load(Relaxed)
         {
             self.stale_at_ns
-                .store(now_ns() + MEASURE_INTERVAL_NS, Relaxed);
-            let overhead = self.overhead.load(Relaxed);
+                .store(now_ns + MEASURE_INTERVAL_NS, Relaxed);
             self.measure();
-            // Much has been freed, which would otherwise crowd out the cache until the next poll.
-            if is_little && self.overhead.load(Relaxed) > overhead + self.used() / 16 {
-                self.release();
-            }
         }
     }
 
@@ -269,7 +318,7 @@ impl ShardShare {
         self.ledger.spare_share() as u64 / self.shards
     }
 
-    /// What its page cache may hold now.
+    /// What the segments of its page cache may take now.
     pub fn cache_bytes(&self) -> u64 {
         self.ledger.cache_bytes_max() / self.shards
     }

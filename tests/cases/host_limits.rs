@@ -247,9 +247,36 @@ fn idle_node_rarely_wakes() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn server_gets_no_huge_pages_whatever_the_hosts_setting() {
+fn only_a_large_cache_gets_huge_pages() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
-    let status = format!("/proc/{}/status", target.process().pid());
-    let status = std::fs::read_to_string(status).unwrap();
-    assert!(status.contains("THP_enabled:\t0"), "{status}");
+    // The size of all mappings that may have huge pages, in KiB.
+    let eligible = || {
+        let maps = format!("/proc/{}/smaps", target.process().pid());
+        let (maps, mut size, mut sum) = (std::fs::read_to_string(maps).unwrap(), 0, 0);
+        for line in maps.lines() {
+            match Vec::from_iter(line.split_whitespace())[..] {
+                ["Size:", kib, _] => size = kib.parse::<u64>().unwrap(),
+                ["THPeligible:", "1"] => sum += size,
+                _ => {}
+            }
+        }
+        sum
+    };
+    assert_eq!(eligible(), 0);
+    run(async {
+        let client = Client::connect(target.addr()).await.unwrap();
+        for number in 0..640 {
+            let key = format!("{number}");
+            client.put_pair(key, vec![1; 64 << 10]).await.unwrap();
+        }
+    });
+    let setting = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+    let (has_any, deadline) = (
+        setting.is_ok_and(|it| it.contains("[madvise]")),
+        Deadline::start(),
+    );
+    while has_any && eligible() == 0 {
+        deadline.check();
+    }
+    assert!(eligible() < 48 << 10, "{} KiB", eligible());
 }

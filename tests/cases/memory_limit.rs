@@ -14,6 +14,7 @@ mod reads;
 mod refusal;
 mod replay;
 mod restore;
+mod shared;
 mod steps;
 pub(crate) mod streams;
 mod tmpfs;

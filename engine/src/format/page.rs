@@ -37,6 +37,7 @@ use super::identity::Identity;
 use super::raw::{put, u16_at, u32_at, u64_at};
 use crate::ids::ShardId;
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_BYTES_MIN};
+use crate::memory::segments::{Segments, Usage};
 
 pub const MAGIC: [u8; 8] = *b"STOAPAGE";
 /// The format version that this build writes, and the newest that it reads.
@@ -260,7 +261,7 @@ impl PageHead {
 #[derive(Clone, Debug)]
 pub struct Page {
     // Aligned to ALIGN, and its payload has passed rkyv's validation: `new`, `finish` and `trimmed`
-    // are the only constructors, and `detached` copies.
+    // are the only constructors, and `detached` and `copied_to` copy.
     image: Bytes,
     payload_len: usize,
     records: u32,
@@ -302,6 +303,20 @@ impl Page {
     pub fn detached(&self) -> Self {
         Self {
             image: aligned(Bytes::copy_from_slice(&self.image)),
+            ..*self
+        }
+    }
+
+    /// A copy in one of `segments`. See [`Segments::copy`].
+    #[must_use]
+    pub fn copied_to<Tag: Copy + Send + 'static>(
+        &self,
+        segments: &Segments<Tag>,
+        tag: Tag,
+        segment_bytes: impl FnOnce(Usage) -> usize,
+    ) -> Self {
+        Self {
+            image: aligned(segments.copy(&self.image, tag, segment_bytes)),
             ..*self
         }
     }

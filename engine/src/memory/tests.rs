@@ -26,19 +26,36 @@ pub fn small() -> (Arc<Ledger>, Arc<AtomicU64>) {
     (ledger.into(), allocated)
 }
 
+/// What a cache of `bytes` has on the ledger.
+fn cache(ledger: &Arc<Ledger>, bytes: u64) -> [Charge; 2] {
+    [Purpose::Segments, Purpose::Cache].map(|it| ledger.charge(it, bytes))
+}
+
 #[test]
 fn cache_gives_way_to_large_work() {
     let (ledger, allocated) = small();
-    let cache = ledger.charge(Purpose::Cache, 64 * MIB);
-    allocated.store(94 * MIB, Relaxed);
+    let full = cache(&ledger, 64 * MIB);
+    allocated.store(30 * MIB, Relaxed);
     assert_eq!(ledger.used(), 102 * MIB);
     assert_eq!(ledger.cache_bytes_max(), 64 * MIB);
     assert!(ledger.try_reserve(130 * MIB).is_none());
     let _wanted = ledger.charge(Purpose::Wanted, 130 * MIB);
-    assert!(ledger.is_scarce());
-    cache.set(ledger.cache_bytes_max());
-    allocated.store(30 * MIB + cache.bytes(), Relaxed);
+    assert!(ledger.is_scarce() && !ledger.is_short());
+    drop(full);
+    let _shrunk = cache(&ledger, ledger.cache_bytes_max());
     assert!(ledger.try_reserve(130 * MIB).is_some());
+}
+
+#[test]
+fn cache_gives_way_to_other_processes() {
+    let (ledger, allocated) = small();
+    ledger.set_limit(1024 * MIB, u64::MAX);
+    allocated.store(92 * MIB, Relaxed);
+    for (others, cache) in [(0, 668), (300, 368), (700, 40), (1024, 0)] {
+        ledger.set_others(others * MIB);
+        assert_eq!(ledger.cache_bytes_max() / MIB, cache, "beside {others} MiB");
+    }
+    assert!(!ledger.fits(MIB));
 }
 
 #[test]
@@ -85,13 +102,13 @@ impl Heap for Fragmented {
 }
 
 #[test]
-fn little_memory_is_measured_although_the_count_stands_still() {
+fn memory_is_measured_although_the_count_stands_still() {
     let resident = Arc::<AtomicU64>::default();
     let ledger = Ledger::new(Some(Box::new(Fragmented(resident.clone()))));
     ledger.set_limit(256 * MIB, 0);
     for (now_ms, mib, counted) in [(0, 60, 60), (9, 90, 60), (10, 90, 90), (20, 55, 55)] {
         resident.store(mib * MIB, Relaxed);
-        ledger.measure_if_stale(|| now_ms * 1_000_000);
+        ledger.measure_if_stale(now_ms * 1_000_000);
         assert_eq!(ledger.used(), counted * MIB);
     }
 }

@@ -8,23 +8,32 @@
 //! last. And before the cache is full, pages are *trimmed* of the values that are not current.
 //!
 //! A hit sets a flag and does not allocate. Eviction is safe for readers, because a value is a
-//! slice that keeps its page's buffer alive.
+//! slice that keeps its page's extent of a [segment](crate::memory::segments) alive.
+//!
+//! A new page evicts about its own size at most. If the limit falls, a task trims the cache and
+//! then [shrinks](PageCache::shrink_step) it, so that history leaves before current values.
+
+mod memory;
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::rc::Rc;
 
+use self::memory::{CREDIT_BYTES, CacheMemory};
 use super::list_place::{ListPlace, NextUse};
 use super::version::{PageId, PageSlot};
 use crate::env::signal::Notify;
 use crate::format::page::{Page, RECORD_BYTES, Record};
-use crate::memory::{Charge, Purpose, ShardShare};
+use crate::memory::ShardShare;
+use crate::memory::segments::{SEGMENT_BYTES_MAX, extent_bytes};
 
 /// A lower queue may keep 1/N of the cache from the higher ones.
 const KEPT_PARTS: usize = 8;
-/// The ledger is told of no smaller change, except at a poll.
-const CREDIT_BYTES: u64 = 256 << 10;
+/// Evicting a page that a response pins frees nothing. A new page gives up after N times its size.
+const EVICTED_TIMES_MAX: usize = 4;
+/// A page that fits no hole has about this much moved, and then takes a segment beyond the limit.
+const MOVED_BYTES_MAX: usize = SEGMENT_BYTES_MAX;
 
 /// Pages are trimmed while under 1/N of the cache is free.
 const FREE_PARTS: usize = 8;
@@ -36,6 +45,10 @@ const SAMPLED_KEYS_MAX: u64 = 96;
 
 type ByPage<T> = HashMap<PageId, T, BuildHasherDefault<PageHasher>>;
 
+/// The queue that a page is about to enter, and the bytes that it adds.
+type Incoming = (Access, usize);
+const NO_PAGE: Incoming = (Access::Once, 0);
+
 /// What a page is used for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
@@ -46,9 +59,8 @@ pub enum Access {
 }
 
 pub(crate) struct PageCache {
-    bytes_max: usize,
-    memory: ShardShare,
-    charge: Charge,
+    memory: CacheMemory,
+    /// The sum of [`size`] over `entries`.
     bytes: usize,
     entries: ByPage<Entry>,
     /// By [`Access`].
@@ -58,7 +70,16 @@ pub(crate) struct PageCache {
     sampled_keys: u64,
     /// The pages that may be worth trimming.
     outdated: BTreeSet<PageId>,
+    trimmed: Trimmed,
     crowded: Rc<Notify>,
+}
+
+/// What trimming has done since the start.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Trimmed {
+    pub pages: u64,
+    /// By how much those pages have shrunk.
+    pub bytes: u64,
 }
 
 #[derive(Default)]
@@ -81,15 +102,14 @@ struct Entry {
 impl PageCache {
     pub(crate) fn new(bytes_max: usize, memory: ShardShare) -> Self {
         Self {
-            bytes_max,
-            charge: memory.ledger.charge(Purpose::Cache, 0),
-            memory,
+            memory: CacheMemory::new(bytes_max, memory),
             bytes: 0,
             entries: ByPage::default(),
             queues: Default::default(),
             hits: Cell::new(0),
             sampled_keys: 0,
             outdated: BTreeSet::new(),
+            trimmed: Trimmed::default(),
             crowded: Rc::default(),
         }
     }
@@ -102,14 +122,27 @@ impl PageCache {
         self.hits.get()
     }
 
+    pub(crate) fn trimmed(&self) -> Trimmed {
+        self.trimmed
+    }
+
     /// What it may hold now.
     pub(crate) fn limit(&self) -> usize {
-        self.bytes_max.min(self.memory.cache_bytes() as usize)
+        self.memory.limit()
+    }
+
+    fn queued_bytes(&self) -> usize {
+        self.queues.iter().map(|it| it.bytes).sum()
+    }
+
+    /// What counts toward the limit: the queued pages, and the evicted ones that responses pin.
+    fn taken_bytes(&self) -> usize {
+        self.queued_bytes() + self.memory.usage().occupied() - self.bytes
     }
 
     /// What it can take without evicting anything.
     pub(crate) fn room(&self) -> usize {
-        self.limit().saturating_sub(self.bytes)
+        self.limit().saturating_sub(self.memory.usage().occupied())
     }
 
     /// What it can take before pages are trimmed.
@@ -117,21 +150,60 @@ impl PageCache {
         self.room().saturating_sub(self.limit() / FREE_PARTS)
     }
 
-    /// Is signaled while it has no [ample room](Self::ample_room).
+    /// Is signaled while it has no [ample room](Self::ample_room), or has segments to give back.
     pub(crate) fn crowded(&self) -> Rc<Notify> {
         self.crowded.clone()
     }
 
     /// Follows the ledger. To be called periodically.
-    pub(crate) fn poll(&mut self) {
+    pub(crate) fn poll(&mut self, now_ns: u64) {
+        self.memory.note_time(now_ns);
+        self.memory.discard_unpinned();
+        while self.memory.is_short() && self.shrink_step() {}
+        if self.memory.has_excess() {
+            self.crowded.notify();
+        }
         self.report(0);
-        self.shrink();
     }
 
+    /// Evicts a page or gives back a segment, if the cache has too many. Returns whether it did.
+    pub(crate) fn shrink_step(&mut self) -> bool {
+        // Unless memory is wanted, pages that responses pin do not count. Each that was evicted
+        // would call for the next eviction.
+        let held = match self.memory.is_wanted() {
+            true => self.taken_bytes(),
+            false => self.queued_bytes(),
+        };
+        let limit = self.limit();
+        // Evictions come first, since they make the holes that a segment's pages move to.
+        let has_shrunk = held > limit && self.evict_next(limit, NO_PAGE).is_some()
+            || self.memory.has_excess() && self.give_back_segment().is_some();
+        self.memory
+            .report(self.queued_bytes(), CREDIT_BYTES * u64::from(has_shrunk));
+        has_shrunk
+    }
+
+    /// Moves the pages out of the emptiest segment, if any is worth it, and returns their bytes.
+    fn give_back_segment(&mut self) -> Option<usize> {
+        let (closed, mut moved) = (self.memory.close_segment()?, 0);
+        for id in closed.tags {
+            // The extent may be that of a former copy, which a response pins.
+            if let Some(Entry { page, .. }) = self.entries.get_mut(&id)
+                && closed.addresses.contains(&page.image().as_ptr().addr())
+            {
+                *page = self.memory.copy(id, page);
+                moved += size(page);
+            }
+        }
+        self.memory.discard_unpinned();
+        Some(moved)
+    }
+
+    /// Tells the ledger and the trimming task of a change.
     fn report(&self, credit: u64) {
-        let evictable = self.queues.iter().map(|it| it.bytes as u64).sum::<u64>();
-        if evictable.abs_diff(self.charge.bytes()) > credit {
-            self.charge.set(evictable);
+        self.memory.report(self.queued_bytes(), credit);
+        if self.bytes > 0 && self.ample_room() == 0 {
+            self.crowded.notify();
         }
     }
 
@@ -156,9 +228,10 @@ impl PageCache {
 
     /// Caches a page that a list has loaded, unless it needs all that it would evict sooner.
     pub(crate) fn insert_listed(&mut self, id: PageId, page: &Page, list: &ListPlace) {
-        let (limit, own) = (self.limit(), list.next_use(page));
+        let (limit, own) = (self.limit().max(self.queued_bytes()), list.next_use(page));
         while matches!(
-            self.victim(limit, page.image().len()),
+            self.victim(limit, NO_PAGE)
+                .filter(|_| self.queued_bytes() + size(page) > limit),
             Some(Access::Once | Access::List)
         ) {
             let Some(victim) = self.needed_last(list, limit) else {
@@ -169,8 +242,7 @@ impl PageCache {
             }
             self.evict(victim);
         }
-        self.insert(id, page.detached(), Access::List);
-        self.doubt(id);
+        self.insert(id, page, Access::List);
     }
 
     /// Of some pages that are next in line, which then go to the back.
@@ -219,57 +291,111 @@ impl PageCache {
         }
     }
 
-    /// Notes that a page may have come with outdated values.
-    pub(crate) fn doubt(&mut self, id: PageId) {
-        self.outdated.extend(self.peek(id).map(|_| id));
-    }
-
     /// Trims the oldest page that may be worth it. Returns whether there was one.
     pub(crate) fn trim_next(&mut self, is_current: impl Fn(&Record<'_>) -> bool) -> bool {
         let Some(id) = self.outdated.pop_first() else {
             return false;
         };
         if let Entry { page, pins: 0, .. } = &self.entries[&id] {
+            let before = size(page);
             match page.trimmed(is_current) {
-                Some(page) => self.replace(id, page),
+                Some(kept) if kept.image().as_ptr() == page.image().as_ptr() => return true,
+                Some(kept) => self.replace(id, &kept),
                 None => self.evict(id),
             }
-            self.report(CREDIT_BYTES);
+            self.trimmed.pages += 1;
+            self.trimmed.bytes += (before - self.peek(id).map_or(0, size)) as u64;
+            self.memory.report(self.queued_bytes(), CREDIT_BYTES);
         }
         true
     }
 
-    fn replace(&mut self, id: PageId, page: Page) {
+    /// Copies `page` to the cache's memory.
+    fn place(&mut self, id: PageId, page: &Page) -> Page {
+        let mut moved = 0;
+        while moved < MOVED_BYTES_MAX
+            && self.memory.is_fragmented_for(size(page))
+            && let Some(bytes) = self.give_back_segment()
+        {
+            moved += bytes;
+        }
+        self.memory.place(id, page)
+    }
+
+    fn replace(&mut self, id: PageId, page: &Page) {
+        let page = self.place(id, page);
         let entry = self.entries.get_mut(&id).expect("it is cached");
         let queue = entry.queue.map(|it| &mut self.queues[it as usize].bytes);
         for bytes in queue.into_iter().chain([&mut self.bytes]) {
-            *bytes = *bytes + page.image().len() - entry.page.image().len();
+            *bytes = *bytes + size(&page) - size(&entry.page);
         }
         (entry.page, entry.outdated_bytes) = (page, 0);
     }
 
-    pub(crate) fn insert(&mut self, id: PageId, page: Page, access: Access) {
-        self.pin(id, page);
-        self.entries[&id].used.update(|used| used.max(access));
-        self.unpin(id);
+    /// Caches a copy of a page whose values may be outdated, if room can be made for it.
+    pub(crate) fn insert(&mut self, id: PageId, page: &Page, access: Access) {
+        if self.add(id, page, access) {
+            self.outdated.insert(id);
+        }
     }
 
-    /// Caches a page and prevents its eviction until a matching [`PageCache::unpin`].
-    pub(crate) fn pin(&mut self, id: PageId, page: Page) {
-        if self.peek(id).is_some_and(|it| !it.is_whole()) {
-            self.replace(id, page.clone());
-        }
-        let entry = self.entries.entry(id).or_insert_with(|| {
-            self.bytes += page.image().len();
-            Entry {
-                page,
-                queue: None,
-                used: Cell::new(Access::Once),
-                pins: 0,
-                outdated_bytes: 0,
+    /// The same for the first page of its values, for which [`Self::outdate`] is yet to be called.
+    pub(crate) fn insert_new(&mut self, id: PageId, page: &Page) {
+        self.add(id, page, Access::Once);
+    }
+
+    fn add(&mut self, id: PageId, page: &Page, access: Access) -> bool {
+        let more = size(page).saturating_sub(self.peek(id).map_or(0, size));
+        let fits = self.make_room((access, more));
+        if fits {
+            self.keep_whole(id, page);
+            let entry = self.entries.get_mut(&id).expect("it is cached");
+            entry.used.update(|used| used.max(access));
+            if entry.pins == 0 && entry.queue.is_none() {
+                enqueue(&mut self.queues, id, entry, Access::Once);
             }
-        });
-        entry.pins += 1;
+        }
+        self.report(CREDIT_BYTES);
+        fits
+    }
+
+    /// Evicts pages, so that another takes the cache neither over its limit, nor further over it.
+    /// Returns whether that has succeeded.
+    fn make_room(&mut self, incoming @ (_, more): Incoming) -> bool {
+        let (limit, mut evicted) = (self.limit(), 0);
+        let ceiling = limit.max(self.taken_bytes());
+        while more <= limit && self.taken_bytes() + more > ceiling {
+            match (evicted < EVICTED_TIMES_MAX * more).then(|| self.evict_next(limit, incoming)) {
+                Some(Some(bytes)) => evicted += bytes,
+                _ => return false,
+            }
+        }
+        more <= limit
+    }
+
+    /// Makes sure that the entry for `id` has the whole `page`.
+    fn keep_whole(&mut self, id: PageId, page: &Page) {
+        match self.peek(id).map(Page::is_whole) {
+            Some(true) => {}
+            Some(false) => self.replace(id, page),
+            None => {
+                let entry = Entry {
+                    page: self.place(id, page),
+                    queue: None,
+                    used: Cell::new(Access::Once),
+                    pins: 0,
+                    outdated_bytes: 0,
+                };
+                self.bytes += size(page);
+                self.entries.insert(id, entry);
+            }
+        }
+    }
+
+    /// Caches a copy of a page, and prevents its eviction until a matching [`PageCache::unpin`].
+    pub(crate) fn pin(&mut self, id: PageId, page: &Page) {
+        self.keep_whole(id, page);
+        self.entries.get_mut(&id).expect("it is cached").pins += 1;
     }
 
     #[cfg(any(test, feature = "testing"))]
@@ -283,10 +409,20 @@ impl PageCache {
             return;
         };
         entry.pins = entry.pins.saturating_sub(1);
-        if entry.pins == 0 && entry.queue.is_none() {
-            enqueue(&mut self.queues, id, entry, Access::Once);
+        if entry.pins > 0 {
+            return;
         }
-        self.shrink();
+        let (incoming, is_queued) = ((entry.used.get(), size(&entry.page)), entry.queue.is_some());
+        self.outdated.insert(id);
+        // A page that is queued may have grown by being made whole.
+        if self.make_room(incoming) || is_queued {
+            if let Some(entry) = self.entries.get_mut(&id).filter(|it| it.queue.is_none()) {
+                enqueue(&mut self.queues, id, entry, Access::Once);
+            }
+        } else {
+            self.evict(id);
+        }
+        self.report(CREDIT_BYTES);
     }
 
     /// Evicts pages that are no longer referenced, even pinned ones.
@@ -304,12 +440,12 @@ impl PageCache {
         else {
             return;
         };
-        self.bytes -= page.image().len();
+        self.bytes -= size(&page);
         self.outdated.remove(&id);
         let Some(queue) = access.map(|it| &mut self.queues[it as usize]) else {
             return;
         };
-        queue.bytes -= page.image().len();
+        queue.bytes -= size(&page);
         // Its id stays in the queue, so each eviction looks for a few such ids.
         for _ in 0..queue
             .pages
@@ -323,23 +459,25 @@ impl PageCache {
         }
     }
 
-    /// The queue that has to give up a page for `more` bytes, if any has.
-    fn victim(&self, limit: usize, more: usize) -> Option<Access> {
-        let [once, list, get] = self.queues.each_ref().map(|queue| queue.bytes);
-        let (is_full, kept) = (once + list + get + more > limit, limit / KEPT_PARTS);
-        if is_full && once > kept {
-            return Some(Access::Once);
-        }
-        is_full.then_some(if list > kept {
-            Access::List
-        } else {
-            Access::Get
-        })
+    /// The queue that gives up the next page. `None` if that would be the incoming one.
+    fn victim(&self, limit: usize, (entered, more): Incoming) -> Option<Access> {
+        let bytes = |access: Access| self.queues[access as usize].bytes;
+        let exceeds = |access, most| bytes(access) + usize::from(access == entered) * more > most;
+        let (kept, lower) = (limit / KEPT_PARTS, [Access::Once, Access::List]);
+        let over_its_part = lower.into_iter().find(|it| exceeds(*it, kept));
+        let any = || {
+            [Access::Get]
+                .into_iter()
+                .chain(lower)
+                .find(|it| bytes(*it) > 0)
+        };
+        over_its_part.or_else(any).filter(|it| bytes(*it) > 0)
     }
 
-    fn shrink(&mut self) {
-        let limit = self.limit();
-        while let Some(victim) = self.victim(limit, 0) {
+    /// Takes the next page that has no second chance off the queues, and returns its size.
+    fn evict_next(&mut self, limit: usize, incoming: Incoming) -> Option<usize> {
+        loop {
+            let victim = self.victim(limit, incoming)?;
             let queue = &mut self.queues[victim as usize];
             let id = queue
                 .pages
@@ -350,19 +488,24 @@ impl PageCache {
                 .get_mut(&id)
                 .filter(|it| it.queue == Some(victim));
             let Some(entry) = entry else { continue };
-            queue.bytes -= entry.page.image().len();
+            let len = size(&entry.page);
+            queue.bytes -= len;
             entry.queue = None;
             if entry.used.get() > Access::Once {
                 enqueue(&mut self.queues, id, entry, victim);
-            } else if entry.pins == 0 {
+                continue;
+            }
+            if entry.pins == 0 {
                 self.evict(id);
             }
+            return Some(len);
         }
-        if self.bytes > limit - limit / FREE_PARTS {
-            self.crowded.notify();
-        }
-        self.report(CREDIT_BYTES);
     }
+}
+
+/// The memory that a cached page takes.
+fn size(page: &Page) -> usize {
+    extent_bytes(page.image().len())
 }
 
 /// Puts a page at the end of the queue that it has earned, and no lower than `least`.
@@ -370,7 +513,7 @@ fn enqueue(queues: &mut [Queue; 3], id: PageId, entry: &mut Entry, least: Access
     let access = entry.used.replace(Access::Once).max(least);
     entry.queue = Some(access);
     queues[access as usize].pages.push_back(id);
-    queues[access as usize].bytes += entry.page.image().len();
+    queues[access as usize].bytes += size(&entry.page);
 }
 
 /// An unseeded hasher for page ids. Clients do not control them, and a seed would break

@@ -135,7 +135,7 @@ pub struct Flags {
     #[arg(help_heading = TUNING)]
     pub runtime: Runtime,
     /// Maximum bytes of values cached in memory. The cache shrinks when memory is scarce [default:
-    /// what the rest leaves of two thirds of the memory]
+    /// what the rest leaves of three quarters of the memory]
     #[arg(long, value_name = "BYTES", value_parser = go_uint::<u64>, help_heading = TUNING)]
     pub page_cache_bytes: Option<u64>,
     /// Write-ahead log settings for a kind of disk: nvme-plp, nvme-consumer, virtio, cloud-volume,

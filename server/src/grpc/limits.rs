@@ -187,7 +187,7 @@ impl Limits {
         let cores = cores.max(1);
         let share = |all: usize, least: usize| (all / cores).max(least);
         let partial = share(self.core_partial_bytes_max, CORE_PARTIAL_BYTES);
-        let values = share(memory.limit() as usize / 8, MEDIUM_BYTES_MAX);
+        let values = share(memory.total() as usize / 8, MEDIUM_BYTES_MAX);
         Self {
             memory,
             core_values_bytes_max: self.core_values_bytes_max.min(values),

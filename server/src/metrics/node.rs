@@ -91,6 +91,9 @@ node_metrics! {
     unsafe_no_fsync: Gauge => gauge "stoa_unsafe_no_fsync";
     /// Bytes of memory that the member may use: the machine's, or its cgroup's limit if lower.
     memory_limit_bytes: Gauge => gauge "stoa_memory_limit_bytes";
+    /// Bytes of stoa_memory_limit_bytes that are lost to other processes in the member's cgroup, or
+    /// in one above it.
+    memory_others_bytes: Gauge => gauge "stoa_memory_others_bytes";
     /// Bytes of memory that the member counts against its limit: about its resident memory, without
     /// the program's file.
     memory_used_bytes: Gauge => gauge "stoa_memory_used_bytes";
@@ -98,6 +101,9 @@ node_metrics! {
     memory_allocated_bytes: Gauge => gauge "stoa_memory_allocated_bytes";
     /// Bytes of stoa_memory_used_bytes that are page cache, which shrinks when memory is scarce.
     memory_cache_bytes: Gauge => gauge "stoa_memory_cache_bytes";
+    /// Bytes of stoa_memory_used_bytes that are pages which the cache cannot give back, since
+    /// requests or unread responses use them.
+    memory_pinned_bytes: Gauge => gauge "stoa_memory_pinned_bytes";
     /// Whether stoa_index_bytes has reached stoa_index_limit_bytes: 1 or 0.
     memory_full: Gauge => gauge "stoa_memory_full";
     /// Requests and connections refused for lack of memory.

@@ -1,18 +1,26 @@
 //! Ties the engine's ledger to the allocator, the kernel and the cgroup's limit.
 
-use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use engine::env::task::next_period;
 use engine::ids::CoreId;
-use engine::memory::{Heap, LITTLE_BYTES, Ledger, Purpose};
+use engine::memory::{Heap, Ledger, Mapping, Purpose};
 
+use super::segment::Supply;
 use crate::sizing;
-use crate::sizing::memory::Host;
+use crate::sizing::memory::{Budget, Host};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The cgroups are read this often: at most, and at least.
+const READ_INTERVALS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
+
+/// Another process under the same limit is noticed in time, unless it takes memory faster.
+const OTHERS_BYTES_PER_SECOND: f64 = 1e9;
+
+/// With a lower limit, what the heap has freed goes back to the kernel promptly.
+const LITTLE_BYTES: u64 = 1 << 30;
 
 /// Without a memory limit, the page cache leaves 1/N of the host's memory available.
 const HOST_SPARE_PARTS: u64 = 4;
@@ -27,20 +35,8 @@ const COLLECT_POLLS: u64 = 10;
 /// The number of mimalloc's purge delay option, and its default value.
 const PURGE_DELAY: (i32, i64) = (15, 1000);
 
-/// `/proc/self/statm`, which stays open since descriptors may run out.
 #[derive(Debug)]
-struct Process(Option<File>);
-
-impl Process {
-    fn anonymous_pages(&self) -> Option<u64> {
-        let mut line = [0; 128];
-        let len = self.0.as_ref()?.read_at(&mut line, 0).ok()?;
-        let mut fields = str::from_utf8(&line[..len]).ok()?.split(' ').skip(1);
-        let mut next = || fields.next()?.parse::<u64>().ok();
-        let (resident, of_files) = (next()?, next()?);
-        resident.checked_sub(of_files)
-    }
-}
+struct Process(Supply);
 
 impl Heap for Process {
     fn allocated(&self) -> u64 {
@@ -48,11 +44,15 @@ impl Heap for Process {
     }
 
     fn resident(&self) -> u64 {
-        self.anonymous_pages().unwrap_or(0) * rustix::param::page_size() as u64
+        sizing::memory::resident()
     }
 
     fn release(&self) {
         collect(true);
+    }
+
+    fn map(&self, len: usize) -> Option<Box<dyn Mapping>> {
+        Some(Box::new(self.0.take(len)?))
     }
 }
 
@@ -60,12 +60,6 @@ fn collect(is_urgent: bool) {
     // SAFETY: any thread may call this at any time. If mimalloc is not the global allocator (in
     // tests), there is nothing to collect.
     unsafe { libmimalloc_sys::mi_collect(is_urgent) };
-}
-
-/// Where the host's setting is `always`, a heap gets huge pages unasked, and doubles in size.
-pub fn refuse_huge_pages() {
-    // A sandbox may forbid it, and the ledger then counts what they cost.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
 /// Sets how long freed memory is kept, for a process that has `limit` bytes.
@@ -82,7 +76,7 @@ pub fn tune_allocator(limit: u64) {
 }
 
 /// The most that the page cache may take, whatever the ledger has left. On a `host` that is shared,
-/// that depends on others: `own` is what this process has of it for the cache, or is giving back.
+/// that depends on others: `own` is what the cache has of it.
 fn cache_max(asked: Option<u64>, host: Option<Host>, own: u64) -> u64 {
     let spare = |host: Host| (own + host.available).saturating_sub(host.total / HOST_SPARE_PARTS);
     host.map_or(u64::MAX, spare)
@@ -92,12 +86,9 @@ fn cache_max(asked: Option<u64>, host: Option<Host>, own: u64) -> u64 {
 
 /// `cache` is `--page-cache-bytes`.
 pub(super) fn ledger(cache: Option<u64>) -> Arc<Ledger> {
-    let process = Process(File::open("/proc/self/statm").ok());
-    let (ledger, limit) = (
-        Ledger::new(Some(Box::new(process))),
-        sizing::memory::usable(),
-    );
-    ledger.set_limit(limit, cache_max(cache, Host::if_shared(), 0));
+    let ledger = Ledger::new(Some(Box::new(Process(Supply::start()))));
+    ledger.set_limit(sizing::memory::usable(), cache_max(cache, None, 0));
+    read_budget(&ledger, cache);
     ledger.measure();
     let ledger = Arc::new(ledger);
     let (followed, thread) = (
@@ -112,22 +103,41 @@ pub(super) fn ledger(cache: Option<u64>) -> Arc<Ledger> {
 
 /// Runs on a thread of its own, since reading the cgroups takes a lock that the whole host shares.
 fn follow_limit(ledger: &Ledger, cache: Option<u64>) {
+    let [shortest, longest] = READ_INTERVALS;
     loop {
-        std::thread::sleep(2 * POLL_INTERVAL);
-        let Some(limit) = sizing::memory::try_usable() else {
-            continue;
-        };
-        if limit != ledger.limit() {
-            tracing::info!(
-                from = ledger.limit(),
-                to = limit,
-                "the memory limit has changed"
-            );
-            tune_allocator(limit);
-        }
-        let own = ledger.balance(Purpose::Cache) + ledger.used().saturating_sub(ledger.allocated());
-        ledger.set_limit(limit, cache_max(cache, Host::if_shared(), own));
+        let until_full = Duration::from_secs_f64(ledger.free() as f64 / OTHERS_BYTES_PER_SECOND);
+        let is_shared = ledger.others() > 0;
+        std::thread::sleep(if is_shared {
+            until_full.clamp(shortest, longest)
+        } else {
+            longest
+        });
+        read_budget(ledger, cache);
     }
+}
+
+fn read_budget(ledger: &Ledger, cache: Option<u64>) {
+    let Some(Budget {
+        usable,
+        others,
+        host,
+    }) = Budget::read()
+    else {
+        return;
+    };
+    if usable != ledger.total() {
+        tracing::info!(
+            from = ledger.total(),
+            to = usable,
+            "the memory limit has changed"
+        );
+    }
+    ledger.set_limit(
+        usable,
+        cache_max(cache, host, ledger.balance(Purpose::Segments)),
+    );
+    ledger.set_others(others);
+    tune_allocator(ledger.limit());
 }
 
 /// Task that returns this thread's freed memory to the kernel, which mimalloc does only while the

@@ -11,6 +11,7 @@ pub mod memory;
 mod options;
 mod pages;
 mod publish;
+pub mod segment;
 mod serving;
 mod startup_barrier;
 mod status_page;
@@ -283,7 +284,7 @@ fn fit_to_host(
     let cache_bytes = config
         .flags
         .page_cache_bytes
-        .unwrap_or(sizing::memory::usable() / 3 * 2);
+        .unwrap_or(sizing::memory::usable() / 4 * 3);
     tracing::info!(
         cores,
         shards,

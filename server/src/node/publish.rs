@@ -285,11 +285,16 @@ async fn publish_node(core: &Core, metrics: &Metrics) {
         .set(i64::from(core.context().space.is_full()));
     let (memory, index) = (&core.context().memory, &core.context().index_memory);
     core.relieve_memory();
-    node.memory_limit_bytes.set(memory.limit() as i64);
+    node.memory_limit_bytes.set(memory.total() as i64);
+    node.memory_others_bytes.set(memory.others() as i64);
     node.memory_used_bytes.set(memory.used() as i64);
     node.memory_allocated_bytes.set(memory.allocated() as i64);
     node.memory_cache_bytes
         .set(memory.balance(Purpose::Cache) as i64);
+    let pinned = memory
+        .balance(Purpose::Segments)
+        .saturating_sub(memory.balance(Purpose::Cache));
+    node.memory_pinned_bytes.set(pinned as i64);
     node.memory_refusals.set(memory.refusals());
     node.memory_full.set(index.is_full().into());
 

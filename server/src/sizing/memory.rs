@@ -1,26 +1,83 @@
-//! Determines the usable memory from physical RAM and cgroup limits.
+//! Determines the usable memory from physical RAM, cgroup limits, and what other processes use.
 
-use std::fs;
+use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::LazyLock;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use runtime::disk::{size_in_memory, used_bytes};
 
-const GROUPS: &str = "/sys/fs/cgroup";
+use super::cgroups;
+
+/// 1/N of a limit is for what the kernel holds for this process, and for the time between readings.
+/// The ledger leaves more than that unused.
+const OWN_KERNEL_PARTS: u64 = 64;
+
+/// `/proc/self/statm`, which stays open since descriptors may run out.
+static STATM: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/statm").ok());
 
 /// The size of the memory-backed file system that this process fills, or 0.
 static FILE_SYSTEM_BYTES: AtomicU64 = AtomicU64::new(0);
 
-/// The memory for everything but files.
+/// The memory for everything but files, if no other process takes any of it.
 pub fn usable() -> u64 {
-    try_usable().unwrap_or_else(|| without_files(machine()))
+    without_files(total().unwrap_or_else(machine))
 }
 
-/// `None` if the cgroups cannot be read, as when descriptors have run out.
-pub fn try_usable() -> Option<u64> {
-    total().map(without_files)
+/// What other processes leave of [`usable`] now.
+pub fn available() -> u64 {
+    Budget::read().map_or_else(usable, |it| it.usable - it.others)
+}
+
+/// Bytes that the kernel has given this process, without mapped files.
+pub fn resident() -> u64 {
+    let pages = || {
+        let mut line = [0; 128];
+        let len = STATM.as_ref()?.read_at(&mut line, 0).ok()?;
+        let mut fields = str::from_utf8(&line[..len]).ok()?.split(' ').skip(1);
+        let mut next = || fields.next()?.parse::<u64>().ok();
+        let (resident, of_files) = (next()?, next()?);
+        resident.checked_sub(of_files)
+    };
+    pages().unwrap_or(0) * rustix::param::page_size() as u64
+}
+
+/// The memory of this process at one moment.
+#[derive(Clone, Copy)]
+pub struct Budget {
+    /// See [`usable`].
+    pub usable: u64,
+    /// The part of `usable` that is lost to other processes under the same limits.
+    pub others: u64,
+    /// The machine's memory, unless a limit sets some aside for this process.
+    pub host: Option<Host>,
+}
+
+impl Budget {
+    /// `None` if the cgroups cannot be read, as when descriptors have run out.
+    pub fn read() -> Option<Self> {
+        let limits = cgroups::limits(machine())?;
+        let total = limits
+            .iter()
+            .map(|it| it.bytes)
+            .min()
+            .unwrap_or_else(machine);
+        let (usable, mut left) = (without_files(total), total);
+        for limit in &limits {
+            let before = resident();
+            let held = limit.held_bytes().unwrap_or(0);
+            let own = before.max(resident()) + (total - usable) + total / OWN_KERNEL_PARTS;
+            left = left.min(limit.bytes.saturating_sub(held.saturating_sub(own)));
+        }
+        Some(Self {
+            usable,
+            others: (total - left).min(usable),
+            host: limits.is_empty().then(Host::read).flatten(),
+        })
+    }
 }
 
 /// What files on tmpfs may take. The kernel charges them to the process that writes them.
@@ -71,16 +128,14 @@ pub struct Host {
 }
 
 impl Host {
-    /// `None` if a limit sets memory aside for this process.
-    pub fn if_shared() -> Option<Self> {
-        let total = total().filter(|it| *it == machine())?;
+    fn read() -> Option<Self> {
         let info = fs::read_to_string("/proc/meminfo").ok()?;
         let line = info
             .lines()
             .find_map(|it| it.strip_prefix("MemAvailable:"))?;
         let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
         Some(Self {
-            total,
+            total: machine(),
             available: kib << 10,
         })
     }
@@ -91,8 +146,8 @@ fn without_files(total: u64) -> u64 {
 }
 
 fn total() -> Option<u64> {
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    Some(machine().min(limit(&groups, Path::new(GROUPS))))
+    let limits = cgroups::limits(machine())?;
+    Some(limits.iter().map(|it| it.bytes).fold(machine(), u64::min))
 }
 
 fn machine() -> u64 {
@@ -100,91 +155,12 @@ fn machine() -> u64 {
     info.totalram.saturating_mul(u64::from(info.mem_unit))
 }
 
-/// The lowest limit among the cgroups in `/proc/self/cgroup` and their ancestors, or `u64::MAX`. In
-/// a container the listed path is often the host's and does not exist; the mounted root then holds
-/// the container's limit.
-fn limit(groups: &str, root: &Path) -> u64 {
-    let lowest = groups.lines().filter_map(|line| {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (controllers, path) = (fields.next()?, fields.next()?);
-        // The unified hierarchy has no list of controllers.
-        let (mount, files) = match controllers {
-            // Above `memory.high` the kernel throttles the process almost to a halt.
-            "" => (root.to_path_buf(), &["memory.max", "memory.high"][..]),
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                (root.join("memory"), &["memory.limit_in_bytes"][..])
-            }
-            _ => return None,
-        };
-        let group = mount.join(path.trim_start_matches('/'));
-        let above = group.ancestors().take_while(|dir| dir.starts_with(&mount));
-        let limits = above.flat_map(|dir| files.iter().map(|file| dir.join(file)));
-        limits.filter_map(|file| number(&file)).min()
-    });
-    lowest.min().unwrap_or(u64::MAX)
-}
-
-/// Reads a number from a file. `None` if the file contains `max` or does not exist.
-fn number(file: &Path) -> Option<u64> {
-    fs::read_to_string(file).ok()?.trim().parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used)]
-
     use super::*;
 
-    fn made(files: &[(&str, &str)]) -> tempfile::TempDir {
-        let root = tempfile::tempdir().unwrap();
-        for (path, text) in files {
-            let path = root.path().join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        }
-        root
-    }
-
     #[test]
-    fn lowest_cgroup_limit_applies() {
-        let root = made(&[
-            ("system.slice/memory.max", "4000\n"),
-            ("system.slice/stoa.service/memory.max", "max\n"),
-            ("memory/a/memory.limit_in_bytes", "9223372036854771712\n"),
-            ("memory/memory.limit_in_bytes", "5000\n"),
-        ]);
-        let of = |groups: &str| limit(groups, root.path());
-        assert_eq!(of("0::/system.slice/stoa.service\n"), 4000);
-        assert_eq!(of("4:cpu:/x\n3:memory:/a\n"), 5000);
-        assert_eq!(of("3:memory,cpu:/a\n0::/system.slice/stoa.service\n"), 4000);
-        assert_eq!(of("0::/other.slice\n"), u64::MAX);
-        assert_eq!(of("nonsense"), u64::MAX);
-    }
-
-    #[test]
-    fn memory_high_is_a_limit() {
-        let root = made(&[
-            ("a/memory.high", "2000\n"),
-            ("a/b/memory.max", "3000\n"),
-            ("a/b/memory.high", "max\n"),
-        ]);
-        assert_eq!(limit("0::/a/b\n", root.path()), 2000);
-    }
-
-    #[test]
-    fn parent_limit_applies_without_controller() {
-        let root = made(&[("a/memory.max", "2000\n"), ("a/b/cgroup.procs", "")]);
-        assert_eq!(limit("0::/a/b\n", root.path()), 2000);
-    }
-
-    #[test]
-    fn container_limit_is_read_at_cgroup_root() {
-        let root = made(&[("memory.max", "3000\n")]);
-        assert_eq!(limit("0::/docker/abc\n", root.path()), 3000);
-    }
-
-    #[test]
-    fn usable_memory_is_nonzero() {
-        assert!(usable() > 1 << 20);
+    fn process_has_memory_and_uses_some_of_it() {
+        assert!((1 << 16..usable()).contains(&resident()));
     }
 }

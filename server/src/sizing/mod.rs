@@ -1,5 +1,6 @@
 //! The rule for the numbers of executors, shards and WAL lanes, however a store begins.
 
+mod cgroups;
 pub mod cpus;
 pub mod memory;
 

@@ -21,7 +21,7 @@ fn print(page: &str) {
 }
 
 fn main() {
-    memory::refuse_huge_pages();
+    server::node::segment::refuse_unasked_huge_pages();
     memory::tune_allocator(server::sizing::memory::usable());
     if cfg!(target_feature = "crt-static") {
         program::resolver::use_built_in();

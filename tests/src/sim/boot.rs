@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use engine::ids::CoreId;
 use engine::limits::REQUEST_BYTES_DEFAULT;
-use engine::memory::{Heap, Ledger, Purpose};
+use engine::memory::{Heap, Ledger};
 use engine::node::cores::shared::Shared;
 use engine::node::resources::index_memory::IndexMemory;
 use engine::node::startup::{BootError, NodeOptions};
@@ -37,16 +37,12 @@ pub async fn boot(
     let member = net.member(options.identity.member).expect("it is a member");
     let heap = ScaledHeap {
         own_bytes: member.memory_bytes.get().unwrap_or(0) * OWN_PERCENT / 100,
-        parts: Arc::default(),
+        index: Arc::default(),
     };
     let ledger = Arc::new(Ledger::new(Some(Box::new(heap.clone()))));
     let shared = Shared::with_window(options.cores, quota_bytes, ledger.clone(), window);
-    heap.parts.get_or_init(|| {
-        (
-            Arc::downgrade(&ledger),
-            Arc::downgrade(&shared.index_memory),
-        )
-    });
+    heap.index
+        .get_or_init(|| Arc::downgrade(&shared.index_memory));
     let follow_limit = || ledger.set_limit(member.memory_bytes.get().unwrap_or(u64::MAX), u64::MAX);
     follow_limit();
     let links =
@@ -94,19 +90,17 @@ fn serve(cores: &[SimCore], links: &[Rc<Links>], limits: &Limits) -> Vec<Rc<Serv
         .collect()
 }
 
-/// A heap of the index, the cache and a fixed rest, so that a limit of a megabyte works.
+/// A heap of the index and a fixed rest, so that a limit of a megabyte works.
 #[derive(Clone, Debug)]
 struct ScaledHeap {
     own_bytes: u64,
-    parts: Arc<OnceLock<(Weak<Ledger>, Weak<IndexMemory>)>>,
+    index: Arc<OnceLock<Weak<IndexMemory>>>,
 }
 
 impl Heap for ScaledHeap {
     fn allocated(&self) -> u64 {
-        let parts = self.parts.get().and_then(|(ledger, index)| {
-            Some(ledger.upgrade()?.balance(Purpose::Cache) + index.upgrade()?.bytes())
-        });
-        self.own_bytes + parts.unwrap_or(0)
+        let index = self.index.get().and_then(Weak::upgrade);
+        self.own_bytes + index.map_or(0, |it| it.bytes())
     }
 
     fn resident(&self) -> u64 {

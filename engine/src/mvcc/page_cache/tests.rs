@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, DefaultHasher};
+use std::sync::Arc;
 
 use super::*;
 use crate::format::identity::Identity;
 use crate::format::page::{PageDraft, PageLocation, Record};
 use crate::ids::ShardId;
 use crate::limits::BLOCK_BYTES;
+use crate::memory::{Ledger, Purpose};
 
 fn id(block: u32) -> PageId {
     PageId { file: 1, block }
@@ -43,8 +45,8 @@ fn has(cache: &PageCache, blocks: std::ops::Range<u32>) -> bool {
 
 fn fill(cache: &mut PageCache, blocks: std::ops::Range<u32>, access: Access) {
     for block in blocks {
-        cache.insert(id(block), page(block), access);
-        assert!(cache.bytes() <= cache.bytes_max);
+        cache.insert(id(block), &page(block), access);
+        assert!(cache.bytes() <= cache.limit());
         assert_eq!(cache.bytes(), cache.entries.len() * BLOCK_BYTES);
     }
 }
@@ -80,7 +82,7 @@ fn pinned_pages_stay_and_evict_nothing() {
     fill(&mut cache, 6..8, Access::Get);
     (0..6)
         .chain([0])
-        .for_each(|block| cache.pin(id(block), page(block)));
+        .for_each(|block| cache.pin(id(block), &page(block)));
     assert!(has(&cache, 0..8));
     (0..6).for_each(|block| cache.unpin(id(block)));
     assert!(has(&cache, 0..1), "still pinned once");
@@ -92,7 +94,7 @@ fn pinned_pages_stay_and_evict_nothing() {
 fn removed_pages_leave_nothing_behind() {
     let mut cache = PageCache::new(100 * BLOCK_BYTES, ShardShare::unlimited());
     fill(&mut cache, 0..50, Access::Get);
-    cache.pin(id(1), page(1));
+    cache.pin(id(1), &page(1));
     cache.remove((0..49).map(id));
     cache.unpin(id(1));
     assert!(has(&cache, 49..50) && cache.bytes() == BLOCK_BYTES);
@@ -104,11 +106,11 @@ fn written_pages_stay_until_memory_is_wanted() {
     let (ledger, _) = crate::memory::tests::small();
     let mut cache = PageCache::new(100 * BLOCK_BYTES, ShardShare::new(ledger.clone(), 1));
     fill(&mut cache, 0..100, Access::Once);
-    cache.poll();
+    cache.poll(0);
     assert!(has(&cache, 0..100));
     let _wanted = ledger.charge(Purpose::Wanted, 200 << 20);
-    cache.poll();
-    assert_eq!((cache.bytes(), ledger.balance(Purpose::Cache)), (0, 0));
+    while cache.shrink_step() {}
+    assert_eq!((cache.bytes(), ledger.balance(Purpose::Segments)), (0, 0));
 }
 
 fn page_of(keys: &[[u8; 4]]) -> Page {
@@ -174,15 +176,93 @@ fn trimmed_page_has_its_current_values_until_the_whole_one_is_loaded() {
     let found = |cache: &PageCache| {
         slots.map(|it| it.value_in(cache.peek(id(0)).unwrap()) == Some(&[7; 1000]))
     };
-    cache.insert(id(0), whole.clone(), Access::Once);
+    cache.insert(id(0), &whole, Access::Once);
     cache.outdate(&slots[0]);
     assert!(cache.trim_next(|it| it.main == 2));
     assert_eq!(
         (found(&cache), cache.bytes() / 1000),
         ([false, true, false], 1)
     );
-    cache.insert(id(0), whole, Access::Get);
+    cache.insert(id(0), &whole, Access::Get);
     assert_eq!((found(&cache), cache.bytes()), ([true; 3], BLOCK_BYTES));
-    cache.doubt(id(0));
     assert!(cache.trim_next(|_| false) && cache.bytes() == 0);
+}
+
+const MIB: usize = 1 << 20;
+
+/// A cache whose segments may have `mib`, and the bytes that they have.
+fn within(mib: usize) -> (PageCache, Arc<Ledger>, impl Fn() -> usize) {
+    let ledger = Arc::<Ledger>::default();
+    ledger.set_limit(u64::MAX, (mib * MIB) as u64);
+    let (share, counted) = (ShardShare::new(ledger.clone(), 1), ledger.clone());
+    let resident = move || counted.balance(Purpose::Segments) as usize;
+    (PageCache::new(usize::MAX, share), ledger, resident)
+}
+
+/// A page of `blocks`.
+fn wide(blocks: u32) -> Page {
+    page_of(&vec![[1; 4]; blocks as usize * BLOCK_BYTES / 1100])
+}
+
+#[test]
+fn larger_pages_fit_between_smaller_ones_without_evicting() {
+    let (mut cache, _, resident) = within(16);
+    fill(&mut cache, 0..3600, Access::Once);
+    cache.remove((0..3600).filter(|it| it % 2 == 1).map(id));
+    for block in 4000..4400 {
+        cache.insert(id(block), &wide(4), Access::Once);
+        assert!(resident() <= 17 * MIB, "{}", resident());
+    }
+    assert!(has(&cache, 4000..4400));
+    for block in (0..3600_u32).step_by(2) {
+        let value = cache.peek(id(block)).unwrap().value(0).unwrap();
+        assert_eq!(value, block.to_le_bytes()[..]);
+    }
+}
+
+#[test]
+fn unused_segments_go_back_after_a_while() {
+    let (mut cache, _, resident) = within(16);
+    fill(&mut cache, 0..3000, Access::Once);
+    cache.remove((0..3000).filter(|it| it % 4 > 0).map(id));
+    let sizes = [0, 5, 10].map(|seconds| {
+        cache.poll(seconds * 1_000_000_000);
+        while cache.shrink_step() {}
+        resident() / MIB
+    });
+    assert!(sizes[0] >= 11 && sizes[2] == 3, "{sizes:?}");
+    assert_eq!(cache.entries.len(), 750);
+}
+
+#[test]
+fn response_with_a_value_of_each_segment_holds_only_its_pages() {
+    let (mut cache, ledger, resident) = within(16);
+    fill(&mut cache, 0..3000, Access::Once);
+    let value = |block| cache.peek(id(block)).unwrap().value(0).unwrap();
+    let response = Vec::from_iter((0..3000).step_by(30).map(value));
+    ledger.set_limit(u64::MAX, 0);
+    while cache.shrink_step() {}
+    assert_eq!(resident(), response.len() * BLOCK_BYTES);
+    assert_eq!(ledger.balance(Purpose::Cache), 0);
+    assert_eq!(response[1], 30_u32.to_le_bytes()[..]);
+    drop(response);
+    while cache.shrink_step() {}
+    assert_eq!(resident(), 0);
+}
+
+#[test]
+fn response_that_pins_all_pages_neither_empties_nor_swells_the_cache() {
+    let (mut cache, ledger, resident) = within(16);
+    fill(&mut cache, 0..3800, Access::Once);
+    let response = Vec::from_iter(cache.entries.values().map(|it| it.page.clone()));
+    ledger.set_limit(u64::MAX, 14 << 20);
+    while cache.shrink_step() {}
+    assert!(cache.bytes() > 13 * MIB, "{}", cache.bytes());
+    for block in 4000..10_000 {
+        cache.insert(id(block), &page(block), Access::Once);
+        assert!(resident() <= 16 * MIB, "{}", resident());
+    }
+    drop(response);
+    fill(&mut cache, 10_000..13_000, Access::Once);
+    assert!(has(&cache, 10_000..13_000));
 }

@@ -99,11 +99,10 @@ impl<T> Fetch<T> {
             if let Some(list) = how.list {
                 return cache.insert_listed(id, &page, list);
             }
-            let page = page.detached();
             if !inner.options.memory.ledger.is_scarce() {
                 how.held.inspect(|held| held.add(shard, id, &page));
             }
-            cache.insert(id, page, how.access);
+            cache.insert(id, &page, how.access);
         };
         Reader(inner).read_each(&ids, how.depth, &mut loaded).await;
         failure.map_or(Ok(moved), Err)
@@ -141,7 +140,7 @@ impl HeldPages {
         let mut held = self.lock();
         if let Some(room) = held.room.checked_sub(page.image().len()) {
             held.room = room;
-            held.pages.insert((shard, id), page.clone());
+            held.pages.insert((shard, id), page.detached());
         }
     }
 

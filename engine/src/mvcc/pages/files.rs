@@ -52,6 +52,7 @@ impl Pages {
             files: RefCell::new(known),
             handles: RefCell::default(),
             cache: Rc::new(RefCell::new(cache)),
+            trimmed_upto: Cell::default(),
             loading: RefCell::default(),
             mismatch: RefCell::default(),
             damage: Damage::default(),

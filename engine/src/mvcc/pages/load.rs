@@ -65,8 +65,8 @@ impl Pages {
             cache,
             pages: Vec::with_capacity(pages.len()),
         };
-        let mut pin = |id, page| {
-            pinned.cache.borrow_mut().pin(id, page);
+        let mut pin = |id, page: Page| {
+            pinned.cache.borrow_mut().pin(id, &page);
             pinned.pages.push(id);
         };
         if let [id] = *pages {
@@ -80,7 +80,7 @@ impl Pages {
         ids.retain(|id| cached(*id).map(|page| pin(*id, page)).is_none());
         self.inner.reads.update(|reads| reads + ids.len() as u64);
         let mut take = |id, page: Result<Page, PageError>| match page {
-            Ok(page) => pin(id, page.detached()),
+            Ok(page) => pin(id, page),
             Err(error) => failure = Some(error),
         };
         Box::pin(Reader(&self.inner).read_each(&ids, PAGE_READS_MAX, &mut take)).await;

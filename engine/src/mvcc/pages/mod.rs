@@ -125,6 +125,10 @@ pub struct PageStats {
     /// The part of `allocated_bytes` that a rewrite would free.
     pub garbage_bytes: u64,
     pub cached_bytes: usize,
+    /// Cached pages that have been trimmed of superseded values.
+    pub trimmed_pages: u64,
+    /// The memory that this has freed.
+    pub trimmed_bytes: u64,
     /// Page cache hits.
     pub hits: u64,
     /// Pages read from the disk.
@@ -177,6 +181,8 @@ struct Inner {
     /// Files with a cached handle, oldest first.
     handles: RefCell<VecDeque<u32>>,
     cache: Rc<RefCell<PageCache>>,
+    /// The cache knows what the changes before this one have superseded.
+    trimmed_upto: Cell<Revision>,
     loading: RefCell<BTreeMap<PageId, Loading>>,
     /// Set when a slot does not match its page. `peek` cannot fail, so all later loads return it.
     mismatch: RefCell<Option<PageError>>,
@@ -240,6 +246,8 @@ impl Pages {
         let cache = self.inner.cache.borrow();
         PageStats {
             cached_bytes: cache.bytes(),
+            trimmed_pages: cache.trimmed().pages,
+            trimmed_bytes: cache.trimmed().bytes,
             hits: cache.hits(),
             reads: self.inner.reads.get(),
             ..totals
@@ -247,8 +255,8 @@ impl Pages {
     }
 
     /// Fits the cache to the ledger. To be called periodically.
-    pub fn shrink_cache(&self) {
-        self.inner.cache.borrow_mut().poll();
+    pub fn shrink_cache(&self, now_ns: u64) {
+        self.inner.cache.borrow_mut().poll(now_ns);
     }
 
     /// About how much memory `pages` take.

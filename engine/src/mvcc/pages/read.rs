@@ -37,15 +37,10 @@ impl Blocks {
 pub(super) struct Reader<'a>(pub &'a Inner);
 
 impl Reader<'_> {
-    /// Reads one page into a buffer of its own, and records it as damaged if that fails.
+    /// Reads one page, and records it as damaged if that fails.
     pub(super) async fn read(&self, id: PageId) -> Result<Page, PageError> {
         let blocks = self.read_blocks(id, self.end_of(id)).await?;
-        let page = self.page_in(&blocks, id).await?;
-        Ok(if page.image().len() < blocks.bytes.len() {
-            page.detached()
-        } else {
-            page
-        })
+        self.page_in(&blocks, id).await
     }
 
     /// Reads the ascending `pages` with up to `depth` reads at once, and passes them to `take` in

@@ -32,6 +32,16 @@ impl Order {
     pub const ALL: [Self; 2] = [Self::ByRevision, Self::InRuns];
 }
 
+/// What a seal writes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Content {
+    /// Values that have been in no page yet.
+    Staged,
+    /// Values from other pages, in the order of revisions.
+    Moved,
+    Run,
+}
+
 /// Writes a shard's files of one order. Its lock is held for a whole seal.
 pub(super) struct Writer {
     order: Order,
@@ -43,6 +53,8 @@ pub(super) struct Writer {
     in_doubt: bool,
     /// Files created by the current seal. They are unreferenced until it completes.
     begun: Vec<(u32, DiskFile)>,
+    /// The pages of the current seal, which the cache already has.
+    pages: Vec<SealedPage>,
 }
 
 /// The file that pages are appended to.
@@ -112,11 +124,12 @@ impl Drafted {
     }
 }
 
-/// The output of a seal so far. Published once all of it is durable.
-#[derive(Default)]
-struct Sealed {
-    slots: Vec<PageSlot>,
-    pages: Vec<(PageId, Page, u64)>,
+/// A page of the current seal. It is published once all of them are durable.
+struct SealedPage {
+    id: PageId,
+    blocks: u32,
+    records: u16,
+    weight: u64,
 }
 
 impl Writer {
@@ -128,6 +141,7 @@ impl Writer {
             poison: None,
             in_doubt: false,
             begun: Vec::new(),
+            pages: Vec::new(),
         }
     }
 }
@@ -165,20 +179,19 @@ impl Pages {
     /// # Errors
     /// See `seal_from`.
     pub async fn seal(&self, records: Vec<SealRecord>) -> Result<Vec<PageSlot>, PageError> {
-        self.seal_from(&mut Collected(&records)).await
+        self.seal_as(Content::Moved, &mut Collected(&records)).await
     }
 
     /// Writes the records from `source` into pages and returns their slots in the same order. On
     /// return the pages are durable and have been added to the cache.
     ///
-    /// Seals are serialized. Pages are written [`WRITE_BYTES`] at a time and stay in memory until
-    /// the seal completes.
+    /// Seals are serialized. Pages are written [`WRITE_BYTES`] at a time.
     ///
     /// # Errors
     /// Nothing was sealed. After a full disk the records may be sealed again; any other error is
     /// permanent for this process.
     pub async fn seal_from(&self, source: &mut impl Source) -> Result<Vec<PageSlot>, PageError> {
-        self.seal_as(Order::ByRevision, source).await
+        self.seal_as(Content::Staged, source).await
     }
 
     /// Seals `records`, which are in key order, as one run, and puts them in the order of the
@@ -187,14 +200,18 @@ impl Pages {
     /// # Errors
     /// See [`Pages::seal_from`].
     pub async fn seal_run(&self, records: &mut [SealRecord]) -> Result<Vec<PageSlot>, PageError> {
-        self.seal_as(Order::InRuns, &mut ByKey(records)).await
+        self.seal_as(Content::Run, &mut ByKey(records)).await
     }
 
     async fn seal_as(
         &self,
-        order: Order,
+        content: Content,
         source: &mut dyn Source,
     ) -> Result<Vec<PageSlot>, PageError> {
+        let order = match content {
+            Content::Staged | Content::Moved => Order::ByRevision,
+            Content::Run => Order::InRuns,
+        };
         let mut writer = self.inner.writers[order as usize].lock().await;
         if let Some(error) = &writer.poison {
             return Err(error.clone());
@@ -203,9 +220,11 @@ impl Pages {
             self.inner.abandon(&mut writer).await;
         }
         writer.in_doubt = true;
-        let sealed = self.inner.seal(&mut writer, source).await;
-        match sealed {
-            Ok(sealed) => Ok(self.inner.publish(&mut writer, sealed)),
+        match self.inner.seal(&mut writer, content, source).await {
+            Ok(slots) => {
+                self.inner.publish(&mut writer);
+                Ok(slots)
+            }
             Err(error) => {
                 if error.class() == Class::Fatal {
                     writer.poison = Some(error.clone());
@@ -238,15 +257,16 @@ impl Inner {
     async fn seal(
         &self,
         writer: &mut Writer,
+        content: Content,
         source: &mut dyn Source,
-    ) -> Result<Sealed, PageError> {
-        let mut sealed = Sealed::default();
+    ) -> Result<Vec<PageSlot>, PageError> {
+        let mut slots = Vec::new();
         loop {
             let mut drafted = None;
             source.page(&mut |records| drafted = Some(Drafted::new(records)));
             let Some(drafted) = drafted else { break };
 
-            self.add_page(writer, drafted, &mut sealed).await?;
+            self.add_page(writer, content, drafted, &mut slots).await?;
             pace().await;
         }
         if let Some(open) = &mut writer.open {
@@ -257,15 +277,16 @@ impl Inner {
             let synced = self.disk.sync_dir(dir).await;
             synced.io_context("sync the directory", dir)?;
         }
-        Ok(sealed)
+        Ok(slots)
     }
 
     /// Appends a page to the open file, starting a new file if it would not fit.
     async fn add_page(
         &self,
         writer: &mut Writer,
+        content: Content,
         Drafted { draft, lens }: Drafted,
-        sealed: &mut Sealed,
+        slots: &mut Vec<PageSlot>,
     ) -> Result<(), PageError> {
         if let Some(open) = &mut writer.open
             && open.next_block() > 0
@@ -283,18 +304,34 @@ impl Inner {
             file: open.number,
             block: open.next_block(),
         };
+        writer.pages.push(SealedPage {
+            id: page,
+            blocks: draft.blocks(),
+            records: lens.len() as u16,
+            weight: lens.iter().map(|len| weight(*len)).sum(),
+        });
+        slots.extend(
+            (0..)
+                .zip(lens)
+                .map(|(slot, len)| PageSlot { page, slot, len }),
+        );
         let done = draft.finish(&self.place(page));
-        let total = lens.iter().map(|len| weight(*len)).sum();
-        let slots = (0..)
-            .zip(lens)
-            .map(|(slot, len)| PageSlot { page, slot, len });
-        sealed.slots.extend(slots);
+        self.cache_sealed(content, page, &done);
         open.append(done.image().clone());
-        sealed.pages.push((page, done, total));
         while open.pending_bytes >= WRITE_BYTES {
             self.write(open).await?;
         }
         Ok(())
+    }
+
+    fn cache_sealed(&self, content: Content, id: PageId, page: &Page) {
+        let mut cache = self.cache.borrow_mut();
+        match content {
+            Content::Staged => cache.insert_new(id, page),
+            // Old values must not evict the history that watchers may need.
+            Content::Run if cache.room() < page.image().len() => {}
+            Content::Moved | Content::Run => cache.insert(id, page, Access::Once),
+        }
     }
 
     async fn begin_file(&self, writer: &mut Writer) -> Result<(), PageError> {
@@ -336,8 +373,8 @@ impl Inner {
         Ok(())
     }
 
-    /// Adds the pages of a durable seal to the file table and the cache.
-    fn publish(&self, writer: &mut Writer, sealed: Sealed) -> Vec<PageSlot> {
+    /// Adds the pages of a durable seal to the file table.
+    fn publish(&self, writer: &mut Writer) {
         writer.in_doubt = false;
         let mut files = self.files.borrow_mut();
         for (number, handle) in writer.begun.drain(..) {
@@ -359,28 +396,16 @@ impl Inner {
             self.keep_handle(&mut files, number, handle);
         }
         self.open_files[writer.order as usize].set(writer.open.as_ref().map(|open| open.number));
-        let mut cache = self.cache.borrow_mut();
-        for (id, page, total) in sealed.pages {
-            let blocks = (page.image().len() / BLOCK_BYTES) as u32;
+        for page in std::mem::take(&mut writer.pages) {
             let file = files
-                .get_mut(&id.file)
+                .get_mut(&page.id.file)
                 .expect("the open file is never removed");
-            file.image.blocks = id.block + blocks;
-            file.image.total += total;
-            file.image.live += total;
-            file.starts.add(id.block, page.records() as u16);
-            match writer.order {
-                Order::ByRevision => cache.insert(id, page, Access::Once),
-                // Old values must not evict the history that watchers may need.
-                Order::InRuns if cache.room() < page.image().len() => {}
-                Order::InRuns => {
-                    cache.insert(id, page, Access::Once);
-                    cache.doubt(id);
-                }
-            }
+            file.image.blocks = page.id.block + page.blocks;
+            file.image.total += page.weight;
+            file.image.live += page.weight;
+            file.starts.add(page.id.block, page.records);
         }
         self.totals.take();
-        sealed.slots
     }
 
     /// Cleans up after a failed or cancelled seal, whose blocks must not be written again. Closes
@@ -388,6 +413,8 @@ impl Inner {
     async fn abandon(&self, writer: &mut Writer) {
         writer.open = None;
         self.open_files[writer.order as usize].set(None);
+        let unpublished = writer.pages.drain(..).map(|it| it.id);
+        self.cache.borrow_mut().remove(unpublished);
         while let Some((number, _)) = writer.begun.pop() {
             // Best effort: the next startup removes any leftover file.
             let _ = self.disk.remove(&self.path(number)).await;

@@ -57,9 +57,7 @@ impl Warmer<'_> {
         self.0.reads.update(|reads| reads + ids.len() as u64);
         for (id, page) in Reader(self.0).read_run(&ids).await {
             if let (Ok(page), true) = (page, self.0.files.borrow().contains_key(&file)) {
-                let mut cache = self.0.cache.borrow_mut();
-                cache.insert(id, page.detached(), Access::Once);
-                cache.doubt(id);
+                self.0.cache.borrow_mut().insert(id, &page, Access::Once);
             }
             pace().await;
         }

@@ -288,13 +288,14 @@ impl Core {
 
     /// Fits this core's caches and buffers to the ledger.
     fn free_memory(&self) {
-        let (context, is_scarce) = (&self.context, self.context.memory.is_scarce());
+        let context = &self.context;
         context.pressure.note_freed();
-        self.owned().for_each(|shard| shard.free_memory());
-        if is_scarce {
+        // What the heap has freed goes back before anything that is cached.
+        if context.memory.is_scarce() {
             context.watching.with(Hub::forget_recent);
             context.memory.release();
         }
+        self.owned().for_each(|shard| shard.free_memory());
     }
 
     /// Has caches give way if memory is scarce. Call it where memory grows outside the engine.

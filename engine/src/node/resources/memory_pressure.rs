@@ -59,13 +59,12 @@ impl Pressure {
 
     /// Call it wherever memory grows.
     pub fn relieve(&self) {
-        self.memory.measure_if_stale(|| self.clock.now_ns());
-        if self.memory.is_scarce() {
-            let now_ns = self.clock.now_ns();
-            if now_ns >= self.freed_at_ns.get() + INTERVAL.as_nanos() as u64 {
-                self.freed_at_ns.set(now_ns);
-                self.cores.free_memory();
-            }
+        let now_ns = self.clock.now_ns();
+        self.memory.measure_if_stale(now_ns);
+        if self.memory.is_scarce() && now_ns >= self.freed_at_ns.get() + INTERVAL.as_nanos() as u64
+        {
+            self.freed_at_ns.set(now_ns);
+            self.cores.free_memory();
         }
     }
 
@@ -76,7 +75,7 @@ impl Pressure {
     pub async fn reserve(&self, bytes: u64, refusal: Error) -> Result<Charge, Error> {
         let (memory, mut wanted) = (&self.memory, None);
         for _ in 0..INTERVALS_MAX {
-            memory.measure_if_stale(|| self.clock.now_ns());
+            memory.measure_if_stale(self.clock.now_ns());
             if let Some(reserved) = memory.try_reserve(bytes) {
                 return Ok(reserved);
             }

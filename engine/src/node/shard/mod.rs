@@ -265,7 +265,7 @@ impl Shard {
 
     /// Gives back what this shard holds beyond its share.
     pub(crate) fn free_memory(&self) {
-        self.store.borrow().pages.shrink_cache();
+        self.pages().shrink_cache(self.context.clock.now_ns());
         self.group.shrink_cache();
         if self.is_seal_due() || self.applier.is_held_back() {
             self.wake();

@@ -229,7 +229,9 @@ impl Writer {
         let events = add_to_store(&self.data, revision, sent.parts, &deletes);
         self.head.borrow_mut().deletes(revision, sent, events);
         // Tombstones grow faster than the cache would be asked to give way.
-        self.data.store.borrow().pages.shrink_cache();
+        self.data
+            .pages()
+            .shrink_cache(self.data.context.clock.now_ns());
     }
 
     fn stage(&self, revision: i64, part: u32, parts: u32, changes: &mut [Change]) {

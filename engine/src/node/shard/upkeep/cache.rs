@@ -1,4 +1,4 @@
-//! The task that fills a shard's cache after a start, and trims it from then on.
+//! The task that fills a shard's cache after a start, and keeps it within its memory from then on.
 
 use std::rc::Rc;
 
@@ -14,20 +14,25 @@ pub(crate) async fn run(shard: Rc<ShardData>) {
         if context.stopped().is_some() {
             return;
         }
+        make_room(&shard, 0).await;
     }
 
-    let mut trimmer = Trimmer::new(pages.clone());
-    warm(&pages, async || trim(&shard, &mut trimmer).await).await;
+    warm(&pages, async || make_room(&shard, 0).await).await;
     while context.stopped().is_none() {
-        trimmer.wait_until_crowded().await;
-        trim(&shard, &mut trimmer).await;
+        Trimmer(&pages).wait_until_crowded().await;
+        make_room(&shard, 0).await;
     }
 }
 
-async fn trim(shard: &ShardData, trimmer: &mut Trimmer) {
-    let context = &shard.context;
-    context.pace(false).await;
-    while trimmer.step(&shard.store.borrow().index, context.order.settled()) {
-        context.pace(false).await;
+/// Fits the cache to its memory, and trims it until it has room for `bytes` of pages. Whoever
+/// writes pages calls this first, so that no rate of writes evicts current values before history.
+pub(super) async fn make_room(shard: &ShardData, bytes: usize) {
+    let (context, pages) = (&shard.context, shard.pages());
+    let trimmer = Trimmer(&pages);
+    loop {
+        if !trimmer.step(&shard.store.borrow().index, context.order.settled(), bytes) {
+            return;
+        }
+        context.pace(trimmer.is_late()).await;
     }
 }

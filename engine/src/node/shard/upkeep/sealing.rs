@@ -122,7 +122,9 @@ async fn seal_some(shard: &ShardData, upto: i64) -> Result<bool, PageError> {
     shard.store.borrow_mut().index.prune_staged();
     let pages = shard.pages();
     let bytes = shard.store.borrow().index.stats().staged_bytes;
-    check_room_for_pages(&shard.disk, bytes.min(SEAL_STEP_BYTES as u64)).await?;
+    let bytes = bytes.min(SEAL_STEP_BYTES as u64);
+    check_room_for_pages(&shard.disk, bytes).await?;
+    super::cache::make_room(shard, bytes as usize).await;
     let mut staged = Staged {
         store: &shard.store,
         upto,

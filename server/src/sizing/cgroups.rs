@@ -1,0 +1,167 @@
+//! Reads the memory limits of the cgroups that this process is in, and what those cgroups use.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+/// The mounts are read once, since a host may have thousands.
+static MOUNTS: LazyLock<Vec<Mount>> =
+    LazyLock::new(|| mounts(&fs::read_to_string("/proc/self/mountinfo").unwrap_or_default()));
+
+/// A cgroup that has a memory limit.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Limit {
+    pub bytes: u64,
+    /// The cgroup, or the highest one that is visible below it.
+    dir: PathBuf,
+    version: Version,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Version {
+    One,
+    Two,
+}
+
+/// A hierarchy that may have the memory controller.
+#[derive(Debug)]
+struct Mount {
+    dir: PathBuf,
+    /// The cgroup at `dir`. In a container that is often the container's.
+    root: PathBuf,
+    version: Version,
+}
+
+/// The limits below `machine_bytes`. `None` if the cgroups cannot be read, as when descriptors have
+/// run out.
+pub(super) fn limits(machine_bytes: u64) -> Option<Vec<Limit>> {
+    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
+    Some(limits_of(&groups, &MOUNTS, machine_bytes))
+}
+
+impl Limit {
+    /// What the cgroup and those below it hold that the kernel cannot reclaim without swap.
+    pub fn held_bytes(&self) -> Option<u64> {
+        let names: &[&str] = match self.version {
+            Version::One => &["total_rss", "total_shmem"],
+            Version::Two => &[
+                "anon",
+                "shmem",
+                "sock",
+                "slab_unreclaimable",
+                "kernel_stack",
+                "pagetables",
+            ],
+        };
+        let stat = fs::read_to_string(self.dir.join("memory.stat")).ok()?;
+        Some(names.iter().filter_map(|name| field(&stat, name)).sum())
+    }
+}
+
+/// The cgroup file systems in `/proc/self/mountinfo`, or else the usual ones.
+fn mounts(mountinfo: &str) -> Vec<Mount> {
+    let path = |escaped: &str| PathBuf::from(escaped.replace("\\040", " "));
+    let mount = |line: &str| {
+        let (place, file_system) = line.split_once(" - ")?;
+        let (mut place, mut file_system) = (place.split(' ').skip(3), file_system.split(' '));
+        let version = match (file_system.next()?, file_system.nth(1)?) {
+            ("cgroup2", _) => Version::Two,
+            ("cgroup", options) if names_memory(options) => Version::One,
+            _ => return None,
+        };
+        let (root, dir) = (path(place.next()?), path(place.next()?));
+        Some((dir.clone(), Mount { dir, root, version }))
+    };
+    // A later mount hides an earlier one at the same place.
+    let mut visible = BTreeMap::new();
+    visible.extend(mountinfo.lines().filter_map(mount));
+    if visible.is_empty() {
+        let usual = [
+            ("/sys/fs/cgroup/memory", Version::One),
+            ("/sys/fs/cgroup", Version::Two),
+        ];
+        return Vec::from(usual.map(|(dir, version)| Mount {
+            dir: dir.into(),
+            root: "/".into(),
+            version,
+        }));
+    }
+    visible.into_values().collect()
+}
+
+fn names_memory(controllers: &str) -> bool {
+    controllers.split(',').any(|name| name == "memory")
+}
+
+/// Those of the cgroups in `groups`, which is `/proc/self/cgroup`, and of their ancestors.
+fn limits_of(groups: &str, mounts: &[Mount], machine_bytes: u64) -> Vec<Limit> {
+    let mut limits = Vec::new();
+    for line in groups.lines() {
+        let mut fields = line.splitn(3, ':').skip(1);
+        let (version, group) = match (fields.next(), fields.next()) {
+            // The unified hierarchy has no list of controllers.
+            (Some(""), Some(group)) => (Version::Two, Path::new(group)),
+            (Some(names), Some(group)) if names_memory(names) => (Version::One, Path::new(group)),
+            _ => continue,
+        };
+        for mount in mounts.iter().filter(|it| it.version == version) {
+            // A mount of another cgroup says nothing about this process.
+            let Some(below) = mount.place_of(group) else {
+                continue;
+            };
+            let found = below.ancestors().filter_map(|it| mount.limit_at(it));
+            limits.extend(found.filter(|it| it.bytes < machine_bytes));
+        }
+    }
+    limits
+}
+
+impl Mount {
+    /// The path of `group` below the mount, as far as it is known.
+    fn place_of<'a>(&self, group: &'a Path) -> Option<&'a Path> {
+        // Outside a cgroup namespace, the mount's root is an ancestor at an unknown distance.
+        let is_above = self
+            .root
+            .components()
+            .skip(1)
+            .all(|it| it.as_os_str() == "..");
+        let below = group.strip_prefix(&self.root).ok();
+        below.or(is_above.then_some(Path::new("")))
+    }
+
+    fn limit_at(&self, below: &Path) -> Option<Limit> {
+        let dir = self.dir.join(below);
+        let text = |file: &str| fs::read_to_string(dir.join(file)).ok();
+        // A file that says `max` gives no number.
+        let number = |file: &str| text(file)?.trim().parse::<u64>().ok();
+        let limits = match self.version {
+            // Above `memory.high` the kernel throttles the process almost to a halt.
+            Version::Two => [number("memory.max"), number("memory.high")],
+            Version::One => {
+                // Only the hierarchy's true root has this file, and no ancestor that is hidden.
+                let hides_ancestors =
+                    below.as_os_str().is_empty() && !dir.join("release_agent").exists();
+                let stat = hides_ancestors.then(|| text("memory.stat")).flatten();
+                let above = stat.and_then(|it| field(&it, "hierarchical_memory_limit"));
+                [number("memory.limit_in_bytes"), above]
+            }
+        };
+        Some(Limit {
+            bytes: limits.into_iter().flatten().min()?,
+            dir,
+            version: self.version,
+        })
+    }
+}
+
+/// A number of `memory.stat`.
+fn field(stat: &str, name: &str) -> Option<u64> {
+    let value = stat
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests;
