@@ -21,7 +21,7 @@ pub struct Answer {
 
 #[derive(Clone)]
 pub struct Client {
-    channel: Channel,
+    pub channel: Channel,
     pub token: Option<String>,
     /// Further metadata of its calls.
     pub header: Option<(&'static str, &'static str)>,

@@ -15,6 +15,7 @@ mod measure;
 mod row;
 mod rules;
 mod table;
+mod watches;
 mod work;
 
 use std::panic::catch_unwind;

@@ -2,6 +2,7 @@
 //! bounded steps. The core's history task drives this between deliveries, which never wait for it
 //! (etcd 22264).
 
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use crate::event::Event;
@@ -11,6 +12,7 @@ use crate::watch::batch::{self, EventBatch};
 use crate::watch::hub::{Hub, Watcher};
 use crate::watch::queue::{Members, State, WatcherKey};
 use crate::watch::response::{Filters, Kind};
+use crate::watch::stream::Position;
 
 /// A watcher with fewer than one in so many recent revisions is cheaper to serve from history.
 const SPARSE: usize = 16;
@@ -106,13 +108,12 @@ impl Hub {
             true => events,
             false => events[begin.min(end)..end].into(),
         }));
-        let mut by_class: [Option<Option<Arc<EventBatch>>>; 4] = Default::default();
+        let mut by_class: [Option<Option<Past>>; 4] = Default::default();
         for watcher in members {
             let filters = self.watcher(watcher).filters;
-            let batch = by_class[filters.class()]
-                .get_or_insert_with(|| admitted(&whole, filters))
-                .clone();
-            self.take_history(watcher, batch, through);
+            let past = by_class[filters.class()]
+                .get_or_insert_with(|| admitted(&whole, filters).map(Past::new));
+            self.take_history(watcher, past.as_ref(), through);
         }
     }
 
@@ -123,6 +124,7 @@ impl Hub {
             return;
         };
         for watcher in self.still_reading(job.0, members) {
+            self.stop_awaiting(watcher);
             self.requeue(watcher, self.watcher(watcher).next);
         }
     }
@@ -202,10 +204,10 @@ impl Hub {
     }
 
     /// Queues history for a watcher, followed by the recent events if they close the gap.
-    fn take_history(&mut self, watcher: u32, batch: Option<Arc<EventBatch>>, through: i64) {
+    fn take_history(&mut self, watcher: u32, past: Option<&Past>, through: i64) {
         let next = self.watcher(watcher).next;
-        if let Some(batch) = batch
-            && !self.push_events(watcher, self.settled, &batch)
+        if let Some(past) = past
+            && !self.push_past(watcher, past)
         {
             self.place(watcher, next, State::Blocked);
             return;
@@ -217,6 +219,25 @@ impl Hub {
         if next >= self.recent.from() && next > self.watcher(watcher).unseen {
             self.replay(watcher, false);
         }
+    }
+
+    /// As in etcd, only a watcher whose client is behind gets several revisions in one response.
+    /// Returns `false` and queues nothing if the stream is full.
+    fn push_past(&mut self, watcher: u32, past: &Past) -> bool {
+        if !self.watcher(watcher).is_awaited {
+            return self.push_events(watcher, self.settled, &past.whole);
+        }
+        if !self.has_room_for(watcher, &past.whole) {
+            return false;
+        }
+        for batch in past.revisions() {
+            let position = Position {
+                revision: batch.revision(),
+                is_in_turn: false,
+            };
+            self.push_fragments(watcher, position, batch.revision(), batch);
+        }
+        true
     }
 
     /// Queues a watcher's recent events from its next revision on, with the same response size
@@ -263,7 +284,7 @@ impl Hub {
     /// above the delivered revision. If the stream is full, blocks the watcher and returns `false`.
     fn flush_gathered(&mut self, watcher: u32, gathered: &mut Gathered, next: i64) -> bool {
         if let Some(batch) = gathered.take()
-            && !self.push_events(watcher, self.settled, &batch)
+            && !self.push_past(watcher, &Past::new(batch))
         {
             self.place(watcher, self.watcher(watcher).next, State::Blocked);
             return false;
@@ -274,6 +295,27 @@ impl Hub {
         };
         self.place(watcher, next, state);
         true
+    }
+}
+
+/// Events of past revisions. Their watchers share them, whole or by revision.
+struct Past {
+    whole: Arc<EventBatch>,
+    revisions: OnceCell<Vec<Arc<EventBatch>>>,
+}
+
+impl Past {
+    fn new(whole: Arc<EventBatch>) -> Self {
+        let revisions = OnceCell::new();
+        Self { whole, revisions }
+    }
+
+    fn revisions(&self) -> &[Arc<EventBatch>] {
+        if !self.whole.has_revisions() {
+            return std::slice::from_ref(&self.whole);
+        }
+        let split = || Vec::from_iter(self.whole.runs(0, false).into_iter().map(Arc::new));
+        self.revisions.get_or_init(split)
     }
 }
 

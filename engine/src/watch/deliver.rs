@@ -9,7 +9,8 @@ use smallvec::SmallVec;
 use crate::watch::batch::EventBatch;
 use crate::watch::hub::Hub;
 use crate::watch::queue::State;
-use crate::watch::response::{Filters, Kind};
+use crate::watch::response::{Filters, Kind, Response};
+use crate::watch::stream::Position;
 
 impl Hub {
     /// Delivers all events of one settled revision, sorted by sub-revision. `settled` is the
@@ -55,7 +56,7 @@ impl Hub {
         let live = self.watchers.iter().filter(|it| it.1.state == State::Live);
         let nexts = live.map(|(watcher, it)| (watcher as u32, it.next.max(self.delivered + 1)));
         for (watcher, next) in Vec::from_iter(nexts.filter(|it| it.1 <= through)) {
-            self.requeue(watcher, next);
+            self.await_history(watcher, next);
         }
         self.advance(through);
         self.recent.restart(through + 1);
@@ -113,60 +114,74 @@ impl Hub {
     }
 
     /// Queues one revision's events for a live watcher that starts at or before it. If the stream
-    /// is full or a previous value is unknown, the watcher falls behind at this revision.
+    /// is full or a previous value is unknown, the watcher stops being live at this revision.
     fn offer(&mut self, watcher: u32, revision: i64, batch: &Arc<EventBatch>) {
         let it = self.watcher(watcher);
         if it.state != State::Live || revision < it.next {
             return;
         }
         if it.prev_kv && batch.lacks_prev() {
-            self.requeue(watcher, revision);
+            self.await_history(watcher, revision);
         } else if !self.push_events(watcher, revision, batch) {
             self.place(watcher, revision, State::Blocked);
         }
     }
 
-    /// Queues events for a watcher, fragmenting them if it asked for that. Returns `false` and
-    /// queues nothing if the stream is full. A nearly empty stream always accepts them.
+    /// Queues events for a watcher as one response. Returns `false` and queues nothing if the
+    /// stream is full.
     pub(super) fn push_events(
         &mut self,
         watcher: u32,
         header_revision: i64,
         batch: &Arc<EventBatch>,
     ) -> bool {
+        let has_room = self.has_room_for(watcher, batch);
+        if has_room {
+            self.push_fragments(watcher, self.position_in_turn(), header_revision, batch);
+        }
+        has_room
+    }
+
+    /// A nearly empty stream has room for any events.
+    pub(super) fn has_room_for(&self, watcher: u32, batch: &EventBatch) -> bool {
+        let it = self.watcher(watcher);
+        let queued = self.stream(it.stream).queued_bytes();
+        queued <= self.settings.stream_bytes / 64
+            || queued + batch.wire_bytes(it.prev_kv) <= self.stream_room()
+    }
+
+    /// Queues one response, in fragments if the watcher has asked for that.
+    pub(super) fn push_fragments(
+        &mut self,
+        watcher: u32,
+        position: Position,
+        header_revision: i64,
+        batch: &Arc<EventBatch>,
+    ) {
         /// Upper bound on header, ids and flags, since etcd's limit covers the whole message.
         const MESSAGE_BYTES: usize = 64;
-        let room = self.stream_room();
         let it = &mut self.watchers[watcher as usize];
-        let bytes = batch.wire_bytes(it.prev_kv);
-        let queued = self.streams[it.stream as usize].queued_bytes();
-        if queued > self.settings.stream_bytes / 64 && queued + bytes > room {
-            return false;
-        }
         it.quiet = false;
         let (watch_id, slot, prev_kv) = (it.id, it.stream, it.prev_kv);
-        let limit = self.settings.fragment_bytes.saturating_sub(MESSAGE_BYTES);
-        let limit_reached = bytes >= limit && batch.events().len() > 1;
-        if !(it.fragment && limit_reached) {
-            let kind = Kind::Events {
-                batch: batch.clone(),
+        let response = |batch, fragment| Response {
+            watch_id,
+            header_revision,
+            kind: Kind::Events {
+                batch,
                 prev_kv,
-                fragment: false,
-            };
-            self.push(slot, watch_id, header_revision, kind);
-            return true;
+                fragment,
+            },
+        };
+        let limit = self.settings.fragment_bytes.saturating_sub(MESSAGE_BYTES);
+        let limit_reached = batch.wire_bytes(prev_kv) >= limit && batch.events().len() > 1;
+        if !(it.fragment && limit_reached) {
+            return self.push_at(slot, position, response(batch.clone(), false));
         }
         let pieces = batch.pieces(limit, prev_kv);
         let last = pieces.len() - 1;
         for (at, piece) in pieces.into_iter().enumerate() {
-            let kind = Kind::Events {
-                batch: Arc::new(piece),
-                prev_kv,
-                fragment: at < last,
-            };
-            self.push(slot, watch_id, header_revision, kind);
+            self.push_at(slot, position, response(Arc::new(piece), at < last));
         }
-        true
     }
 }
 

@@ -16,7 +16,7 @@ use crate::watch::queue::{BehindQueue, State, WatcherKey};
 use crate::watch::ranges::{RangeSlot, Ranges};
 use crate::watch::recent::Recent;
 use crate::watch::response::{CreateRequest, Filters, Kind, NO_WATCHER, Response};
-use crate::watch::stream::{Stream, StreamId};
+use crate::watch::stream::{Position, Stream, StreamId};
 
 /// etcd's text for a watch id that is taken (`mvcc.ErrWatcherDuplicateID`).
 const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
@@ -82,6 +82,9 @@ pub(super) struct Watcher {
     /// watcher was created.
     pub(super) unseen: i64,
     pub(super) state: State,
+    /// It is behind only because the hub lacks its events. So it still gets one response for each
+    /// revision, and the other responses of its stream wait for those.
+    pub(super) is_awaited: bool,
     pub(super) filters: Filters,
     pub(super) prev_kv: bool,
     pub(super) fragment: bool,
@@ -255,7 +258,7 @@ impl Hub {
         ready.retain(|&stream| match self.stream_slot(stream) {
             Some(slot) => {
                 self.streams[slot as usize].announced = false;
-                self.stream(slot).queued_bytes() > 0
+                self.stream(slot).has_output()
             }
             None => false,
         });
@@ -279,13 +282,18 @@ impl Hub {
         let response = queue.pop()?;
         self.pending_events -= response.event_count();
         self.queued -= response.wire_bytes();
-        let queued = queue.queued_bytes();
+        self.unblock(slot);
+        Some(response)
+    }
+
+    /// Lets the blocked watchers of a stream catch up, if it has room again.
+    fn unblock(&mut self, slot: u32) {
+        let queued = self.stream(slot).queued_bytes();
         if queued == 0 || queued <= self.stream_room() / 2 {
             for watcher in std::mem::take(&mut self.streams[slot as usize].blocked) {
                 self.requeue(watcher, self.watcher(watcher).next);
             }
         }
-        Some(response)
     }
 
     /// Takes up to `max` responses from a stream, stopping once they reach `bytes_max`. One that
@@ -327,17 +335,41 @@ impl Hub {
         most.saturating_sub(self.queued)
     }
 
-    /// Queues a response and marks the stream ready if its queue was empty.
+    /// Queues a response behind the events of all delivered revisions.
     pub(super) fn push(&mut self, slot: u32, watch_id: i64, header_revision: i64, kind: Kind) {
         let response = Response {
             watch_id,
             header_revision,
             kind,
         };
+        self.push_at(slot, self.position_in_turn(), response);
+        // Held responses do not slow the requests that cause them.
+        while self.stream(slot).queued_bytes() > self.settings.stream_bytes
+            && let Some(&(_, watcher)) = self.stream(slot).awaited.first()
+        {
+            self.stop_awaiting(watcher);
+        }
+    }
+
+    pub(super) fn position_in_turn(&self) -> Position {
+        Position {
+            revision: self.delivered,
+            is_in_turn: true,
+        }
+    }
+
+    pub(super) fn push_at(&mut self, slot: u32, position: Position, response: Response) {
         self.pending_events += response.event_count();
         self.queued += response.wire_bytes();
+        self.change_output(slot, |stream| stream.push(position, response));
+    }
+
+    /// Marks a stream ready if `change` gives it its first output.
+    fn change_output(&mut self, slot: u32, change: impl FnOnce(&mut Stream)) {
         let stream = &mut self.streams[slot as usize];
-        if stream.push(response) && !stream.announced {
+        let had_output = stream.has_output();
+        change(stream);
+        if stream.has_output() && !had_output && !stream.announced {
             stream.announced = true;
             self.ready.push(stream.id);
         }
@@ -363,6 +395,44 @@ impl Hub {
         }
         it.next = next;
         it.state = state;
+        if it.is_awaited {
+            assert!(stream.awaited.remove(&(before.next, watcher)));
+            it.is_awaited = state != State::Live;
+            stream
+                .awaited
+                .extend(it.is_awaited.then_some((next, watcher)));
+            let slot = it.stream;
+            self.change_output(slot, Stream::release_held);
+            if state == State::Blocked {
+                self.stop_awaiting(watcher);
+            }
+        }
+    }
+
+    /// Has a live watcher's events read from history from `next` on, unnoticed by its client.
+    pub(super) fn await_history(&mut self, watcher: u32, next: i64) {
+        assert_eq!(self.watcher(watcher).state, State::Live);
+        self.requeue(watcher, next);
+        let it = &mut self.watchers[watcher as usize];
+        it.is_awaited = true;
+        let stream = &mut self.streams[it.stream as usize];
+        stream.awaited.insert((next, watcher));
+    }
+
+    /// Lets a watcher's stream go on without its events.
+    pub(super) fn stop_awaiting(&mut self, watcher: u32) {
+        let it = &mut self.watchers[watcher as usize];
+        if !std::mem::take(&mut it.is_awaited) {
+            return;
+        }
+        let (slot, stream) = (it.stream, &mut self.streams[it.stream as usize]);
+        assert!(stream.awaited.remove(&(it.next, watcher)));
+        // They would promise the events that are still missing.
+        self.queued -= stream.drop_held_progress();
+        self.change_output(slot, Stream::release_held);
+        if self.stream(slot).queued_bytes() == 0 {
+            self.unblock(slot);
+        }
     }
 
     /// Cancels a watcher whose next revision was compacted. The response has `compact_revision` set
@@ -423,6 +493,7 @@ impl Hub {
             floor,
             unseen: self.skipped,
             state: State::Live,
+            is_awaited: false,
             filters: request.filters,
             prev_kv: request.prev_kv,
             fragment: request.fragment,
@@ -440,6 +511,7 @@ impl Hub {
     }
 
     fn remove_watcher(&mut self, watcher: u32) {
+        self.stop_awaiting(watcher);
         self.place(watcher, self.watcher(watcher).next, State::Live);
         let gone = self.watchers.remove(watcher as usize);
         if let [_] = self.ranges.watchers(gone.place.slot) {

@@ -17,6 +17,9 @@
 //! A *live* watcher receives each revision as it is delivered. A watcher that is *behind* receives
 //! whole revisions from the recent events or from history until it is live. A slow watcher is
 //! cancelled only if its next revision has been compacted.
+//!
+//! A live watcher also needs the history if the hub lacks its events or their previous values. It
+//! is then *awaited*: its stream gets the same responses in the same order, only later.
 
 mod batch;
 mod budget;

@@ -9,13 +9,13 @@ use crate::watch::stream::StreamId;
 
 impl Hub {
     /// Handles a client's progress request. Sends one notification for the whole stream if all its
-    /// watchers are live and none starts at a future revision. Otherwise sends nothing.
+    /// watchers are live or awaited, and none starts at a future revision. Otherwise sends nothing.
     pub fn progress_request(&mut self, stream: StreamId) {
         let Some(slot) = self.stream_slot(stream) else {
             return;
         };
         let it = self.stream(slot);
-        if it.watchers.is_empty() || it.behind > 0 {
+        if it.watchers.is_empty() || it.behind > it.awaited.len() {
             return;
         }
         if it.floor_max > self.delivered {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::watch::budget::RETIRED_BYTES;
-use crate::watch::response::{Kind, Response};
+use crate::watch::response::{Kind, NO_WATCHER, Response};
 
 /// A watch stream of one core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,6 +25,14 @@ impl StreamId {
 /// Maximum number of reserved ids per stream. The lowest is evicted first.
 const RETIRED_MAX: usize = 1 << 16;
 
+/// Where a response belongs among those of its stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Position {
+    pub(super) revision: i64,
+    /// False for the events of an awaited watcher, which precede a notice of their revision.
+    pub(super) is_in_turn: bool,
+}
+
 #[derive(Debug)]
 pub(super) struct Stream {
     pub(super) id: StreamId,
@@ -41,6 +49,8 @@ pub(super) struct Stream {
     pub(super) blocked: BTreeSet<u32>,
     /// Number of watchers that are not live.
     pub(super) behind: usize,
+    /// The next revision and the slot of each of those that is awaited.
+    pub(super) awaited: BTreeSet<(i64, u32)>,
     /// Upper bound on the watchers' `floor` values, below which progress must not be reported.
     pub(super) floor_max: i64,
     /// Watchers with `progress_notify`.
@@ -52,6 +62,12 @@ pub(super) struct Stream {
     /// Whether the stream is in the hub's ready list.
     pub(super) announced: bool,
     queue: VecDeque<Response>,
+    /// The responses that the events of an awaited watcher may precede, numbered as they came.
+    held: BTreeMap<(Position, u64), Response>,
+    last_held: u64,
+    /// `held` may have a progress notice for the whole stream.
+    may_hold_progress: bool,
+    /// The bytes of `queue` and `held`.
     queued_bytes: usize,
 }
 
@@ -65,12 +81,16 @@ impl Stream {
             next_id: 0,
             blocked: BTreeSet::new(),
             behind: 0,
+            awaited: BTreeSet::new(),
             floor_max: 0,
             notify: BTreeSet::new(),
             period_ns,
             due_ns: 0,
             announced: false,
             queue: VecDeque::new(),
+            held: BTreeMap::new(),
+            last_held: 0,
+            may_hold_progress: false,
             queued_bytes: 0,
         }
     }
@@ -112,12 +132,46 @@ impl Stream {
         self.retired.remove(&id)
     }
 
-    /// Queues a response. Returns whether the queue was empty.
-    pub(super) fn push(&mut self, response: Response) -> bool {
-        let first = self.queue.is_empty();
+    /// Queues a response, or holds it while a watcher is awaited.
+    pub(super) fn push(&mut self, position: Position, response: Response) {
         self.queued_bytes += response.wire_bytes();
-        self.queue.push_back(response);
-        first
+        if self.awaited.is_empty() {
+            assert!(self.held.is_empty(), "nothing is held for nobody");
+            self.queue.push_back(response);
+        } else {
+            self.last_held += 1;
+            self.may_hold_progress |= response.watch_id == NO_WATCHER;
+            self.held.insert((position, self.last_held), response);
+        }
+    }
+
+    /// Queues the held responses that no awaited watcher's events can precede.
+    pub(super) fn release_held(&mut self) {
+        let next = self.awaited.first().map_or(i64::MAX, |(next, _)| *next);
+        while let Some(first) = self.held.first_entry()
+            && first.key().0.revision < next
+        {
+            self.queue.push_back(first.remove());
+        }
+    }
+
+    /// Drops the held progress notices for the whole stream, and returns their bytes.
+    pub(super) fn drop_held_progress(&mut self) -> usize {
+        if !std::mem::take(&mut self.may_hold_progress) {
+            return 0;
+        }
+        let is_notice = |_: &_, it: &mut Response| {
+            it.watch_id == NO_WATCHER && matches!(it.kind, Kind::Progress)
+        };
+        let notices = self.held.extract_if(.., is_notice);
+        let bytes = notices.map(|(_, it)| it.wire_bytes()).sum();
+        self.queued_bytes -= bytes;
+        bytes
+    }
+
+    /// Whether [`Stream::pop`] has a response.
+    pub(super) fn has_output(&self) -> bool {
+        !self.queue.is_empty()
     }
 
     /// Splits the next response between revisions, into responses of about `bytes_max`.
@@ -165,6 +219,7 @@ impl Stream {
     }
 
     pub(super) fn queued_events(&self) -> usize {
-        self.queue.iter().map(Response::event_count).sum()
+        let responses = self.queue.iter().chain(self.held.values());
+        responses.map(Response::event_count).sum()
     }
 }

@@ -128,8 +128,9 @@ impl Api {
             stream: self.core.watches.open(outbound.connection()),
             has_denied: Cell::new(false),
         };
-        let send = |revision, responses: &[Response]| {
-            outbound.send_now(wire::watch(self.header(revision), responses))
+        let send = |response: &Response| {
+            let header = self.header(response.header_revision);
+            outbound.send_now(wire::watch(header, response))
         };
         carry(&feed, inbound, &outbound, send).await
     }
@@ -137,9 +138,6 @@ impl Api {
 
 /// Requests that one stream may process before it yields.
 const TURN_REQUESTS: usize = 64;
-
-/// Larger responses stay messages of their own. So a joined one is below any limit on fragments.
-const JOINED_BYTES_MAX: usize = 64 << 10;
 
 enum Next {
     Output(Vec<Response>),
@@ -156,7 +154,7 @@ async fn carry(
     feed: &impl Feed,
     mut inbound: Inbound,
     outbound: &Outbound,
-    send: impl Fn(i64, &[Response]) -> Result<(), crate::grpc::stream::Gone>,
+    send: impl Fn(&Response) -> Result<(), crate::grpc::stream::Gone>,
 ) -> Result<(), Status> {
     let mut output = pin!(feed.next());
     let mut is_heard = true;
@@ -183,16 +181,14 @@ async fn carry(
             input.map(Next::Input)
         });
         match next.await {
-            Next::Output(mut responses) => {
+            Next::Output(responses) => {
                 output.set(feed.next());
                 let began = Instant::now();
                 // Only the last can be large.
                 if let Some(large) = responses.last().filter(|it| it.wire_bytes() > STEP_BYTES) {
                     Box::pin(feed.prepare(large)).await;
                 }
-                for message in messages(&mut responses) {
-                    send(message[message.len() - 1].header_revision, message)?;
-                }
+                responses.iter().try_for_each(&send)?;
                 feed.sent(&responses, began.elapsed());
                 if responses.len() > 1 {
                     turn::pace().await;
@@ -204,28 +200,6 @@ async fn carry(
             },
         }
     }
-}
-
-/// Joins the events that are queued for each watcher. They pass no other kind of response.
-fn messages(responses: &mut [Response]) -> impl Iterator<Item = &[Response]> {
-    let may_join = |it: &Response| {
-        matches!(
-            it.kind,
-            Kind::Events {
-                fragment: false,
-                ..
-            }
-        ) && it.wire_bytes() <= JOINED_BYTES_MAX
-    };
-    let has_revisions = responses.first().map(|it| it.header_revision)
-        != responses.last().map(|it| it.header_revision);
-    // Nothing may come between the fragments of a response, of which the first here may be the
-    // last.
-    if has_revisions && responses.iter().all(may_join) {
-        let first = responses[0].watch_id;
-        responses.sort_by_key(|it| (it.watch_id != first, it.watch_id));
-    }
-    responses.chunk_by(move |a, b| a.watch_id == b.watch_id && may_join(a) && may_join(b))
 }
 
 async fn request(feed: &impl Feed, message: Bytes) -> Result<(), Status> {

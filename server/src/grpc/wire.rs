@@ -143,9 +143,7 @@ pub fn range_part(last: Option<Header<'_>>, mut reply: RangeReply) -> Reply {
 }
 
 /// Encodes a `WatchResponse`. Events are encoded once for all watchers that share a batch.
-/// `responses` are one, or the events of one watcher.
-pub fn watch(header: Header<'_>, responses: &[WatchResponse]) -> Reply {
-    let response = &responses[0];
+pub fn watch(header: Header<'_>, response: &WatchResponse) -> Reply {
     let mut buf = Vec::with_capacity(64);
     header.put(&mut buf);
     put_int(&mut buf, WATCH_ID, response.watch_id as u64);
@@ -168,28 +166,20 @@ pub fn watch(header: Header<'_>, responses: &[WatchResponse]) -> Reply {
         FRAGMENT,
         u64::from(matches!(response.kind, Kind::Events { fragment: true, .. })),
     );
-    let batches = responses.iter().filter_map(|it| match &it.kind {
-        Kind::Events { batch, prev_kv, .. } => Some((batch, *prev_kv)),
-        _ => None,
-    });
-    let mut out = ReplyWriter::new(
-        buf.len()
-            + batches
-                .clone()
-                .map(|(it, prev_kv)| it.wire_bytes(prev_kv))
-                .sum::<usize>(),
-    );
+    let Kind::Events { batch, prev_kv, .. } = &response.kind else {
+        return Bytes::from(buf).into();
+    };
+    let prev_kv = *prev_kv;
+    let mut out = ReplyWriter::new(buf.len() + batch.wire_bytes(prev_kv));
     out.buf.extend_from_slice(&buf);
-    for (batch, prev_kv) in batches {
-        if !has_large_values(batch, prev_kv) {
-            out.piece(&batch.encoded(prev_kv, |events| encode_events(events, prev_kv)));
-            continue;
-        }
+    if has_large_values(batch, prev_kv) {
         for event in batch.events() {
             let prev = begin_event(&mut out.buf, event, prev_kv, |_, _| ());
             out.kv(EVENT_KV, &event.kv);
             prev.inspect(|prev| out.kv(EVENT_PREV_KV, prev));
         }
+    } else {
+        out.piece(&batch.encoded(prev_kv, |events| encode_events(events, prev_kv)));
     }
     out.finish()
 }

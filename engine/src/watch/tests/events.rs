@@ -55,7 +55,7 @@ fn one_revision_is_one_response() {
 }
 
 #[test]
-fn prev_kv_falls_back_to_history() {
+fn prev_kv_from_history_keeps_the_responses_and_their_order() {
     let mut world = world();
     world.put("a", "1");
     let stream = world.hub.open(0, 0);
@@ -75,15 +75,8 @@ fn prev_kv_falls_back_to_history() {
     world.deliver_next(false);
     world.write(&[("a", Some("4"))]);
     world.deliver_next(false);
-    let said = world.said(stream);
-    let live = [
-        "0@3: 3/a=2(was 1)",
-        "1@3: 3/a=2",
-        "1@4: 4/a=3",
-        "1@5: 5/a",
-        "1@6: 6/a=4",
-    ];
-    assert_eq!(said[2..], live);
+    world.hub.progress_request(stream);
+    assert_eq!(world.said(stream)[2..], ["0@3: 3/a=2(was 1)", "1@3: 3/a=2"]);
     let job = world.next_job().unwrap();
     assert!(job.prev_kv);
     assert_eq!((job.from, job.through), (4, 6));
@@ -92,9 +85,57 @@ fn prev_kv_falls_back_to_history() {
     // A put that creates its key has no previous value, so the recent event is sufficient.
     assert_eq!(
         world.said(stream),
-        ["0@6: 4/a=3(was 2) 5/a(was 3)", "0@6: 6/a=4"]
+        [
+            "0@4: 4/a=3(was 2)",
+            "1@4: 4/a=3",
+            "0@5: 5/a(was 3)",
+            "1@5: 5/a",
+            "0@6: 6/a=4",
+            "1@6: 6/a=4",
+            "-1@6: progress",
+        ]
     );
     assert_eq!(world.hub.counts().slow, 0);
+}
+
+#[test]
+fn revisions_that_are_left_to_history_keep_the_responses_and_their_order() {
+    let mut world = world();
+    let stream = world.hub.open(0, 0);
+    world.create(stream, &from(one("a"), 0));
+    world.create(stream, &from(one("b"), 0));
+    for key in ["b", "a", "b"] {
+        world.write(&[(key, Some("1"))]);
+    }
+    world.hub.leave_to_history(4);
+    world.put("a", "2");
+    world.serve();
+    assert_eq!(
+        world.said(stream)[2..],
+        ["1@2: 2/b=1", "0@3: 3/a=1", "1@4: 4/b=1", "0@5: 5/a=2"]
+    );
+}
+
+#[test]
+fn stream_goes_on_without_a_watcher_whose_history_cannot_be_read() {
+    let mut world = world();
+    world.put("a", "1");
+    let stream = world.hub.open(0, 0);
+    let previous = CreateRequest {
+        prev_kv: true,
+        ..from(one("a"), 0)
+    };
+    world.create(stream, &previous);
+    world.create(stream, &from(one("a"), 0));
+    world.write(&[("a", Some("2"))]);
+    world.deliver_next(false);
+    world.hub.progress_request(stream);
+    world.said(stream);
+    world.hub.take_ready();
+    let job = world.next_job().unwrap();
+    world.hub.failed(job.id);
+    assert_eq!(world.hub.take_ready(), [stream]);
+    assert_eq!(world.said(stream), ["1@3: 3/a=2"]);
 }
 
 /// Other watchers affect which previous values are in memory, but must not affect how history is

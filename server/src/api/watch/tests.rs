@@ -120,8 +120,8 @@ impl Service for Watches {
         _: &Metadata,
     ) -> Result<(), Status> {
         let base = HeaderBase::new(1, 2);
-        let send = |revision, responses: &[Response]| {
-            outbound.send_now(wire::watch(base.at(revision, 3), responses))
+        let send = |response: &Response| {
+            outbound.send_now(wire::watch(base.at(response.header_revision, 3), response))
         };
         carry(&*self.0, inbound, &outbound, send).await
     }
@@ -244,40 +244,4 @@ fn undecodable_request_ends_stream() {
                 .starts_with("grpc: error unmarshalling request")
         );
     });
-}
-
-#[test]
-fn queued_revisions_share_a_message_but_pass_no_progress_notice() {
-    let response = |(watch_id, header_revision)| {
-        let event = Event {
-            revision: Default::default(),
-            kv: Default::default(),
-            delete: false,
-            prev: Previous::Absent,
-        };
-        let events = Kind::Events {
-            batch: EventBatch::new([event]).into(),
-            prev_kv: false,
-            fragment: false,
-        };
-        Response {
-            watch_id,
-            header_revision,
-            kind: if watch_id < 0 { Kind::Progress } else { events },
-        }
-    };
-    let sent = |queued: [(i64, i64); 4]| {
-        Vec::from_iter(
-            messages(&mut queued.map(response))
-                .map(|it| Vec::from_iter(it.iter().map(|it| (it.watch_id, it.header_revision)))),
-        )
-    };
-    assert_eq!(
-        sent([(2, 5), (1, 5), (2, 6), (1, 6)]),
-        [[(2, 5), (2, 6)], [(1, 5), (1, 6)]]
-    );
-    assert_eq!(
-        sent([(1, 5), (-1, 5), (1, 6), (1, 7)]),
-        [&[(1, 5)][..], &[(-1, 5)], &[(1, 6), (1, 7)]]
-    );
 }

@@ -223,10 +223,7 @@ fn watch_responses_match_prost() {
     let base = base();
     let mut random = Random(5);
     let check = |response: WatchResponse, want: pb::WatchResponse| {
-        let got = watch(
-            base.at(response.header_revision, 3),
-            std::slice::from_ref(&response),
-        );
+        let got = watch(base.at(response.header_revision, 3), &response);
         assert_eq!(got.message(), want.encode_to_vec());
     };
     let of = |watch_id, header_revision, kind| WatchResponse {
