@@ -265,7 +265,8 @@ impl Core {
         let mut obstacles = ObstacleWatch::default();
         loop {
             (context.vitals).report(context.core, is_log_waiting, context.clock.now_ns());
-            next_period(REPORT_INTERVAL, context.core).await;
+            let still_waits = || is_log_waiting && self.log.iter().any(|log| log.is_unchanged());
+            obstacles.wait_for_poll(context, still_waits).await;
             if context.stopped().is_some() {
                 return;
             }

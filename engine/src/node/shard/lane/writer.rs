@@ -198,4 +198,9 @@ impl LaneWriter {
         let awaited = Some(lane.durable()).filter(|durable| durable.0 + 1 < lane.next().0);
         self.awaited.replace(awaited) == awaited && awaited.is_some() && !is_starved
     }
+
+    /// Whether the write that was outstanding at the last poll still is.
+    pub fn is_unchanged(&self) -> bool {
+        self.awaited.get() == Some(self.lane.durable())
+    }
 }
