@@ -17,6 +17,4 @@ pub enum Limit {
     Passwords,
     #[error("there is no room for another watcher")]
     Watchers,
-    #[error("writes come faster than the cluster takes them, and would miss their deadlines")]
-    WriteQueue,
 }

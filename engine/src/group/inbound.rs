@@ -2,7 +2,8 @@
 //! directory is held back here: it answers no leader before it is admitted, and no candidate
 //! before it has caught up (protocol.md, rule 12).
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use futures::FutureExt;
@@ -41,6 +42,8 @@ pub struct Inbound {
     admitted_from: Cell<Option<u64>>,
     /// When a leader was last heard from.
     heard_at: Cell<Option<Instant>>,
+    /// The same for each leader, in group 0 only.
+    leaders_heard_at: RefCell<BTreeMap<MemberId, Instant>>,
     /// When openraft last saw a heartbeat.
     passed_on_at: Cell<Instant>,
     /// The last commit that openraft was told of that way.
@@ -67,6 +70,7 @@ impl Inbound {
             pending_bytes: Cell::default(),
             admitted_from: Cell::default(),
             heard_at: Cell::default(),
+            leaders_heard_at: RefCell::default(),
             passed_on_at: Cell::default(),
             passed_committed: Cell::default(),
             asked_by: Cell::default(),
@@ -77,6 +81,12 @@ impl Inbound {
     /// When a leader was last heard from.
     pub fn heard_at(&self) -> Option<Instant> {
         self.heard_at.get()
+    }
+
+    /// Whether a `leader` of group 0 has sent nothing for half an election timeout.
+    pub fn is_silent(&self, leader: MemberId) -> bool {
+        let heard_at = self.leaders_heard_at.borrow().get(&leader).copied();
+        heard_at.is_some_and(|at| at.elapsed() >= self.replica.timing.retry())
     }
 
     /// The leader that asked this node to take over, unless one has been heard from since.
@@ -189,6 +199,7 @@ impl Inbound {
         let now = Instant::current();
         let before = self.heard_at.replace(Some(now));
         if replica.id.0 == 0 {
+            self.leaders_heard_at.borrow_mut().insert(from, now);
             self.vacancy.close();
             if before.is_none_or(|at| now - at >= replica.timing.election()) {
                 replica.log.changed().notify();

@@ -34,6 +34,7 @@ mod watch;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use engine::env::task::{boxed, spawn};
@@ -282,6 +283,14 @@ impl Service for Api {
 
     fn begin_write(&self, was_queued: bool) -> impl Sized {
         self.core.writes.note_running(was_queued)
+    }
+
+    fn write_patience(&self) -> Duration {
+        self.core.leader.patience()
+    }
+
+    fn leader_changes(&self) -> u64 {
+        self.core.context().status.leader_changes()
     }
 
     fn needs_confirmation(&self, method: Method, message: &[u8]) -> bool {

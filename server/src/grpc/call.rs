@@ -77,6 +77,13 @@ impl<S, T: Time> Context<S, T> {
         is_over
     }
 
+    fn check_deadline(&self, meta: &Metadata) -> Result<(), Status> {
+        match meta.deadline_ns {
+            Some(end_ns) if end_ns <= self.deadlines.now() => Err(deadline_exceeded()),
+            _ => Ok(()),
+        }
+    }
+
     /// Polls `work` until it completes, the client goes away, the deadline passes or, if
     /// it `is_open_ended`, the node starts draining or evicts its request.
     pub(super) async fn work<R>(
@@ -203,22 +210,20 @@ async fn answer<S: Service, T: Time>(
     if confirmed_ns != Some(context.deadlines.now()) {
         phases.restart(context.deadlines.now());
     }
-    if meta
-        .deadline_ns
-        .is_some_and(|end_ns| end_ns <= context.deadlines.now())
-    {
-        return Err(deadline_exceeded());
-    }
+    context.check_deadline(meta)?;
     let mut ticket = None;
     let _running;
     if !wanted.is_read
         && let Some(operations) = service.write_operations(method, message)
     {
         let bytes = context.node.limits.write_call_bytes + message.len();
-        let ticket = ticket.insert(context.node.writes.enter(
+        let writes = &context.node.writes;
+        writes.note_leader_changes(service.leader_changes());
+        let ticket = ticket.insert(writes.enter(
             &context.writes,
-            context.node.writes.weight(bytes, operations),
+            writes.weight(bytes, operations),
             context.deadlines.now(),
+            meta.deadline_ns,
         ));
         let is_queued = ticket.is_queued();
         if is_queued {
@@ -260,7 +265,7 @@ async fn answer<S: Service, T: Time>(
 }
 
 /// Waits until a write whose request has `bytes` may begin.
-async fn wait_in_queue<S, T>(
+async fn wait_in_queue<S: Service, T: Time>(
     context: &Context<S, T>,
     ticket: &mut Ticket<'_>,
     meta: &Metadata,
@@ -273,8 +278,10 @@ async fn wait_in_queue<S, T>(
         if context.link.poll_gone(id, cx).is_ready() {
             return Poll::Ready(Err(Gone.into()));
         }
+        context.check_deadline(meta)?;
+        let patience = || context.node.service.write_patience();
         ticket
-            .poll_begin(context.deadlines.now(), meta.deadline_ns, cx)
+            .poll_begin(context.deadlines.now(), patience, cx)
             .map_err(Status::from)
     })
     .await

@@ -3,6 +3,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -53,6 +54,16 @@ pub trait Service: 'static {
     /// Called as such a write begins. The result is dropped when it ends.
     fn begin_write(&self, was_queued: bool) -> impl Sized {
         let _ = was_queued;
+    }
+
+    /// How long such a write may wait while none succeeds.
+    fn write_patience(&self) -> Duration {
+        Duration::MAX
+    }
+
+    /// Rises whenever another member takes over the writes.
+    fn leader_changes(&self) -> u64 {
+        0
     }
 
     /// Whether a read waits for other members, and [`Service::confirm`] can do that first.

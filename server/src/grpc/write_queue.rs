@@ -3,6 +3,10 @@
 //! wait get equal bytes, by self-clocked fair queueing.
 //!
 //! A connection that writes little need not wait at all: it may overdraw the window.
+//!
+//! Under overload, nearly all writes would begin just before their deadlines, and be done in vain.
+//! So one that is *late* at its turn lets the others pass. It is not refused, since the latency
+//! that makes it late may be that of a stall which has just ended.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -11,10 +15,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use engine::env::activity::Activity;
 use engine::env::turn;
-use engine::error::{Error, Limit};
+use engine::error::Error;
 
 use super::write_window::WriteWindow;
 
@@ -31,10 +36,6 @@ const BURST_BYTES: usize = 64 << 10;
 /// So many writes run however large they are, so that one is copied while another is synced.
 const WRITES_MIN: usize = 2;
 
-/// A write is not begun if it has waited this long and none has succeeded meanwhile. Without a
-/// leader, each window of them would otherwise take a timeout of its own.
-const STALLED_NS: u64 = 5_000_000_000;
-
 /// A connection counts as flooding for this long after so many of its writes have waited.
 const FLOOD_NS: u64 = 500_000_000;
 const FLOOD_WRITES: usize = 8;
@@ -43,9 +44,10 @@ const FLOOD_WRITES: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Flow {
     running_bytes: Cell<usize>,
+    /// Those in `waiting`, and the late ones.
     waiting_bytes: Cell<usize>,
-    /// The size and the task of each that waits, by its number.
-    waiting: RefCell<BTreeMap<u64, (usize, Waker)>>,
+    /// Those that wait for their turn, by their numbers.
+    waiting: RefCell<BTreeMap<u64, Waiting>>,
     /// Its key in [`State::flows`], while any waits.
     place: Cell<(u64, u64)>,
     /// What it has taken in its last burst, and pays for with its next place.
@@ -56,6 +58,28 @@ pub(super) struct Flow {
 impl Flow {
     pub fn waiting_bytes(&self) -> usize {
         self.waiting_bytes.get()
+    }
+}
+
+/// A write that has not been admitted.
+#[derive(Debug)]
+struct Waiting {
+    bytes: usize,
+    task: Waker,
+    /// When it was queued, by the clock and by the window's rounds.
+    since_ns: u64,
+    since_round: u64,
+    deadline_ns: u64,
+}
+
+impl Waiting {
+    /// The time that it must have left to be worth beginning. Its client may give up before the
+    /// deadline that is known here, the more so the longer the queues are. So it also needs a
+    /// quarter of its wait, counted at the present speed, which leaves out stalls. With over half
+    /// of its time left, it goes ahead whatever others have taken.
+    fn needed_ns(&self, window: &WriteWindow, now_ns: u64) -> u64 {
+        let (latency_ns, rounds) = (window.latency_ns(), window.rounds() - self.since_round);
+        (2 * latency_ns + rounds.saturating_mul(latency_ns) / 4).min(now_ns - self.since_ns)
     }
 }
 
@@ -86,14 +110,32 @@ impl WriteQueue {
         }
     }
 
+    /// Frees the room of the writes that were abandoned under an earlier leader. Each of them is
+    /// committed or void by now.
+    pub(super) fn note_leader_changes(&self, leader_changes: u64) {
+        let state = &mut *self.0.borrow_mut();
+        if std::mem::replace(&mut state.leader_changes, leader_changes) != leader_changes {
+            state.forget_abandoned(u64::MAX);
+            state.admit_waiting();
+        }
+    }
+
     /// Admits a write, or queues it.
-    pub(super) fn enter<'a>(&'a self, flow: &'a Rc<Flow>, bytes: usize, now_ns: u64) -> Ticket<'a> {
-        let stage = self.0.borrow_mut().enter(flow, bytes, now_ns);
+    pub(super) fn enter<'a>(
+        &'a self,
+        flow: &'a Rc<Flow>,
+        bytes: usize,
+        now_ns: u64,
+        deadline_ns: Option<u64>,
+    ) -> Ticket<'a> {
+        let deadline_ns = deadline_ns.unwrap_or(u64::MAX);
+        let stage = self.0.borrow_mut().enter(flow, bytes, now_ns, deadline_ns);
         Ticket {
             queue: self,
             flow,
             bytes,
             since_ns: now_ns,
+            deadline_ns,
             stage,
         }
     }
@@ -107,7 +149,7 @@ impl WriteQueue {
         let state = self.0.borrow();
         WriteQueueStats {
             window_bytes: state.window.bytes(),
-            waiting_bytes: state.flows.values().map(|flow| flow.waiting_bytes()).sum(),
+            waiting_bytes: state.waiting_bytes,
             waited_ns: state.waited_ns,
         }
     }
@@ -115,7 +157,7 @@ impl WriteQueue {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Under this number. It is admitted once its flow no longer has that.
+    /// Under this number. It is admitted once it is neither in its flow nor among the late.
     Queued(u64),
     Running,
     Ended,
@@ -130,6 +172,7 @@ pub(super) struct Ticket<'a> {
     bytes: usize,
     /// When it was queued, or began.
     since_ns: u64,
+    deadline_ns: u64,
     stage: Stage,
 }
 
@@ -141,30 +184,27 @@ impl Ticket<'_> {
     /// Ready once the write may begin.
     ///
     /// # Errors
-    /// It would probably not end in time. Under overload, nearly all writes would otherwise begin
-    /// just before their deadlines, and be done in vain.
+    /// It has waited for the time of `patience`, and no write has succeeded meanwhile. Each window
+    /// of writes would otherwise take a timeout of its own.
     pub fn poll_begin(
         &mut self,
         now_ns: u64,
-        deadline_ns: Option<u64>,
+        patience: impl FnOnce() -> Duration,
         cx: &Context<'_>,
     ) -> Poll<Result<(), Error>> {
         let Stage::Queued(number) = self.stage else {
             return Poll::Ready(Ok(()));
         };
-        if let Some((_, waker)) = self.flow.waiting.borrow_mut().get_mut(&number) {
-            waker.clone_from(cx.waker());
+        let state = &mut *self.queue.0.borrow_mut();
+        let mut in_flow = self.flow.waiting.borrow_mut();
+        let late = state.late.get_mut(&(self.deadline_ns, number));
+        if let Some(write) = in_flow.get_mut(&number).or(late.map(|(_, write)| write)) {
+            write.task.clone_from(cx.waker());
             return Poll::Pending;
         }
-        let state = &mut *self.queue.0.borrow_mut();
         let waited_ns = now_ns - self.since_ns;
         state.waited_ns += waited_ns;
-        // With over half of its time left, it goes ahead whatever others have taken.
-        let needed_ns = waited_ns.min(2 * state.latency_ns + waited_ns / 4);
-        if deadline_ns.is_some_and(|end_ns| now_ns + needed_ns > end_ns) {
-            return Poll::Ready(Err(Limit::WriteQueue.into()));
-        }
-        if waited_ns >= STALLED_NS && state.succeeded_at_ns <= self.since_ns {
+        if state.succeeded_at_ns <= self.since_ns && Duration::from_nanos(waited_ns) >= patience() {
             return Poll::Ready(Err(Error::Timeout));
         }
         (self.stage, self.since_ns) = (Stage::Running, now_ns);
@@ -173,13 +213,13 @@ impl Ticket<'_> {
 
     /// A write whose ticket is dropped without this counts as abandoned.
     pub fn end(mut self, has_succeeded: bool, now_ns: u64) {
+        let mut state = self.queue.0.borrow_mut();
+        state.now_ns = state.now_ns.max(now_ns);
         // One that ends within its first turn has needed neither a disk nor a link.
         if has_succeeded && now_ns > self.since_ns {
-            self.queue
-                .0
-                .borrow_mut()
-                .note_success(self.since_ns, now_ns);
+            state.note_success(self.since_ns, now_ns);
         }
+        drop(state);
         if self.stage == Stage::Running {
             self.stage = Stage::Ended;
         }
@@ -190,7 +230,7 @@ impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         let state = &mut *self.queue.0.borrow_mut();
         match self.stage {
-            Stage::Queued(number) if state.withdraw(self.flow, number) => return,
+            Stage::Queued(number) if state.withdraw(self.flow, number, self.deadline_ns) => return,
             Stage::Queued(_) | Stage::Ended => state.release(self.bytes),
             Stage::Running => state.abandon(self.bytes, self.since_ns),
             Stage::Overdrawing => state.overdrawn_bytes -= self.bytes,
@@ -209,22 +249,28 @@ struct State {
     used_bytes: usize,
     overdrawn_bytes: usize,
     /// The starts and sizes of writes whose callers have left. Those go on, so they take up the
-    /// window until a later write has succeeded.
+    /// window until a later write has succeeded, or there is another leader.
     abandoned: VecDeque<(u64, usize)>,
     /// The connections that wait, by the virtual end and the number of their next write.
     flows: BTreeMap<(u64, u64), Rc<Flow>>,
+    /// The writes that were late at their turns, by deadline and number.
+    late: BTreeMap<(u64, u64), (Rc<Flow>, Waiting)>,
+    /// Those of all flows.
+    waiting_bytes: usize,
     /// The virtual end of the write that left the queue last.
     virtual_bytes: u64,
     last_number: u64,
     flooded_cores: Arc<AtomicUsize>,
-    /// About the longest latency of the recent writes.
-    latency_ns: u64,
+    leader_changes: u64,
+    /// The latest time at which a write has entered or ended.
+    now_ns: u64,
     succeeded_at_ns: u64,
     waited_ns: u64,
 }
 
 impl State {
-    fn enter(&mut self, flow: &Rc<Flow>, bytes: usize, now_ns: u64) -> Stage {
+    fn enter(&mut self, flow: &Rc<Flow>, bytes: usize, now_ns: u64, deadline_ns: u64) -> Stage {
+        self.now_ns = self.now_ns.max(now_ns);
         if self.flows.is_empty() && self.has_room() {
             self.admit(flow, bytes);
             return Stage::Running;
@@ -242,9 +288,15 @@ impl State {
             return Stage::Overdrawing;
         }
         self.last_number += 1;
-        flow.waiting
-            .borrow_mut()
-            .insert(self.last_number, (bytes, Waker::noop().clone()));
+        let write = Waiting {
+            bytes,
+            task: Waker::noop().clone(),
+            since_ns: now_ns,
+            since_round: self.window.rounds(),
+            deadline_ns,
+        };
+        flow.waiting.borrow_mut().insert(self.last_number, write);
+        self.waiting_bytes += bytes;
         flow.waiting_bytes.update(|all| all + bytes);
         if flow.waiting.borrow().len() >= FLOOD_WRITES {
             flow.floods_until_ns.set(now_ns + FLOOD_NS);
@@ -277,9 +329,9 @@ impl State {
 
     /// Gives a flow that has no place the one of its next write, if it has any.
     fn line_up(&mut self, flow: &Rc<Flow>) {
-        if let Some((number, (bytes, _))) = flow.waiting.borrow().first_key_value() {
+        if let Some((number, write)) = flow.waiting.borrow().first_key_value() {
             flow.place.set((
-                self.virtual_bytes + (flow.burst_bytes.take() + bytes) as u64,
+                self.virtual_bytes + (flow.burst_bytes.take() + write.bytes) as u64,
                 *number,
             ));
             self.flows.insert(flow.place.get(), flow.clone());
@@ -295,7 +347,7 @@ impl State {
             .borrow()
             .values()
             .next()
-            .map(|(bytes, _)| flow.burst_bytes.get() + bytes);
+            .map(|write| flow.burst_bytes.get() + write.bytes);
         let Some(burst_bytes) = next.filter(|all| *all <= BURST_BYTES) else {
             return false;
         };
@@ -305,31 +357,61 @@ impl State {
     }
 
     fn admit_waiting(&mut self) {
-        while !self.flows.is_empty() && self.has_room() {
-            let ((end, _), flow) = self.flows.pop_first().expect("one waits");
-            let (_, (bytes, task)) = flow
-                .waiting
-                .borrow_mut()
-                .pop_first()
-                .expect("it is lined up");
-            flow.waiting_bytes.update(|all| all - bytes);
-            self.virtual_bytes = end;
+        while !(self.flows.is_empty() && self.late.is_empty()) && self.has_room() {
+            // Room that no other write wants goes to the late one with the best chance.
+            let (flow, write) = (self.take_recovered())
+                .or_else(|| self.take_in_turn())
+                .or_else(|| Some(self.late.pop_last()?.1))
+                .expect("one waits");
+            self.stop_waiting(&flow, &write);
             self.window.note_full();
-            self.admit(&flow, bytes);
-            if !self.extend_burst(&flow) {
-                self.line_up(&flow);
-            }
+            self.admit(&flow, write.bytes);
             // A connection whose writes queue is flooding.
-            turn::enter(Activity::LargeWrite, || task.wake());
+            turn::enter(Activity::LargeWrite, || write.task.wake());
         }
     }
 
+    /// The most urgent of the late writes that have enough time again, since the latency has
+    /// fallen. The last of them stands for all in how much that is.
+    fn take_recovered(&mut self) -> Option<(Rc<Flow>, Waiting)> {
+        let (_, (_, last)) = self.late.last_key_value()?;
+        let end_ns = self.now_ns + last.needed_ns(&self.window, self.now_ns);
+        let key = *self.late.range((end_ns, 0)..).next()?.0;
+        self.late.remove(&key)
+    }
+
+    /// The next write by fair queueing that is not late. Those before it are set aside.
+    fn take_in_turn(&mut self) -> Option<(Rc<Flow>, Waiting)> {
+        loop {
+            let ((end, _), flow) = self.flows.pop_first()?;
+            let first = flow.waiting.borrow_mut().pop_first();
+            let (number, write) = first.expect("it is lined up");
+            self.virtual_bytes = end;
+            if !self.extend_burst(&flow) {
+                self.line_up(&flow);
+            }
+            if self.now_ns + write.needed_ns(&self.window, self.now_ns) <= write.deadline_ns {
+                return Some((flow, write));
+            }
+            self.late.insert((write.deadline_ns, number), (flow, write));
+        }
+    }
+
+    fn stop_waiting(&mut self, flow: &Flow, write: &Waiting) {
+        flow.waiting_bytes.update(|all| all - write.bytes);
+        self.waiting_bytes -= write.bytes;
+    }
+
     /// Takes a write out of the queue. False if it has been admitted meanwhile.
-    fn withdraw(&mut self, flow: &Rc<Flow>, number: u64) -> bool {
-        let Some((bytes, _)) = flow.waiting.borrow_mut().remove(&number) else {
+    fn withdraw(&mut self, flow: &Rc<Flow>, number: u64, deadline_ns: u64) -> bool {
+        if let Some((_, write)) = self.late.remove(&(deadline_ns, number)) {
+            self.stop_waiting(flow, &write);
+            return true;
+        }
+        let Some(write) = flow.waiting.borrow_mut().remove(&number) else {
             return false;
         };
-        flow.waiting_bytes.update(|all| all - bytes);
+        self.stop_waiting(flow, &write);
         if flow.waiting.borrow().is_empty() {
             self.flows
                 .remove(&flow.place.get())
@@ -354,12 +436,14 @@ impl State {
     }
 
     fn note_success(&mut self, began_ns: u64, now_ns: u64) {
-        let took_ns = now_ns - began_ns;
-        let passed_ns = now_ns.saturating_sub(self.succeeded_at_ns);
-        self.latency_ns = took_ns.max(self.latency_ns.saturating_sub(passed_ns / 8));
         self.succeeded_at_ns = now_ns;
         self.window
             .note(began_ns, now_ns, || self.flooded_cores.load(Relaxed));
+        self.forget_abandoned(began_ns);
+    }
+
+    /// Frees the room of the abandoned writes that began by `began_ns`.
+    fn forget_abandoned(&mut self, began_ns: u64) {
         while let Some((_, bytes)) = self.abandoned.pop_front_if(|it| it.0 <= began_ns) {
             self.used_bytes -= bytes;
         }

@@ -38,6 +38,9 @@ pub(super) struct WriteWindow {
     /// The latency of a write that waits for no other, and when one was last near it.
     least_ns: u64,
     least_at_ns: u64,
+    /// The rounds that have ended, and the quickest write of the last.
+    rounds: u64,
+    latency_ns: u64,
     round_began_ns: u64,
     round_least_ns: u64,
     /// A write has had to wait in this round.
@@ -51,6 +54,8 @@ impl Default for WriteWindow {
             bytes: BYTES_MIN,
             least_ns: u64::MAX,
             least_at_ns: 0,
+            rounds: 0,
+            latency_ns: 0,
             round_began_ns: 0,
             round_least_ns: u64::MAX,
             was_full: false,
@@ -70,6 +75,16 @@ impl WriteWindow {
     pub fn operation_bytes(&self) -> usize {
         (OPERATION_BYTES_MAX * NEARBY_NS / self.least_ns.max(NEARBY_NS)).max(OPERATION_BYTES_MIN)
             as usize
+    }
+
+    /// The number of rounds that have ended.
+    pub fn rounds(&self) -> u64 {
+        self.rounds
+    }
+
+    /// What a write takes at present. The first round after a stall corrects it.
+    pub fn latency_ns(&self) -> u64 {
+        self.latency_ns
     }
 
     pub fn note_full(&mut self) {
@@ -97,6 +112,8 @@ impl WriteWindow {
         } else {
             self.resize(took_ns, BYTES_MIN / flooded_cores().max(1));
         }
+        self.rounds += 1;
+        self.latency_ns = self.round_least_ns;
         self.round_began_ns = now_ns;
         self.round_least_ns = u64::MAX;
         self.was_full = false;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::{Either, select, try_join};
 
-use crate::env::task::{sleep, within};
+use crate::env::task::{now_ns, sleep, within};
 use crate::error::Error;
 use crate::ids::{Epoch, MemberId};
 use crate::node::cluster::reign::Reign;
@@ -21,6 +21,10 @@ use crate::request::wait::Wait;
 
 /// A call that was sent to a lost leader waits this long for another, as in etcd.
 const LEADER_MAX: Duration = Duration::from_secs(5);
+
+/// A response of the old leader may come this much later than the news of its successor, which
+/// takes another connection.
+const RESPONSE_LAG: Duration = Duration::from_millis(100);
 
 /// The retry interval while no leader is reachable doubles between these. A leadership transfer
 /// takes a few milliseconds.
@@ -137,6 +141,14 @@ impl Leader {
         let _ = self.confirmation.reach(position).await;
     }
 
+    /// How long a call may wait for its turn while the cluster answers none.
+    pub fn patience(&self) -> Duration {
+        match self.context.status.leader() {
+            Some(_) => self.context.timing.request(),
+            None => LEADER_MAX,
+        }
+    }
+
     /// Runs `call` on the leader, waiting for one if necessary.
     ///
     /// # Errors
@@ -193,13 +205,13 @@ impl Leader {
         }
     }
 
-    /// Resolves once no response from `leader` can be expected: an election timeout after another
-    /// member became leader, or after `LEADER_MAX` without a leader. The grace period covers
-    /// leadership transfer, where the old leader responds first, but on a different connection than
-    /// the one that announces its successor. Watching the connection is not enough, because a hung
-    /// process keeps it open.
+    /// Resolves once no response from `leader` can be expected: soon after another member became
+    /// leader, or after `LEADER_MAX` without a leader. A leader that hands over still responds, so
+    /// unless it had fallen silent, it has an election timeout from the call. Watching the
+    /// connection is not enough, because a hung process keeps it open.
     async fn given_up(&self, leader: MemberId) -> Error {
         let (status, changed) = (&self.context.status, &self.context.leader_changed);
+        let sent_ns = now_ns();
         loop {
             let is_another = || (status.leader() != Some(leader)).then_some(());
             changed.until(is_another).await;
@@ -207,7 +219,12 @@ impl Leader {
             match select(found, pin!(sleep(LEADER_MAX))).await {
                 Either::Left((now, _)) if now == leader => {}
                 Either::Left(_) => {
-                    sleep(self.context.timing.election()).await;
+                    let age = Duration::from_nanos(now_ns() - sent_ns);
+                    let left = match status.was_silent(leader) {
+                        true => Duration::ZERO,
+                        false => self.context.timing.election().saturating_sub(age),
+                    };
+                    sleep(left.max(RESPONSE_LAG)).await;
                     return Error::LeaderChanged;
                 }
                 Either::Right(_) => return Error::Timeout,

@@ -218,6 +218,9 @@ impl Leadership {
             return;
         }
         let previous = status.leader();
+        if let Some(previous) = previous {
+            status.set_silent_leader(local.group.inbound.is_silent(previous).then_some(previous));
+        }
         status.set_leader(term, leader);
         let named = leader.or(previous).unwrap_or_default();
         let (id, leader_name) = (format!("{named:x}"), local.member_name(named));

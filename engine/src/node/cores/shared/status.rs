@@ -14,6 +14,7 @@ pub struct MemberStatus {
     is_recovered: AtomicBool,
     term: AtomicU64,
     leader: AtomicU64,
+    silent_leader: AtomicU64,
     vote_term: AtomicU64,
     voted_for: AtomicU64,
     leader_changes: AtomicU64,
@@ -79,6 +80,16 @@ impl MemberStatus {
         if leader != 0 && leader != before {
             self.leader_changes.fetch_add(1, SeqCst);
         }
+    }
+
+    /// Whether `member` is the leader that was lost last, and had fallen silent before.
+    pub(crate) fn was_silent(&self, member: MemberId) -> bool {
+        self.silent_leader.load(SeqCst) == member.0
+    }
+
+    pub(crate) fn set_silent_leader(&self, leader: Option<MemberId>) {
+        self.silent_leader
+            .store(leader.map_or(0, |id| id.0), SeqCst);
     }
 
     /// Number of leader changes seen, counted as in etcd.
