@@ -40,6 +40,7 @@ fn cluster_invariants_hold_under_faults() {
     assert_eq!(Coverage::unanswered(&coverage), []);
     let has_reached = |state| coverage.iter().any(|run| run.with_state(state) == *run);
     assert!(has_reached(Rare::FloodGathered), "no flood was gathered");
+    assert!(has_reached(Rare::ReturnedToCalm), "none was disturbed");
     assert!(sum(|run| run.crashes) > 0, "too few crashes");
     assert!(sum(|run| run.multi_part) > 0, "no multi-part revision");
     assert!(sum(|run| run.compared) > count, "too few hash checks");

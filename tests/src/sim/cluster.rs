@@ -37,6 +37,7 @@ use crate::sim::{audit, heap};
 
 mod age;
 mod backlog;
+mod disturbances;
 mod expiries;
 mod forced;
 mod hangs;
@@ -56,6 +57,7 @@ mod scenarios;
 mod settings;
 mod shortages;
 mod stalls;
+mod steady;
 mod summary;
 mod takeovers;
 mod trials;
@@ -277,6 +279,7 @@ impl Cluster {
         self.audit(plan.seed)?;
         if plan.grows_old {
             age::grow_old(self, plan)?;
+            self.disturb_in_every_way()?;
         }
         if plan.has_users {
             let mut client = self.balancer(0, plan.seed);

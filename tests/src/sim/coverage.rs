@@ -40,6 +40,7 @@ rare! {
     FloodGathered "a leader gathers a flood of writes",
     QueuedWithoutLeader "writes queue on a member without a leader",
     GrewOld "a cluster grows old",
+    ReturnedToCalm "an old cluster returns to calm after each disturbance",
 }
 
 const _: () = assert!(STATES.len() <= 64 && Method::ALL.len() <= 64);

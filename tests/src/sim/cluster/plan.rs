@@ -96,7 +96,7 @@ pub struct ClusterPlan {
     /// One connection sends more writes at once than their window holds.
     pub has_flood: bool,
     pub shortage: Option<Shortage>,
-    /// After the audit, run a light load through many checkpoints and compactions.
+    /// After the audit, run a light load through many checkpoints, compactions and disturbances.
     pub grows_old: bool,
     pub trial: Option<Trial>,
     /// Finally kill all members, and force one to form a new cluster.

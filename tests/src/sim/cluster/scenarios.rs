@@ -18,6 +18,7 @@ mod age;
 mod bad_sectors;
 mod behind;
 mod bounds;
+mod calm;
 mod cancelled;
 mod checkpoints;
 mod damage;

@@ -1,5 +1,6 @@
 //! What the simulator checks, one invariant per file. Each file ends with examples that violate it.
 
+pub mod calm;
 pub mod compactions;
 pub mod durability;
 pub mod healing;
