@@ -12,6 +12,7 @@ pub struct Cgroup {
 struct Files {
     root: &'static str,
     limit: &'static str,
+    usage: &'static str,
     swap: &'static str,
     events: &'static str,
 }
@@ -19,12 +20,14 @@ struct Files {
 const V1: Files = Files {
     root: "/sys/fs/cgroup/memory",
     limit: "memory.limit_in_bytes",
+    usage: "memory.usage_in_bytes",
     swap: "memory.swappiness",
     events: "memory.oom_control",
 };
 const V2: Files = Files {
     root: "/sys/fs/cgroup",
     limit: "memory.max",
+    usage: "memory.current",
     swap: "memory.swap.max",
     events: "memory.events",
 };
@@ -50,6 +53,11 @@ impl Cgroup {
 
     pub fn set_limit(&self, mib: u64) -> io::Result<()> {
         fs::write(self.dir.join(self.files.limit), (mib << 20).to_string())
+    }
+
+    /// What counts toward the limit, with the files that the kernel caches for the group.
+    pub fn charged_bytes(&self) -> Option<u64> {
+        number_after(self.dir.join(self.files.usage), "")
     }
 
     /// `None` once the process has ended.

@@ -1,6 +1,5 @@
-//! A small gRPC client over one plaintext HTTP/2 connection, with unary and streaming calls. It
-//! returns errors exactly as the server sent them; etcd's client libraries would retry and rewrite
-//! them.
+//! A small gRPC client over one HTTP/2 connection, with unary and streaming calls. It returns
+//! errors exactly as the server sent them; etcd's client libraries would retry and rewrite them.
 
 use std::io;
 use std::marker::PhantomData;
@@ -13,6 +12,7 @@ use h2::{RecvStream, SendStream};
 use http::HeaderMap;
 use percent_encoding::percent_decode;
 use prost::Message;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use crate::call::{framed, request};
@@ -94,11 +94,20 @@ impl Client {
     pub async fn connect_with(addr: SocketAddr, windows: Windows) -> io::Result<Client> {
         let tcp = TcpStream::connect(addr).await?;
         tcp.set_nodelay(true)?;
+        Client::over(tcp, addr, windows).await
+    }
+
+    /// Uses a connection to `addr` that the caller has opened, such as one with TLS.
+    pub async fn over(
+        socket: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        addr: SocketAddr,
+        windows: Windows,
+    ) -> io::Result<Client> {
         let (send, connection) = h2::client::Builder::new()
             .initial_window_size(windows.stream)
             .initial_connection_window_size(windows.connection)
             .max_concurrent_reset_streams(1024)
-            .handshake::<_, Bytes>(tcp)
+            .handshake::<_, Bytes>(socket)
             .await
             .map_err(io::Error::other)?;
         tokio::spawn(async move {

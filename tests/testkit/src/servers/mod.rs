@@ -3,6 +3,7 @@
 pub mod call;
 pub mod cgroup;
 pub mod client;
+pub mod cpu_quota;
 pub mod env;
 pub mod hosts;
 pub mod limit;

@@ -43,7 +43,26 @@ struct Shared {
 struct State {
     mode: Mode,
     bytes_per_second: Option<usize>,
+    narrow: Option<NarrowLink>,
     open: Vec<TcpStream>,
+}
+
+/// A link that all connections share.
+#[derive(Debug)]
+struct NarrowLink {
+    bytes_per_second: usize,
+    /// When it has carried all that it was given, by [`Direction`].
+    free_at: [Instant; 2],
+}
+
+impl NarrowLink {
+    /// Returns how long `bytes` wait for the link, and then take on it.
+    fn book(&mut self, direction: Direction, bytes: usize) -> Duration {
+        let (now, free_at) = (Instant::now(), &mut self.free_at[direction as usize]);
+        let takes = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second as f64);
+        *free_at = now.max(*free_at) + takes;
+        *free_at - now
+    }
 }
 
 /// A delivery time and the bytes to deliver.
@@ -87,6 +106,14 @@ impl Proxy {
         self.shared.state().bytes_per_second = Some(bytes_per_second);
     }
 
+    /// Limits each direction of all connections together. `None` lifts that limit.
+    pub fn narrow_to(&self, bytes_per_second: Option<usize>) {
+        self.shared.state().narrow = bytes_per_second.map(|bytes_per_second| NarrowLink {
+            bytes_per_second,
+            free_at: [Instant::now(); 2],
+        });
+    }
+
     /// Closes all connections, discarding data in flight.
     pub fn cut(&self) {
         for stream in self.shared.state().open.drain(..) {
@@ -113,8 +140,8 @@ impl Shared {
         match mode {
             Mode::Pass => {
                 let far = TcpStream::connect(self.to)?;
-                self.carry(near.try_clone()?, far.try_clone()?)?;
-                self.carry(far, near)?;
+                self.carry(Direction::Requests, near.try_clone()?, far.try_clone()?)?;
+                self.carry(Direction::Responses, far, near)?;
             }
             Mode::Close => {}
             Mode::Silent => self.state().open.push(near),
@@ -123,20 +150,31 @@ impl Shared {
     }
 
     /// Forwards one direction of a connection.
-    fn carry(self: &Arc<Self>, from: TcpStream, to: TcpStream) -> io::Result<()> {
+    fn carry(
+        self: &Arc<Self>,
+        direction: Direction,
+        from: TcpStream,
+        to: TcpStream,
+    ) -> io::Result<()> {
         to.set_nodelay(true)?;
         self.state().open.push(to.try_clone()?);
         let (sender, receiver) = channel();
         let (receiving, sending) = (self.clone(), self.clone());
-        spawn(move || receiving.receive(from, &sender));
+        spawn(move || receiving.receive(direction, from, &sender));
         spawn(move || sending.send(to, &receiver));
         Ok(())
     }
 
-    fn receive(&self, mut from: TcpStream, to: &Sender<Piece>) {
+    fn receive(&self, direction: Direction, mut from: TcpStream, to: &Sender<Piece>) {
         let mut bytes = vec![0; PIECE_BYTES];
         let mut most = PIECE_BYTES;
         'open: while let Ok(len @ 1..) = from.read(&mut bytes[..most]) {
+            let booked = self
+                .state()
+                .narrow
+                .as_mut()
+                .map(|it| it.book(direction, len));
+            sleep(booked.unwrap_or_default());
             let rate = self.state().bytes_per_second;
             most = rate.map_or(PIECE_BYTES, |_| SLOW_PIECE_BYTES);
             for piece in bytes[..len].chunks(most) {

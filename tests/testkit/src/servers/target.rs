@@ -428,6 +428,14 @@ impl Target {
         Ok((status, process.log_text()))
     }
 
+    /// The exit status, if the server has ended on its own. It then counts as stopped.
+    pub fn reap(&mut self) -> io::Result<Option<ExitStatus>> {
+        let process = self.process.as_mut();
+        let ended = process.map(Process::try_wait).transpose()?.flatten();
+        self.process.take_if(|_| ended.is_some());
+        Ok(ended)
+    }
+
     /// Waits for the server to exit on its own.
     pub fn wait_exit(&mut self, limit: Duration) -> io::Result<Option<ExitStatus>> {
         self.process
@@ -500,7 +508,7 @@ impl Drop for Target {
 }
 
 /// Puts the command's process in its own process group and kills it when the spawning thread exits.
-fn bind(command: &mut Command) {
+pub fn bind(command: &mut Command) {
     command.process_group(0);
     // SAFETY: between fork and exec it makes one system call and touches no memory of the parent's.
     unsafe {

@@ -53,43 +53,53 @@ impl Throttle {
             version,
             _mounted: mounted,
         };
-        throttle.limit("write", "wiops", writes).map_err(failed)?;
+        let limited = throttle.limit("write_iops", "wiops", writes.into());
+        limited.map_err(failed)?;
         Ok(throttle)
     }
 
     /// Allows at most `iops` reads and as many writes per second to the device behind `dir`.
     pub fn of_both(dir: &Path, iops: u32) -> Result<Throttle, String> {
         let throttle = Throttle::new(dir, iops)?;
-        let limited = throttle.limit("read", "riops", iops);
+        let limited = throttle.limit("read_iops", "riops", iops.into());
         limited.map_err(|e| format!("throttling {}: {e}", throttle.device))?;
         Ok(throttle)
     }
 
+    /// Also limits the bytes that are read and written per second. A new limit applies at once to
+    /// the I/Os that wait.
+    pub fn limit_bytes(&self, read: u64, written: u64) -> io::Result<()> {
+        self.limit("read_bps", "rbps", read)?;
+        self.limit("write_bps", "wbps", written)
+    }
+
+    /// Returns the bytes that the cgroup has read from the disk since its creation.
+    pub fn read_bytes(&self) -> io::Result<u64> {
+        self.count("io_service_bytes", "Read ", "rbytes=")
+    }
+
     /// Returns the disk reads that the cgroup has issued since its creation.
     pub fn reads(&self) -> io::Result<u64> {
-        self.count("Read ", "rios=")
+        self.count("io_serviced", "Read ", "rios=")
     }
 
     /// Returns the disk writes that the cgroup has issued since its creation.
     pub fn writes(&self) -> io::Result<u64> {
-        self.count("Write ", "wios=")
+        self.count("io_serviced", "Write ", "wios=")
     }
 
-    fn limit(&self, name_v1: &str, name_v2: &str, iops: u32) -> io::Result<()> {
+    fn limit(&self, name_v1: &str, name_v2: &str, rate: u64) -> io::Result<()> {
         let (file, limit) = match self.version {
-            1 => (
-                format!("blkio.throttle.{name_v1}_iops_device"),
-                iops.to_string(),
-            ),
-            _ => ("io.max".to_owned(), format!("{name_v2}={iops}")),
+            1 => (format!("blkio.throttle.{name_v1}_device"), rate.to_string()),
+            _ => ("io.max".to_owned(), format!("{name_v2}={rate}")),
         };
         fs::write(self.group.join(file), format!("{} {limit}", self.device))
     }
 
-    fn count(&self, name_v1: &str, name_v2: &str) -> io::Result<u64> {
+    fn count(&self, file_v1: &str, name_v1: &str, name_v2: &str) -> io::Result<u64> {
         let (file, name) = match self.version {
-            1 => ("blkio.throttle.io_serviced", name_v1),
-            _ => ("io.stat", name_v2),
+            1 => (format!("blkio.throttle.{file_v1}"), name_v1),
+            _ => ("io.stat".to_owned(), name_v2),
         };
         let text = fs::read_to_string(self.group.join(file))?;
         // A device without I/O has no line.

@@ -10,7 +10,8 @@ use crate::client::{Client, Status, pb};
 use crate::env::number;
 use crate::hosts::Hosts;
 use crate::limit::Deadline;
-use crate::process::{Process, free_port};
+use crate::process::{Process, READY, free_port};
+use crate::proxy::Proxy;
 
 /// Two executors usually share one log. With these flags there are three, with a log each.
 const SPREAD: [&str; 4] = ["--cores", "3", "--tuning-profile", SPREAD_PROFILE];
@@ -190,6 +191,27 @@ impl Target {
     /// Closes all inbound peer connections. Requires `Launch::peer_delay`.
     pub fn cut_peers(&self) {
         self.proxy.as_ref().inspect(|proxy| proxy.cut());
+    }
+
+    /// The proxy in front of the peer port, with `Launch::peer_delay`.
+    pub fn proxy(&self) -> Option<&Proxy> {
+        self.proxy.as_ref()
+    }
+
+    /// Starts a member that has run before, and does not wait for it. Returns the offset in its log
+    /// for [`Target::is_ready_since`].
+    pub fn begin_restart(&mut self) -> io::Result<u64> {
+        assert!(self.ran, "a first start may need other ports");
+        self.kill();
+        let (process, from) = self.begin()?;
+        self.process = Some(process);
+        Ok(from)
+    }
+
+    /// Whether the server runs, and has logged after offset `from` that it serves.
+    pub fn is_ready_since(&mut self, from: u64) -> bool {
+        let process = self.process.as_mut();
+        process.is_some_and(|it| it.wait_for_line(READY, from, Duration::ZERO).is_ok())
     }
 
     /// Starts all members at once, and waits until each serves.
