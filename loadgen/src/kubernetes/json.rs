@@ -1,13 +1,14 @@
 //! The JSON keys of the `kubernetes` report.
 
 use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
 
 use serde_json::{Value, json};
 
 use super::Args;
 use super::found::Found;
 use super::outcome::Outcome;
-use super::record::Kind;
+use super::record::{Kind, Second};
 use crate::judge::Verdict;
 use crate::report::Latency;
 
@@ -33,7 +34,24 @@ pub fn of(args: &Args, found: &Found) -> Value {
     if let (Some(all), Value::Object(more)) = (all.as_object_mut(), more) {
         all.extend(more);
     }
+    if args.json_timeline {
+        all["timeline"] = shown.measured.timeline.iter().map(second).collect();
+        all["marks"] = json!(shown.measured.marks);
+    }
     all
+}
+
+/// An entry of `timeline`. The latencies are those of writes.
+fn second(second: &Second) -> Value {
+    let unix = second.ended_at.duration_since(UNIX_EPOCH);
+    json!({
+        "end_seconds": second.end,
+        "end_unix_seconds": unix.unwrap_or_default().as_secs_f64(),
+        "writes_per_second": second.writes_per_second,
+        "errors_total": second.errors_total,
+        "p50_us": second.p50 as f64 / 1000.0,
+        "p99_us": second.p99 as f64 / 1000.0,
+    })
 }
 
 /// The entries of `by_resource` and of `reads`.

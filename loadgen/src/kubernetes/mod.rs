@@ -128,6 +128,10 @@ pub struct Args {
     seed: u64,
     #[command(flatten)]
     outputs: Outputs,
+    /// Adds each second's figures and the marked intervals to the JSON, for the benchmarks. The
+    /// report of a long run is then too large for `compare`
+    #[arg(long, hide = true)]
+    json_timeline: bool,
     /// What every key begins with, before its name in a real cluster.
     #[arg(skip)]
     root: &'static str,

@@ -1,7 +1,7 @@
 //! Records what all threads measure: latencies, watch lag, errors and a timeline of writes.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use hdrhistogram::Histogram;
 
@@ -63,7 +63,12 @@ impl Series {
 #[derive(Clone, Copy, Debug)]
 pub struct Second {
     pub end: f64,
+    /// The same moment by the host's clock.
+    pub ended_at: SystemTime,
     pub writes_per_second: f64,
+    /// The calls of any kind that have failed since the load's setup began.
+    pub errors_total: u64,
+    pub p50: u64,
     pub p99: u64,
     pub max: u64,
     pub lag_max: u64,
@@ -240,7 +245,10 @@ impl Record {
         let start = self.measured.timeline.last().map_or(0.0, |last| last.end);
         self.measured.timeline.push(Second {
             end,
+            ended_at: SystemTime::now(),
             writes_per_second: writes.len() as f64 / (end - start),
+            errors_total: self.measured.errors.values().map(|it| it.0).sum(),
+            p50: writes.value_at_quantile(0.5),
             p99: writes.value_at_quantile(0.99),
             max: writes.max(),
             lag_max: lag.max(),

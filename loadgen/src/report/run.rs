@@ -19,6 +19,8 @@ pub fn begin() {
 
 #[derive(Clone, Debug)]
 pub struct Run {
+    /// The name of the program that has made the report.
+    pub program: &'static str,
     /// Wall-clock start time.
     pub began: SystemTime,
     pub seconds: f64,
@@ -34,6 +36,7 @@ impl Run {
         let (began, start) = *BEGAN.get_or_init(|| now);
         let machine = Machine::read();
         Run {
+            program: "stoa-loadgen",
             began,
             seconds: (start.elapsed().as_secs_f64() * 1000.0).round() / 1000.0,
             arguments: without_secrets(std::env::args_os().skip(1)),
@@ -49,7 +52,7 @@ impl Run {
     pub fn command(&self) -> String {
         let words = self.arguments.iter().map(String::as_str);
         let quoted = shlex::Quoter::new().allow_nul(true).join(words);
-        format!("stoa-loadgen {}", quoted.unwrap_or_default())
+        format!("{} {}", self.program, quoted.unwrap_or_default())
     }
 
     /// The start time in RFC 3339, UTC, to the second: `2026-11-25T17:16:58Z`.

@@ -15,6 +15,7 @@ const EVIL: &str = "/mnt/<script>alert(\"1\")</script>&'";
 
 fn run() -> Run {
     Run {
+        program: "stoa-loadgen",
         began: UNIX_EPOCH + Duration::from_secs(1_700_000_000),
         seconds: 61.5,
         arguments: vec!["disk".into(), "--dir".into(), EVIL.into()],
