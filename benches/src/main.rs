@@ -57,6 +57,8 @@ enum Command {
     Neighbours(neighbours::Args),
     Scaling(scaling::Args),
     Soak(soak::Args),
+    #[command(hide = true)]
+    Hog(soak::hog::Args),
     SideBySide(Box<side_by_side::args::Args>),
 }
 
@@ -77,6 +79,7 @@ fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
         Command::Neighbours(args) => ("neighbours", neighbours::run(&args)),
         Command::Scaling(args) => ("scaling", scaling::run(&args)),
         Command::Soak(args) => ("soak", soak::run(&args)),
+        Command::Hog(args) => ("hog", soak::hog::run(&args)),
         Command::SideBySide(args) => {
             let ended = side_by_side::run(&args);
             ("side_by_side", ended.map_err(Failure::from))

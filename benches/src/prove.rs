@@ -1,5 +1,5 @@
-//! Shows on any machine how Stoa's speed grows with its executors, and that it stays correct when
-//! all cores race.
+//! Shows on any machine how Stoa's speed grows with its executors, that it stays correct when all
+//! cores race, and that it returns to calm after each disturbance of a day.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -15,7 +15,7 @@ use tests::clients::Clients;
 use crate::cpus::Cpus;
 use crate::side_by_side::run::{Plan, all};
 use crate::side_by_side::tables::{self, Form};
-use crate::{Command, Failure, performance, wait};
+use crate::{Command, Failure, performance, soak, wait};
 
 /// The loads have enough clients for so many executors, and get more beyond.
 const EXECUTORS_PER_LOAD: usize = 4;
@@ -27,8 +27,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const WRITES_BETWEEN_FAULTS: usize = 100;
 const TIME_BETWEEN_FAULTS: Duration = Duration::from_secs(10);
 
-/// Times 1 to N executors beside etcd, checks histories with faults on all cores, and writes one
-/// report.
+/// Times 1 to N executors beside etcd, checks histories with faults on all cores, plays the day of
+/// soak, and writes one report.
 #[derive(clap::Args)]
 pub struct Args {
     /// Where the report goes, as Markdown
@@ -49,6 +49,17 @@ pub struct Args {
     /// For how long new histories with faults are begun
     #[arg(long, default_value = "10m", value_parser = crate::measured_time)]
     faults_for: Duration,
+    /// Flags of soak for the day, separated by spaces. Its charts go beside the report, as HTML
+    #[arg(
+        long,
+        value_name = "FLAGS",
+        default_value = "",
+        allow_hyphen_values = true
+    )]
+    day: String,
+    /// Leaves out the day, as a host without root or cgroup v1 does
+    #[arg(long, conflicts_with = "day")]
+    no_day: bool,
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
@@ -64,6 +75,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         );
     }
     let plans = Result::<Vec<_>, _>::from_iter(counts.iter().map(|it| plan(args, &cpus, *it)))?;
+    let day = day(args)?;
     let mut report =
         File::create(&args.report).map_err(|e| format!("{}: {e}", args.report.display()))?;
     write!(
@@ -90,6 +102,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             "\n## Faults\n\n{}",
             check_histories(cpus.count(), args.faults_for, stop)?
         )?;
+        writeln!(report, "\n## The day\n")?;
+        match soak::obstacle().or(args.no_day.then_some("--no-day was given")) {
+            Some(why) => writeln!(report, "The day was left out: {why}.")?,
+            None => soak::run_into(&day, &mut report)?,
+        }
         Ok::<_, Failure>(())
     };
     let outcome = prove();
@@ -109,6 +126,15 @@ const LEGEND: &str = "\
 One member serves clients that run on the other CPUs, with mutual TLS. The first three figures are
 Stoa's. The next four are Stoa's divided by etcd's, as the median (lowest–highest) of the rounds.
 ";
+
+fn day(args: &Args) -> Result<soak::Args, Failure> {
+    let words = Vec::from_iter(["soak"].into_iter().chain(args.day.split_whitespace()));
+    let Command::Soak(mut day) = performance::parse(&words.join(" "))? else {
+        unreachable!("the line names its command")
+    };
+    day.report = args.report.with_extension("day.html");
+    Ok(day)
+}
 
 fn plan(args: &Args, cpus: &Cpus, executors: usize) -> Result<Plan, Failure> {
     if executors >= cpus.count() {

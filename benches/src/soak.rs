@@ -1,171 +1,160 @@
-//! A long run of three members under the played Kubernetes, with compactions, a backup and leader
-//! kills. It fails if a write is lost, or if memory, disk or descriptors do not level off.
+//! A day of three members under the played Kubernetes, with compactions, a backup and disturbances.
+//! It fails if the members do not return to calm after each disturbance, if a write is lost, or if
+//! memory, disk or descriptors do not level off. `docs/internals/day.md` has the method.
+//!
+//! - `plan` draws the disturbances, `director` plays them, and `disturbance` begins and ends one.
+//! - `members` is the cluster. `kubernetes`, `steady`, `heavy` and `hog` load it, some as a `job`.
+//! - `observer` and the loads write the `record`, which `verdict` and `level` judge.
+//! - `report` shows the record and the verdict.
 
-use std::process::Command;
-use std::time::{Duration, Instant};
+mod director;
+mod disturbance;
+mod heavy;
+pub mod hog;
+mod job;
+mod kubernetes;
+mod level;
+mod members;
+mod observer;
+mod plan;
+mod record;
+mod report;
+mod steady;
+mod verdict;
 
-use clap::value_parser;
-use loadgen::report::Table;
-use testkit::client::{Client, pb};
-use testkit::limit::WAIT_TIMEOUT;
-use testkit::node;
-use testkit::process::{Process, done};
-use testkit::target::{Kind, Launch, Target};
+use std::io::Write;
+use std::path::PathBuf;
+use std::time::Duration;
 
-use crate::NO_QUOTA;
-use crate::played::{plain, player};
-use crate::{Failure, cache_bytes, disk_bytes, markdown, wait};
+use clap::{ValueEnum, value_parser};
+use loadgen::progress::Stop;
 
-const FIGURES: [&str; 3] = ["memory without cache, MB", "disk, MB", "descriptors"];
-/// The peak of the last third may be this many times that of the second.
-const GROWTH_MAX: f64 = 1.2;
-/// The player's exit code for missed objectives, as they are while a leader dies.
-const MISSED: i32 = 3;
+use self::director::Director;
+use self::kubernetes::{Backup, Player};
+use self::members::{Members, Server};
+use self::plan::Kind;
+use self::record::Recorder;
+use self::report::{Check, Findings};
+use crate::{Failure, wait};
 
-/// Runs three members for half an hour with faults, and checks that their use of resources levels
-/// off.
+pub use self::members::obstacle;
+
+/// Plays a day of disturbances on three members in about 15 minutes, and checks that they return to
+/// calm after each. Needs root and cgroup v1.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Number of periods, each with a snapshot and a leader kill
-    #[arg(long, default_value_t = 6, value_parser = value_parser!(u32).range(3..=10_000))]
+    /// Number of periods, each with every disturbance. These come alone in the first period, and
+    /// overlap in the others. The use of resources is judged from three periods on
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=10_000))]
     periods: u32,
-    /// Length of a period, which has two compactions and a relist
-    #[arg(long, default_value = "5m", value_parser = crate::measured_time)]
+    /// Least length of a period. This time has two compactions and a restart of the apiserver
+    #[arg(long, default_value = "4m", value_parser = crate::measured_time)]
     period: Duration,
     /// Number of played nodes
-    #[arg(long, default_value_t = 2000)]
+    #[arg(long, default_value_t = 2000, value_parser = value_parser!(u32).range(1..))]
     nodes: u32,
+    /// Number of pods of 4,000 bytes, rounded up to the same number on each node
+    #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u32).range(1..))]
+    pods: u32,
+    /// Each member's memory limit
+    #[arg(long, default_value_t = 1024, value_parser = value_parser!(u32).range(128..))]
+    memory_mib: u32,
+    /// Draws the order, overlaps, lengths and targets of the disturbances
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// The kinds of disturbance, separated by commas [default: all]
+    #[arg(long, value_delimiter = ',')]
+    disturbances: Vec<Kind>,
+    /// The server to run; STOA_BIN or STOA_PEER_ETCD may name its program
+    #[arg(long, default_value = "stoa")]
+    server: Server,
+    /// Where the report goes, as HTML. Its figures go beside it, as JSON
+    #[arg(long, value_name = "FILE", default_value = "day.html")]
+    pub report: PathBuf,
+    /// Divides all lengths and waits by this, to test the day itself. The verdict then means little
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=20))]
+    hurry: u32,
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
-    let flags = [NO_QUOTA, "--cores=2", "--shards=16"];
-    let mut members = Target::cluster_as(&Kind::StoaByDefault, 3, &flags, &Launch::bound())?;
-    let (home, millis) = (members[0].home().to_owned(), args.period.as_millis());
-    let mut backup = Command::new(node::stoa()?);
-    let endpoints = Vec::from_iter(members.iter().map(Target::endpoint)).join(",");
-    backup.args([
-        "backup",
-        "run",
-        "--endpoints",
-        &endpoints,
-        &format!("--interval={millis}ms"),
-    ]);
-    let mut backup = Process::spawn(backup.arg(home.join("backup")), &home.join("backup.log"))?;
-    backup.wait_for_line("archiving changes", 0, WAIT_TIMEOUT)?;
-    let mut player = player(&plain(&members), args.nodes, args.period * args.periods)?;
-    player.arg("--keep-keys");
-    player.arg(format!("--compact-every={}ms", millis / 2));
-    player.arg(format!("--restart-apiserver-every={millis}ms"));
-    let mut player = Process::spawn(&mut player, &home.join("player.log"))?;
+    run_into(args, &mut std::io::stdout())
+}
 
-    let (began, mut peaks) = (Instant::now(), Vec::new());
-    for period in 1..=args.periods {
-        let (mut peak, end) = ([0; 3], began + args.period * period);
-        sample(&members, end - args.period / 4, &mut peak)?;
-        let leader = wait(Target::leader(&members));
-        members[leader].kill();
-        std::thread::sleep(args.period / 60);
-        members[leader].restart()?;
-        sample(&members, end, &mut peak)?;
-        eprintln!("period {period} of {}: {FIGURES:?}: {peak:?}", args.periods);
-        peaks.push(peak);
+/// Plays the day, and writes its summary to `out` as Markdown. A day that is cut short has a report
+/// too.
+pub fn run_into(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
+    if let Some(why) = obstacle() {
+        return Err(why.into());
     }
-    let rows = peaks
-        .iter()
-        .zip(1..)
-        .map(|(peak, period)| Vec::from_iter([period].iter().chain(peak).map(u64::to_string)));
-    print!(
-        "{}",
-        markdown::table(&Table::new("", ["period"].into_iter().chain(FIGURES), rows))
+    report::check_files(&args.report)?;
+    let stop = Stop::listen()?;
+    let mut members = Members::start(args.server, args.memory_mib, stop)?;
+    let version = wait(members.targets[0].status())?.version;
+    let backup = (args.server == Server::Stoa).then(|| Backup::start(&members, args.period));
+    let mut backup = backup.transpose()?;
+    let mut player = Player::start(&members, args.nodes, args.pods, args.period, args.periods)?;
+    player.wait_for_load(&mut members, stop)?;
+    members.ration()?;
+
+    let recorder = Recorder::start();
+    let played = play(
+        args,
+        &mut members,
+        &mut player,
+        backup.as_mut(),
+        &recorder,
+        stop,
     );
+    let mut checks = Vec::new();
+    if played.is_ok() {
+        checks.push(Check::new("no write is lost", player.finish(&recorder)));
+        checks.push(Check::new("the members agree", wait(members.agree())));
+        checks.extend(backup.map(|it| Check::new("the backup verifies", it.finish())));
+    }
+    let day = recorder.take();
+    let peaks = level::peaks(&day);
+    if played.is_ok() && peaks.len() >= level::PERIODS_MIN {
+        checks.push(Check::new("resources level off", level::check(&peaks)));
+    }
+    checks.insert(0, Check::new("the day is played to its end", played));
 
-    let ended = player.wait_exit(4 * WAIT_TIMEOUT)?;
-    eprintln!("{}", player.log_text());
-    if !matches!(ended.code(), Some(0 | MISSED)) {
-        return Err(format!("the player ended with {ended}").into());
-    }
-    wait(check_hashes(&members))?;
-    if backup.try_wait()?.is_some() || !backup.stop(WAIT_TIMEOUT)?.success() {
-        return Err(format!("the backup failed: {}", backup.log_text()).into());
-    }
-    done(
-        Command::new(node::stoa()?)
-            .args(["backup", "verify"])
-            .arg(home.join("backup")),
+    let findings = Findings {
+        title: format!("A day of {:?}, with seed {}", args.server, args.seed),
+        version,
+        lines: verdict::judge(&day),
+        day,
+        peaks,
+        checks,
+    };
+    writeln!(
+        out,
+        "{}The charts are in {}.",
+        findings.markdown(),
+        args.report.display()
     )?;
-    check_level(&peaks)
+    findings.write(&args.report)?;
+    findings.failure().map_or(Ok(()), |why| Err(why.into()))
 }
 
-/// Raises `peak` to the most that the members use together until `end`, since clients move among
-/// them.
-fn sample(members: &[Target], end: Instant, peak: &mut [u64; 3]) -> Result<(), Failure> {
-    while Instant::now() < end {
-        let mut all = [0; 3];
-        for member in members {
-            let process = member.process();
-            let files = std::fs::read_dir(format!("/proc/{}/fd", process.pid()))?.count();
-            // The cache may take longer than the run to fill.
-            let memory = process
-                .usage()?
-                .rss_bytes
-                .saturating_sub(cache_bytes(member)?);
-            let disk = disk_bytes(&member.data_dir())?;
-            let now = [memory / 1_000_000, disk / 1_000_000, files as u64];
-            all = std::array::from_fn(|at| all[at] + now[at]);
-        }
-        *peak = std::array::from_fn(|at| peak[at].max(all[at]));
-        std::thread::sleep(Duration::from_secs(1));
+fn play(
+    args: &Args,
+    members: &mut Members,
+    player: &mut Player,
+    backup: Option<&mut Backup>,
+    recorder: &Recorder,
+    stop: Stop,
+) -> Result<(), Failure> {
+    let is_wanted = |kind: &Kind| args.disturbances.is_empty() || args.disturbances.contains(kind);
+    let mut kinds = Vec::from_iter(Kind::value_variants().iter().copied().filter(is_wanted));
+    kinds.retain(|it| *it != Kind::Snapshot || backup.is_some());
+    if kinds.is_empty() {
+        return Err("etcd has no backup to take a snapshot; choose another disturbance".into());
+    }
+    let [alone, overlapping] = plan::draw(args.seed, &kinds);
+    let mut director = Director::start(members, player, backup, recorder, args.hurry, stop)?;
+    for period in 0..args.periods {
+        let episodes = if period == 0 { &alone } else { &overlapping };
+        director.play_period(period, episodes, args.period)?;
     }
     Ok(())
-}
-
-async fn check_hashes(members: &[Target]) -> Result<(), Failure> {
-    let (revision, mut hashes) = (
-        members[0]
-            .status()
-            .await?
-            .header
-            .unwrap_or_default()
-            .revision,
-        Vec::new(),
-    );
-    for member in members {
-        let client = Client::connect(member.addr()).await?;
-        // A linearizable read waits until the member has that revision.
-        client.get("any", "").await?;
-        hashes.push(client.hash_kv(&pb::HashKvRequest { revision }).await?.hash);
-    }
-    match hashes.iter().all(|hash| *hash == hashes[0]) {
-        true => Ok(()),
-        false => Err(format!("the members differ at revision {revision}: {hashes:?}").into()),
-    }
-}
-
-fn check_level(peaks: &[[u64; 3]]) -> Result<(), Failure> {
-    for (at, name) in FIGURES.iter().enumerate() {
-        let peak = |third: &[[u64; 3]]| third.iter().fold(0, |most, it| it[at].max(most));
-        let thirds = Vec::from_iter(peaks.rchunks(peaks.len() / 3).map(peak));
-        if thirds[0] as f64 > GROWTH_MAX * thirds[1] as f64 {
-            return Err(
-                format!("{name}: still growing, from {} to {}", thirds[1], thirds[0]).into(),
-            );
-        }
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    #[ignore = "tests/run release"]
-    fn late_growth_fails_and_early_growth_does_not() {
-        let check = |disk: [u64; 6]| super::check_level(&disk.map(|it| [1, it, 1]));
-        assert!(check([10, 50, 90, 100, 95, 110]).is_ok());
-        assert!(
-            check([50, 60, 70, 80, 90, 100])
-                .unwrap_err()
-                .to_string()
-                .starts_with("disk")
-        );
-    }
 }

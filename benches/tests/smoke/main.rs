@@ -8,3 +8,4 @@ mod prove;
 mod scaling;
 mod side_by_side;
 mod sizes;
+mod soak;
