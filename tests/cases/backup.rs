@@ -1,8 +1,10 @@
 //! `stoa backup`: a restore gives the store as it was at the chosen revision or moment.
 #![allow(clippy::unwrap_used)]
 
+use std::path::Path;
 use std::process::Command;
 
+use engine::format::superblock::Superblock;
 use testkit::client::{delete_op, pair, pb, put_op, run, txn};
 use testkit::target::{Kind, Target};
 use testkit::wait;
@@ -19,7 +21,7 @@ mod faults;
 mod leases;
 mod logins;
 mod save;
-mod tool;
+pub(crate) mod tool;
 mod wrong_state;
 
 fn delete(key: &'static str, end: &'static str) -> pb::DeleteRangeRequest {
@@ -292,18 +294,38 @@ fn backlog_of_etcd_need_not_fit_in_memory() {
     assert!(peak < 250 << 20, "{peak} bytes");
 }
 
+fn unpack(name: &str, dir: &Path) {
+    std::fs::create_dir(dir).unwrap();
+    let mut untar = Command::new("tar");
+    let archive = format!("{}/kept/backups/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    untar.args(["-xf", &archive, "-C"]).arg(dir);
+    said(untar).unwrap();
+}
+
+/// Members that different releases have restored from the same data must form one cluster.
+#[test]
+fn kept_backup_gives_the_cluster_id_that_its_release_gave() {
+    let home = tempfile::tempdir().unwrap();
+    unpack("7b7b9d8c", &home.path().join("backup"));
+    let mut restore = stoa("backup restore backup --data-dir data --initial-cluster");
+    restore.arg("default=http://localhost:2380,b=http://localhost:2381");
+    restore.current_dir(home.path());
+    said(restore).unwrap();
+    let image = std::fs::read(home.path().join("data/member/stoa/SUPERBLOCK")).unwrap();
+    let superblock = Superblock::decode("", &image).unwrap();
+    assert_eq!(superblock.cluster, 0xff2e_7810_5b9e_655e);
+}
+
 /// Made from etcd 3.7, which also gave the hashes. A release's is named for its commit, and the
 /// others are of development builds.
 #[test]
 fn kept_backups_are_restored_and_continued() {
-    for name in ["format1", "a4a6e5cd", "0.2.0", "7d54fb7b", "18bbda9a"] {
+    for name in [
+        "format1", "a4a6e5cd", "0.2.0", "7d54fb7b", "18bbda9a", "7b7b9d8c",
+    ] {
         let mut source = Target::prepare(Kind::Stoa(2), &[]).unwrap();
         let mut backup = Backup::prepare(source.endpoint());
-        std::fs::create_dir(&backup.dir).unwrap();
-        let mut untar = Command::new("tar");
-        let archive = format!("{}/kept/backups/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-        untar.args(["-xf", &archive, "-C"]).arg(&backup.dir);
-        said(untar).unwrap();
+        unpack(name, &backup.dir);
         said(backup.command("verify")).unwrap();
         let expected = std::fs::read_to_string(backup.dir.join("expected")).unwrap();
         assert_eq!(expected.lines().count(), 3);

@@ -18,9 +18,11 @@ mod interrupted;
 mod refused;
 
 /// The archives of one member that have an `expected.json`.
-const SINGLE: [&str; 16] = [
+const SINGLE: [&str; 18] = [
     "18bbda9a-deltas",
     "18bbda9a-torn",
+    "7b7b9d8c-deltas",
+    "7b7b9d8c-torn",
     "7d54fb7b-deltas",
     "7d54fb7b-torn",
     "format1-restored",
@@ -37,8 +39,9 @@ const SINGLE: [&str; 16] = [
     "format4-deltas",
 ];
 
-const CLUSTERS: [&str; 5] = [
+const CLUSTERS: [&str; 6] = [
     "18bbda9a-cluster",
+    "7b7b9d8c-cluster",
     "7d54fb7b-cluster",
     "format2-cluster",
     "format3-cluster",
@@ -105,6 +108,12 @@ fn stores_of_0_2_open() {
 #[test]
 fn stores_of_0_3_open() {
     let names = SINGLE.iter().filter(|name| name.starts_with("18bbda9a"));
+    names.for_each(|name| opens_whole(name));
+}
+
+#[test]
+fn stores_of_0_4_open() {
+    let names = SINGLE.iter().filter(|name| name.starts_with("7b7b9d8c"));
     names.for_each(|name| opens_whole(name));
 }
 

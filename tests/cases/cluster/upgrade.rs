@@ -196,11 +196,23 @@ fn members_of_0_3_are_upgraded_under_a_new_leader() {
     upgrade_under("0.3.0", 0);
 }
 
+#[test]
+#[ignore = "tests/run release"]
+fn members_of_0_4_are_upgraded_under_an_old_leader() {
+    upgrade_under("0.4.0", 2);
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn members_of_0_4_are_upgraded_under_a_new_leader() {
+    upgrade_under("0.4.0", 0);
+}
+
 /// Apart from the upgrades under load, whose clients do not log in.
 #[test]
 #[ignore = "tests/run release"]
 fn permissions_change_at_once_in_a_mixed_cluster() {
-    for version in ["0.1.0", "0.2.0", "0.3.0"] {
+    for version in ["0.1.0", "0.2.0", "0.3.0", "0.4.0"] {
         let flags = ["--election-timeout=5000", "--bcrypt-cost=4"];
         let mut targets =
             Target::prepare_cluster_as(&KIND, 3, &flags, &launch_of(version)).unwrap();
