@@ -4,6 +4,7 @@
 
 mod campaign;
 mod cluster;
+mod commands;
 mod connections;
 mod executors;
 mod full;

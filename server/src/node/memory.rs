@@ -85,7 +85,7 @@ fn cache_max(asked: Option<u64>, host: Option<Host>, own: u64) -> u64 {
 }
 
 /// `cache` is `--page-cache-bytes`.
-pub(super) fn ledger(cache: Option<u64>) -> Arc<Ledger> {
+pub fn ledger(cache: Option<u64>) -> Arc<Ledger> {
     let ledger = Ledger::new(Some(Box::new(Process(Supply::start()))));
     ledger.set_limit(sizing::memory::usable(), cache_max(cache, None, 0));
     read_budget(&ledger, cache);

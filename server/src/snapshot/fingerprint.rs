@@ -1,7 +1,6 @@
 //! Derives the ID of a restored or imported cluster from its contents, so that members with
 //! different data cannot form a cluster. Used by `restore` and `import`.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -10,6 +9,7 @@ use bytes::Buf;
 use engine::auth::Accounts;
 use engine::format::kv_wire::KvFields;
 use engine::group::types::Members;
+use engine::mvcc::index::KeyMap;
 use engine::node::startup::restore::RestoreEnd;
 use sha2::digest::common::hazmat::SerializableState;
 use sha2::{Digest, Sha256};
@@ -93,9 +93,9 @@ fn hash_keys(file: &SnapshotFile, compacted: i64, saved: Option<&Path>) -> Resul
     };
     keys.hash.add(compacted.max(0).to_le_bytes());
     scan::run(file, &mut keys, saved)?;
-    for record in keys.live.into_values() {
+    keys.live.for_each(|_, record| {
         keys.hash.add(record.to_le_bytes());
-    }
+    });
     Ok(keys.hash.finish())
 }
 
@@ -103,7 +103,7 @@ fn hash_keys(file: &SnapshotFile, compacted: i64, saved: Option<&Path>) -> Resul
 struct Keys {
     compacted: i64,
     /// The hash of each key's record at the compaction revision.
-    live: BTreeMap<Vec<u8>, u64>,
+    live: KeyMap<u64>,
     /// Takes the later records. It is saved under the empty key.
     hash: Hasher,
 }
@@ -119,15 +119,20 @@ impl Fold for Keys {
             self.live.remove(fields.key);
         } else {
             let record = Hasher::default().add(key).add(value).finish();
-            self.live.insert(fields.key.to_vec(), record);
+            self.live.insert(fields.key, record);
         }
         Some(())
     }
 
     fn save(&self, pair: SavePair<'_>) -> io::Result<()> {
         pair(&[], &self.hash.0.serialize())?;
-        let mut live = self.live.iter();
-        live.try_for_each(|(key, record)| pair(key, &record.to_le_bytes()))
+        let mut saved = Ok(());
+        self.live.for_each(|key, record| {
+            if saved.is_ok() {
+                saved = pair(key, &record.to_le_bytes());
+            }
+        });
+        saved
     }
 
     fn load(&mut self, key: Vec<u8>, value: Vec<u8>) -> Option<()> {
@@ -135,7 +140,7 @@ impl Fold for Keys {
             self.hash.0 = Sha256::deserialize(value[..].try_into().ok()?).ok()?;
         } else {
             self.live
-                .insert(key, u64::from_le_bytes(value.try_into().ok()?));
+                .insert(&key, u64::from_le_bytes(value.try_into().ok()?));
         }
         Some(())
     }

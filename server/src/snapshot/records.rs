@@ -90,6 +90,11 @@ pub fn write(
     let memory = sizing::memory::usable();
     let (out, batches) =
         flume::bounded(BATCHES_AHEAD.min(memory as usize / AHEAD_PARTS / BATCH_BYTES));
+    let swept = match (is_resumable, bump_revision) {
+        (true, _) => 0,
+        (false, 0) => end.compacted,
+        (false, _) => i64::MAX,
+    };
     let open = async {
         let disk = DirectDisk::open_with(dir, store_dir::wal_mount(wal)).await;
         let disk = disk
@@ -99,7 +104,8 @@ pub fn write(
             .with_large_writes();
         let restore = Restore::open(disk, superblock).await;
         let restore = restore.map_err(|error| boot_exit(file, &error))?;
-        Ok::<_, Exit>(restore.with_members(members).with_memory(memory))
+        let restore = restore.with_members(members).with_memory(memory);
+        Ok::<_, Exit>(restore.with_compaction(swept))
     };
     let build = async |mut restore| {
         // Dropped with this future, which ends the reading thread.

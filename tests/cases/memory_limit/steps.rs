@@ -227,7 +227,7 @@ pub async fn assert_same_hashes(cluster: &Cluster) {
 }
 
 /// Takes the error that says `already` for the success of an earlier attempt.
-fn done<T>(result: Result<T, Status>, already: &str) -> Result<(), Status> {
+pub fn done<T>(result: Result<T, Status>, already: &str) -> Result<(), Status> {
     match result {
         Err(status) if !status.message.contains(already) => Err(status),
         _ => Ok(()),

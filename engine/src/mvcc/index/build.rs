@@ -68,6 +68,7 @@ impl Builder {
         }
         index.longest = index.longest.max(versions.len() as u64);
         let entry = Entry::saved(versions);
+        index.sizes.current_bytes += entry.current_bytes(key.len());
         let (lease, id) = (entry.lease(), self.leaves.entries.insert(entry));
         assert!(id < DIED, "fewer than 2^30 keys on a shard");
         self.attached.extend((lease != 0).then_some((lease, id)));

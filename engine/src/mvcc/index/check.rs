@@ -26,6 +26,7 @@ impl Index {
                     .versions()
                     .is_sorted_by(|a, b| a.revision() < b.revision());
             sizes.key_bytes += key.len() as u64;
+            sizes.current_bytes += entry.current_bytes(key.len());
             attachments.change(id, 0, entry.lease());
             let mut is_deleted = true;
             for version in entry.versions() {

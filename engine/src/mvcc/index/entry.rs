@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::cell::Cell;
 
+use crate::format::page::record_bytes;
 use crate::ids::Revision;
 use crate::mvcc::packed::Packed;
 use crate::mvcc::version::Version;
@@ -129,6 +130,13 @@ impl Entry {
     #[inline]
     pub fn is_alive(&self) -> bool {
         self.versions().last().is_some_and(|it| !it.is_delete())
+    }
+
+    /// The size of the newest version as a record in a page; 0 for a delete.
+    #[inline]
+    pub(super) fn current_bytes(&self, key_len: usize) -> u64 {
+        let len = self.versions().last().and_then(Packed::value_len);
+        len.map_or(0, |len| record_bytes(key_len, len as usize) as u64)
     }
 
     /// The lease that the key is attached to, or 0.

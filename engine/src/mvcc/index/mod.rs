@@ -13,6 +13,7 @@ mod check;
 mod compact;
 mod count;
 mod entry;
+mod key_map;
 mod keys;
 mod leaves;
 mod node;
@@ -35,6 +36,7 @@ use self::compact::Sweep;
 pub use self::count::Counter;
 use self::count::RecentCounts;
 use self::entry::Entry;
+pub use self::key_map::KeyMap;
 use self::save::Saved;
 pub use self::save::Saver;
 use self::sizes::Sizes;
@@ -88,6 +90,8 @@ pub struct IndexStats {
     pub stored_bytes: u64,
     /// Size of all versions as records in pages, whether they are sealed yet or not.
     pub record_bytes: u64,
+    /// The part of `record_bytes` that is the newest version of each live key.
+    pub current_bytes: u64,
     /// What all versions count towards the quota.
     pub quota_bytes: u64,
 }
@@ -110,7 +114,9 @@ impl Index {
         let (id, is_new, lived) = self.tree.update(key, revision.main, |id, entry| {
             let before = (id, entry.versions().is_empty(), entry.is_alive());
             let lease = entry.lease();
+            self.sizes.current_bytes -= entry.current_bytes(key.len());
             entry.push(version.into());
+            self.sizes.current_bytes += entry.current_bytes(key.len());
             self.longest = self.longest.max(entry.versions().len() as u64);
             self.attachments.change(id, lease, entry.lease());
             before
@@ -300,6 +306,7 @@ impl Index {
             let key = self.tree.leaves.key(change.id);
             let is_gone = self.tree.update(&key, 0, |id, entry| {
                 let (len, lease) = (entry.versions().len(), entry.lease());
+                self.sizes.current_bytes -= entry.current_bytes(key.len());
                 entry.remove(len - 1..len, |version| {
                     assert_eq!(
                         version.revision(),
@@ -308,6 +315,7 @@ impl Index {
                     );
                     self.sizes.remove(key.len(), &version.unpack());
                 });
+                self.sizes.current_bytes += entry.current_bytes(key.len());
                 self.attachments.change(id, lease, entry.lease());
                 len == 1
             });
@@ -332,6 +340,7 @@ impl Index {
             changes: self.history.len() as u64,
             stored_bytes: sizes.key_bytes + sizes.versions * VERSION_BYTES,
             record_bytes: sizes.record_bytes,
+            current_bytes: sizes.current_bytes,
             quota_bytes: sizes.quota_bytes,
         }
     }

@@ -17,6 +17,7 @@ pub(super) struct Sizes {
     pub key_bytes: u64,
     pub staged_bytes: u64,
     pub record_bytes: u64,
+    pub current_bytes: u64,
     pub quota_bytes: u64,
 }
 

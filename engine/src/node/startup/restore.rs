@@ -23,7 +23,7 @@ use crate::format::superblock::Superblock;
 use crate::group::codec::{self, position};
 use crate::group::types::{Members, Vote};
 use crate::ids::{GroupId, LaneId, LeaseId, MemberId, Revision, ShardId};
-use crate::limits::BLOCK_BYTES;
+use crate::limits::{BLOCK_BYTES, STEP_KEYS};
 use crate::mvcc::checkpoint::{self, IndexWriter};
 use crate::mvcc::pages::{self, PageOptions, Pages, SealRecord};
 use crate::mvcc::{Index, Key, Saver, Value, Version};
@@ -107,6 +107,8 @@ pub struct Restore {
     pending_bytes: usize,
     pending_bytes_max: usize,
     last: Revision,
+    /// See [`Restore::with_compaction`].
+    compacted: i64,
     members: Members,
     /// That of the last checkpoint.
     generation: u64,
@@ -166,6 +168,7 @@ impl Restore {
                 Revision::new(it.settled, i64::MAX)
             }),
             generation: saved.map_or(0, |it| it.generation),
+            compacted: 0,
             members: Members::default(),
         })
     }
@@ -183,6 +186,17 @@ impl Restore {
     pub fn with_memory(mut self, bytes: u64) -> Self {
         self.pending_bytes_max = self.pending_bytes_max.min((bytes / PENDING_PARTS) as usize);
         self
+    }
+
+    /// Sweeps the index as the records come, for a store that ends up compacted at `revision` or
+    /// later. The changes of a backup have far more versions than any member held at once. Such a
+    /// restore cannot be [saved](Restore::save).
+    #[must_use]
+    pub fn with_compaction(self, revision: i64) -> Self {
+        Self {
+            compacted: revision,
+            ..self
+        }
     }
 
     /// Adds a record. Revisions must be strictly increasing.
@@ -210,6 +224,9 @@ impl Restore {
             let sealed = join_all(parts.iter_mut().map(Part::seal)).await;
             sealed.into_iter().collect::<Result<(), _>>()?;
         }
+        // The last revision may lack records yet.
+        let compacted = self.compacted.min(self.last.main - 1);
+        self.shards.iter_mut().for_each(|it| it.compact(compacted));
         Ok(())
     }
 
@@ -223,6 +240,7 @@ impl Restore {
     /// # Errors
     /// The disk is full or failed.
     pub async fn save(&mut self) -> Result<(), BootError> {
+        assert!(self.compacted <= 0, "a saved restore has all its records");
         self.last.sub = i64::MAX;
         let manifest = self.write_indexes(INDEX_VERSION, self.last.main).await?;
         for dir in [pages::DIR, ""] {
@@ -276,6 +294,11 @@ impl Restore {
             );
             return Err(BootError::Broken(what));
         }
+        let swept = self.compacted.min(self.last.main - 1);
+        assert!(
+            swept <= end.compacted.max(0),
+            "only what is compacted is swept"
+        );
         let meta = node_state(end)?.encode();
         // Only members restored from the same records have a log that reaches this position.
         let covered = LogPosition {
@@ -413,12 +436,21 @@ impl Part {
         Ok(())
     }
 
+    fn compact(&mut self, revision: i64) {
+        self.index.compact_begin(revision);
+        while !self.index.is_swept() {
+            let mut dropped = Vec::new();
+            self.index.compact_step(STEP_KEYS, &mut dropped);
+            dropped.iter().for_each(|slot| self.pages.dead(slot));
+        }
+    }
+
     pub(super) async fn write_index(
         &mut self,
         disk: &Disk,
         head: IndexHead,
     ) -> Result<ShardImage, BootError> {
-        // Nothing is compacted here, so no saved version is garbage.
+        // A restore that saves sweeps nothing, so no saved version is garbage.
         let versions = self.saved.sections.iter().map(|it| it.versions).sum();
         let wants_delta =
             head.version == INDEX_VERSION && checkpoint::suits_delta(&self.saved, versions);

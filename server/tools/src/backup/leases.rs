@@ -1,9 +1,10 @@
 //! The leases of a restored state. One that has keys exists. Of the others, listings tell. In doubt
 //! it has ended: its holder can notice that, but not a lease that outlives its lock.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use engine::format::kv_wire::KvFields;
+use engine::mvcc::index::KeyMap;
 use server::snapshot::etcd;
 use server::snapshot::file::SnapshotFile;
 
@@ -115,16 +116,18 @@ impl Leases {
 
 /// The leases that have keys at the end of `file`, and those that lost one after `revision`.
 fn with_keys(file: &SnapshotFile, revision: i64) -> Result<(BTreeSet<i64>, BTreeSet<i64>), Error> {
-    let (mut attached, mut emptied) = (HashMap::<Box<[u8]>, i64>::new(), BTreeSet::new());
+    let (mut attached, mut emptied) = (KeyMap::default(), BTreeSet::new());
     file.records(&mut |key, value| {
         let read = etcd::read_revision(key).zip(KvFields::read(value));
         let ((at, _), fields) = read.ok_or_else(|| file.bad_record(key))?;
         let before = match fields.lease {
             0 => attached.remove(fields.key),
-            lease => attached.insert(fields.key.into(), lease),
+            lease => attached.insert(fields.key, lease),
         };
         emptied.extend(before.filter(|_| at.main > revision));
         Ok(())
     })?;
-    Ok((attached.into_values().collect(), emptied))
+    let mut alive = BTreeSet::new();
+    attached.for_each(|_, lease| alive.extend([lease]));
+    Ok((alive, emptied))
 }

@@ -1,10 +1,10 @@
 //! `stoa snapshot status`: summarizes a snapshot file in the format of `etcdutl snapshot status`.
 
-use std::collections::HashSet;
 use std::path::Path;
 
 use clap::ValueEnum;
 use engine::format::kv_wire::KvFields;
+use engine::mvcc::index::KeyMap;
 use server::fatal::Exit;
 use server::snapshot::etcd;
 use server::snapshot::file::{Progress, SnapshotFile};
@@ -46,7 +46,7 @@ pub fn run(path: &Path, form: Form) -> Result<String, Exit> {
     if let Some(version) = file.value(etcd::META, etcd::STORAGE_VERSION)? {
         status.version = String::from_utf8_lossy(&version).into_owned();
     }
-    let mut alive = HashSet::new();
+    let mut alive = KeyMap::default();
     for (name, bucket) in file.buckets()? {
         status.hash = crc32c::crc32c_append(status.hash, &name);
         let mut pairs = file.pairs(&bucket)?;
@@ -63,8 +63,8 @@ pub fn run(path: &Path, form: Form) -> Result<String, Exit> {
                 status.revision = revision.main;
                 if is_delete {
                     alive.remove(fields.key);
-                } else if !alive.contains(fields.key) {
-                    alive.insert(Box::<[u8]>::from(fields.key));
+                } else {
+                    alive.insert(fields.key, ());
                 }
             }
             progress.add(bytes);

@@ -9,28 +9,30 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use engine::env::task::spawn;
+use engine::env::task::{sleep, spawn};
 use engine::env::{Clock, Disk, NoPeers};
 use engine::error::Error;
 use engine::format::identity::Identity;
 use engine::format::superblock;
 use engine::group::Timing;
 use engine::group::types::Peer;
-use engine::limits::PAGE_CACHE_BYTES_MIN;
 use engine::node::cores::shared::Shared;
 use engine::node::options::{Limits, WAL_DIR};
 use engine::node::resources::space::reserve;
 use engine::node::startup::prepare::prepare;
 use engine::node::startup::{self, BootError, CoreEnv, NodeOptions};
+use futures::future::{Either, select};
 use runtime::clock::ThreadEntropy;
 use runtime::disk::{DirectDisk, used_bytes};
 use runtime::mailbox::Mailboxes;
 use server::config::version;
 use server::fatal::boot::boot_exit;
 use server::fatal::{Exit, lock};
+use server::node::memory;
 use server::sizing::memory::FileLimit;
 use server::snapshot::export;
 use server::snapshot::file::Progress;
@@ -39,6 +41,9 @@ use server::store_dir::relocate::PARTS;
 use server::{Core, store_dir, whole_file};
 
 use crate::remote;
+
+/// The save fails once the log has not advanced for so many seconds, for lack of memory.
+const EXHAUSTED_S_MAX: u32 = 30;
 
 /// Saves the member's data as `path` and returns the file's size.
 pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
@@ -87,7 +92,9 @@ pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
         written.map_err(|failure| match failure {
             Failure::Engine(error) => Exit::of_engine(dir, error),
             Failure::Output(error) => failed(error),
-            Failure::Joining => Exit::BadConfig(format!("{}: {failure}", dir.display())),
+            Failure::Joining | Failure::NoMemory => {
+                Exit::BadConfig(format!("{}: {failure}", dir.display()))
+            }
         })
     })?;
     fs::rename(part, path).map_err(cannot)?;
@@ -151,7 +158,7 @@ async fn start(disk: Disk) -> Result<Rc<Core>, BootError> {
     let (outbox, mut inbox) = Mailboxes::new(1).remove(0).open();
     let outside = CoreEnv {
         disk,
-        shared: Shared::new(1, 0, Default::default()),
+        shared: Shared::new(1, 0, memory::ledger(Some(0))),
         mail: Rc::new(outbox),
         peers: Rc::new(NoPeers),
         clock: Rc::new(StoppedClock),
@@ -205,7 +212,8 @@ fn options() -> NodeOptions {
             ..Default::default()
         },
         watch: Default::default(),
-        page_cache_bytes: PAGE_CACHE_BYTES_MIN as u64,
+        // A snapshot reads each value once.
+        page_cache_bytes: 0,
         batch_delay: Duration::ZERO,
     }
 }
@@ -218,13 +226,29 @@ enum Failure {
     Output(#[from] io::Error),
     #[error("this member has not caught up since it joined its cluster; use another one")]
     Joining,
+    #[error("its keys do not fit this memory; give the command more, or use another member")]
+    NoMemory,
+}
+
+/// Returns if the log cannot be applied, where a running member would wait for more memory.
+async fn exhausted(core: &Core) {
+    let (context, mut seconds) = (core.context(), 0);
+    while seconds < EXHAUSTED_S_MAX {
+        let before = context.order.settled();
+        sleep(Duration::from_secs(1)).await;
+        let is_stuck = context.index_memory.is_full() && context.order.settled() == before;
+        seconds = if is_stuck { seconds + 1 } else { 0 };
+    }
 }
 
 async fn write(core: &Rc<Core>, mut file: &File, limit: FileLimit) -> Result<(), Failure> {
     if !core.context().status.is_recovered() {
         return Err(Failure::Joining);
     }
-    core.cluster.catch_up().await?;
+    match select(pin!(core.cluster.catch_up()), pin!(exhausted(core))).await {
+        Either::Left((caught_up, _)) => caught_up?,
+        Either::Right(((), _)) => return Err(Failure::NoMemory),
+    }
     let (progress, mut bytes) = (Progress::new("saving", 0), 0);
     let send = async |blob: Vec<u8>, left| {
         bytes += blob.len() as u64;

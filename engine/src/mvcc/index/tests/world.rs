@@ -8,6 +8,7 @@ use rand::prelude::*;
 
 use super::model::Model;
 use super::unsealed;
+use crate::format::page::record_bytes;
 use crate::ids::Revision;
 use crate::keys::KeyRange;
 use crate::mvcc::index::{Builder, ChangeSearch, Counter, Index, Saver};
@@ -341,6 +342,13 @@ impl World {
         let all = self.model.scan(&KeyRange::From(Bytes::new()), i64::MAX);
         let leased = all.iter().filter(|it| it.1.lease == 1).map(|it| it.0);
         assert_eq!(self.index.attached_keys(1), Vec::from_iter(leased));
+        let current = all
+            .iter()
+            .map(|it| record_bytes(it.0.len(), it.1.value_len()));
+        assert_eq!(
+            self.index.stats().current_bytes,
+            current.sum::<usize>() as u64
+        );
         if self.index.is_swept() {
             let stats = self.index.stats();
             let model = &self.model.keys;

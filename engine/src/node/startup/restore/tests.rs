@@ -306,3 +306,41 @@ fn restore_resumes_after_a_power_cut_at_any_point_and_reads_back_whole() {
         .unwrap();
     }
 }
+
+#[test]
+fn restore_holds_no_history_that_is_compacted() {
+    let key = |main: i64| format!("k{}", main % 50);
+    let disk = MemoryDisk::new(1);
+    let end = RestoreEnd {
+        revision: 5001,
+        compacted: 4900,
+        ..RestoreEnd::default()
+    };
+    disk.run(async {
+        let restore = fill(&disk, &[]).await.with_memory(1 << 20);
+        let mut restore = restore.with_compaction(end.compacted);
+        for main in 2..=end.revision {
+            let record = match main % 7 {
+                0 => delete(main, &key(main)),
+                _ => put(main, 0, &key(main)),
+            };
+            restore.push(record).await.unwrap();
+            let held = restore.shards.iter().map(|it| it.index.stats().versions);
+            assert!(held.sum::<u64>() <= 152, "at revision {main}");
+        }
+        restore.finish(&end).await.unwrap();
+        let (identity, mut found) = (superblock().identity(), Vec::new());
+        let manifest = load_manifest(&disk, identity).await.unwrap().unwrap();
+        for (shard, image) in (0..).map(ShardId).zip(&manifest.shards) {
+            let reader = IndexReader::open(&disk, identity, shard, image).await;
+            let mut reader = reader.unwrap();
+            while let Some((_, versions)) = reader.next().await.unwrap() {
+                found.extend(versions.iter().map(|it| it.main()));
+            }
+        }
+        found.sort_unstable();
+        let kept = (4851..=5001).filter(|main| main % 7 != 0 || *main >= end.compacted);
+        assert_eq!(found, Vec::from_iter(kept));
+    })
+    .unwrap();
+}
