@@ -8,14 +8,22 @@ use super::read::Reader;
 use super::warm::Warmer;
 use super::{PageError, Pages, Runs, weight};
 use crate::format::page::Page;
-use crate::limits::PAGE_READS_MAX;
-use crate::mvcc::version::{PageId, PageSlot};
+use crate::limits::{PAGE_BYTES, PAGE_READS_MAX, PAGE_RUN_BYTES};
+use crate::memory::Charge;
+use crate::mvcc::version::{PageId, PageSlot, first_slots};
+
+/// Of the memory for a pass in the order of revisions, the window gets 1/N, and runs the rest.
+const WINDOW_PARTS: usize = 7;
 
 /// Holds the pages that were asked for last.
 #[derive(Default)]
 pub struct Scan {
     window: BTreeMap<PageId, Result<Page, PageError>>,
     ahead: ReadAhead,
+    /// What the ledger has granted to the window and to `ahead`.
+    granted_bytes: usize,
+    /// The part of that which `ahead` has not allocated.
+    reserved: Option<Charge>,
     /// Bytes of the pages that were read from disk.
     pub read_bytes: usize,
 }
@@ -66,7 +74,7 @@ impl Scan {
     }
 
     /// The same for a pass in the order of revisions, which jumps about within each run. It fills
-    /// the cache while that has room.
+    /// the cache while that has room. If memory is short, it loads only the first of `slots`.
     ///
     /// # Errors
     /// As [`Scan::load`].
@@ -77,8 +85,34 @@ impl Scan {
     ) -> Result<(), PageError> {
         let ids = Vec::from_iter(slots.iter().map(|slot| slot.page));
         Warmer(&pages.inner).load_around(&ids).await;
-        self.ahead.read(pages, slots).await;
-        self.load(pages, slots).await
+        if slots.iter().all(|slot| is_cached(pages, slot)) {
+            return self.load(pages, slots).await;
+        }
+        self.reserve(pages);
+        let window = self.granted_bytes / WINDOW_PARTS;
+        let slots = Vec::from_iter(first_slots(slots.iter().copied(), window.max(PAGE_BYTES)));
+        let most = self.granted_bytes - window;
+        self.ahead.read(pages, &slots, most).await;
+        if let Some(reserved) = &self.reserved {
+            reserved.set((self.granted_bytes - self.ahead.bytes) as u64);
+        }
+        self.load(pages, &slots).await
+    }
+
+    /// Follows the shard's share of the memory, as far as that is free. A pass does not wait for
+    /// memory, since with less it only reads more often.
+    fn reserve(&mut self, pages: &Pages) {
+        let runs = (Runs(pages).kept_bytes() as u64).min(pages.stats().allocated_bytes) as usize;
+        let wanted = runs + runs / (WINDOW_PARTS - 1);
+        self.granted_bytes = self.granted_bytes.min(wanted);
+        let ledger = &pages.inner.options.memory.ledger;
+        let halves = (0..3).map(|times| (wanted - self.granted_bytes) >> times);
+        let mut parts = halves.filter(|bytes| *bytes >= PAGE_RUN_BYTES.min(wanted));
+        if let Some(more) = parts.find_map(|bytes| ledger.try_reserve(bytes as u64)) {
+            self.granted_bytes += more.bytes() as usize;
+            more.set(self.granted_bytes.saturating_sub(self.ahead.bytes) as u64);
+            self.reserved = Some(more);
+        }
     }
 
     /// The value at `slot`, if it is at hand.
@@ -97,6 +131,12 @@ impl Scan {
     }
 }
 
+fn is_cached(pages: &Pages, slot: &PageSlot) -> bool {
+    let cache = pages.inner.cache.borrow();
+    let page = cache.peek(slot.page);
+    page.is_some_and(|it| slot.value_in(it).is_some())
+}
+
 /// The pages of the last few runs.
 #[derive(Default)]
 struct ReadAhead {
@@ -109,20 +149,17 @@ struct ReadAhead {
 }
 
 impl ReadAhead {
-    async fn read(&mut self, pages: &Pages, slots: &[PageSlot]) {
+    async fn read(&mut self, pages: &Pages, slots: &[PageSlot], most: usize) {
         let (inner, runs) = (&pages.inner, Runs(pages));
-        let most = runs.kept_bytes();
+        self.shrink_to(most);
         for slot in slots {
             self.excess_bytes = self
                 .excess_bytes
                 .saturating_sub(3 * weight(slot.len) as usize);
-            if self.excess_bytes > most
+            if most < PAGE_RUN_BYTES
+                || self.excess_bytes > most
                 || self.pages.contains_key(&slot.page)
-                || inner
-                    .cache
-                    .borrow()
-                    .peek(slot.page)
-                    .is_some_and(|it| slot.value_in(it).is_some())
+                || is_cached(pages, slot)
             {
                 continue;
             }
@@ -143,6 +180,10 @@ impl ReadAhead {
         self.excess_bytes += page.image().len();
         self.pages.insert(id, page.detached());
         self.oldest_first.push_back(id);
+        self.shrink_to(bytes_max);
+    }
+
+    fn shrink_to(&mut self, bytes_max: usize) {
         while let Some(oldest) = self.oldest_first.pop_front_if(|_| self.bytes > bytes_max) {
             self.bytes -= self
                 .pages

@@ -9,6 +9,7 @@ mod faults;
 mod files;
 mod garbage;
 mod loads;
+mod scans;
 
 const FIRST: &str = "pages/0/0000000000.pages";
 
