@@ -188,6 +188,18 @@ core_metrics! {
     heavy_reads_most: Gauge => sum "stoa_heavy_reads_most";
     /// Bytes of memory that watchers take, without their queued events.
     watcher_bytes: Gauge => sum "stoa_watcher_bytes";
+    /// Bytes that the current value of each key takes in pages, with the key. Lists read from the
+    /// disk once this exceeds the page cache.
+    current_bytes: Gauge => sum "stoa_page_current_bytes";
+    /// Page files whose compacted values were rewritten in key order, to free garbage or because
+    /// the current values exceed the page cache.
+    sorted_files: Counter => sum "stoa_page_sorted_files_total";
+    /// Bytes of the keys and values that were rewritten in key order.
+    sorted_bytes: Counter => sum "stoa_page_sorted_bytes_total";
+    /// Cached pages that were trimmed of superseded values, to make room for current ones.
+    trimmed_pages: Counter => sum "stoa_page_cache_trimmed_pages_total";
+    /// Bytes of the page cache that trimming has freed.
+    trimmed_bytes: Counter => sum "stoa_page_cache_trimmed_bytes_total";
     /// Shards that this core owns.
     shards: Gauge => each "stoa_core_shards";
     /// Client connections open on this core.

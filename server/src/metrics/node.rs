@@ -65,7 +65,8 @@ node_metrics! {
     leader_changes: Counter => counter "etcd_server_leader_changes_seen_total";
     /// The quota in bytes, at which puts are refused; -1 means no limit.
     quota_bytes: Gauge => gauge "etcd_server_quota_backend_bytes";
-    /// Bytes in use, plus those that a defragmentation would free. It may exceed the quota.
+    /// Bytes in use, plus the garbage in page files that are not being rewritten or removed, which
+    /// a defragmentation would free. It may exceed the quota.
     data_bytes: Gauge => gauge "etcd_mvcc_db_total_size_in_bytes";
     /// Bytes of keys, values and uncompacted history. This is what the quota limits.
     data_in_use_bytes: Gauge => gauge "etcd_mvcc_db_total_size_in_use_in_bytes";

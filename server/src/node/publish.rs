@@ -114,6 +114,8 @@ pub fn publish_counts(
         (&block.txns, counts.txns.get()),
         (&block.events, counts.events.get()),
         (&block.compacted_keys, counts.compacted.get()),
+        (&block.sorted_files, counts.sorted_files.get()),
+        (&block.sorted_bytes, counts.sorted_bytes.get()),
         (&block.leases_granted, counts.leases_granted.get()),
         (&block.leases_renewed, counts.leases_renewed.get()),
         (&block.leases_revoked, counts.leases_revoked.get()),
@@ -128,6 +130,14 @@ pub fn publish_counts(
         (&block.answers_given_up, shared.given_up()),
         (&block.watchdog_wakeups, stalls.stalls(core.context().core)),
         (&block.page_hits, pages().map(|pages| pages.hits).sum()),
+        (
+            &block.trimmed_pages,
+            pages().map(|it| it.trimmed_pages).sum(),
+        ),
+        (
+            &block.trimmed_bytes,
+            pages().map(|it| it.trimmed_bytes).sum(),
+        ),
         (&block.page_misses, pages().map(|pages| pages.reads).sum()),
     ] {
         counter.set(sum);
@@ -139,10 +149,11 @@ pub fn publish_counts(
 
 pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared: &Shared) {
     let context = core.context();
-    let (mut keys, mut cached) = (0, 0);
+    let (mut keys, mut current, mut cached) = (0, 0, 0);
     for shard in core.owned() {
         let store = shard.store.borrow();
         keys += store.index.stats().live_keys as i64;
+        current += store.index.stats().current_bytes as i64;
         cached += store.pages.stats().cached_bytes as i64;
     }
     let watch = context.watching.with(|hub| hub.counts());
@@ -151,6 +162,7 @@ pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared:
     let logged = core.lane().map_or(0, |lane| lane.stats().bytes);
     for (gauge, value) in [
         (&block.keys, keys),
+        (&block.current_bytes, current),
         (&block.open_reads, reads as i64),
         (&block.shards, core.owned().count() as i64),
         (&block.page_cache_bytes, cached),

@@ -1,6 +1,8 @@
 //! The same for a member whose cache is too small for its history, or even for its current values.
 
+use engine::format::page::record_bytes;
 use testkit::limit::Deadline;
+use testkit::{page, wait};
 
 use super::*;
 
@@ -10,6 +12,10 @@ const PODS_BYTES: u64 = PODS * OBJECTS.value_bytes as u64;
 fn start(cache_bytes: u64) -> Target {
     let cache = format!("--page-cache-bytes={cache_bytes}");
     Target::start(Kind::Stoa(2), &["--cores=2", FLAGS[1], FLAGS[2], &cache]).unwrap()
+}
+
+fn metric(target: &Target, name: &str) -> u64 {
+    page::samples(target.addr())[&format!("stoa_page_{name}")] as u64
 }
 
 /// Writes half of the pods again, or all in round 0. Returns the last revision.
@@ -75,6 +81,10 @@ fn history_leaves_the_cache_before_current_values() {
         assert!(read < PODS_BYTES / 20, "{read} bytes");
         check_list(&target, first).await;
     });
+    let current = PODS * record_bytes(OBJECTS.key_bytes, OBJECTS.value_bytes) as u64;
+    wait::until(|| metric(&target, "current_bytes") == current);
+    wait::until(|| metric(&target, "cache_trimmed_pages_total") > 0);
+    wait::until(|| metric(&target, "cache_trimmed_bytes_total") > 0);
 }
 
 #[test]
@@ -92,6 +102,8 @@ fn what_does_not_fit_is_read_in_runs_also_after_a_crash() {
             // It waits for the collector.
             client.defragment(&pb::DefragmentRequest {}).await.unwrap();
         });
+        wait::until(|| metric(&target, "sorted_files_total") > 0);
+        wait::until(|| metric(&target, "sorted_bytes_total") > PODS_BYTES / 4);
         target.kill();
         target.confine(disk.group());
         target.restart().unwrap();

@@ -1,6 +1,8 @@
 //! Cost follows the work, not the size of the store: counts of bytes and versions at two sizes, and
 //! with a cache that holds nothing.
 
+mod aged;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

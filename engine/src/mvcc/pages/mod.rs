@@ -18,6 +18,7 @@ mod fetch;
 mod files;
 mod image;
 mod load;
+mod passes;
 mod read;
 mod referenced;
 mod rewrite;
@@ -59,6 +60,7 @@ pub use files::{DIR, any_file};
 pub(crate) use files::{path, remove_unknown};
 pub use image::cached_image;
 pub use load::Pinned;
+pub use passes::{Pass, Passes, Survey, moving_bytes};
 pub use referenced::Referenced;
 pub use rewrite::{FileWork, RecordChunk};
 pub use runs::Runs;
@@ -122,7 +124,7 @@ pub struct PageStats {
     pub allocated_bytes: u64,
     /// Weight of the records that are still referenced.
     pub live_bytes: u64,
-    /// The part of `allocated_bytes` that a rewrite would free.
+    /// What a rewrite would free of the files that are neither retired nor being rewritten.
     pub garbage_bytes: u64,
     pub cached_bytes: usize,
     /// Cached pages that have been trimmed of superseded values.
@@ -158,6 +160,7 @@ pub(super) struct PageFile {
     pub(super) retired: Option<u64>,
     /// Some records that are still referenced cannot be read.
     pub(super) damaged: bool,
+    is_rewritten: bool,
     sample: Option<runs::Sample>,
 }
 
@@ -169,8 +172,13 @@ impl PageFile {
             handle: None,
             retired: None,
             damaged: false,
+            is_rewritten: false,
             sample: None,
         }
+    }
+
+    fn is_staying(&self) -> bool {
+        self.retired.is_none() && !self.is_rewritten
     }
 }
 
@@ -274,9 +282,10 @@ impl Pages {
             bytes(file) * total.saturating_sub(live) / total.max(1)
         };
         let retired = files.values().filter(|file| file.retired.is_some());
+        let staying = files.values().filter(|file| file.is_staying());
         PageStats {
             files: files.len(),
-            garbage_bytes: files.values().map(garbage).sum(),
+            garbage_bytes: staying.map(garbage).sum(),
             retired_bytes: retired.map(bytes).sum(),
             allocated_bytes: files.values().map(bytes).sum(),
             live_bytes: files.values().map(|f| f.image.live).sum(),

@@ -89,6 +89,16 @@ impl Pages {
         None
     }
 
+    /// Records whether `file` is being rewritten. The records that have moved by then are not
+    /// garbage that anybody would have to collect.
+    pub fn set_rewritten(&self, file: u32, is_rewritten: bool) {
+        if let Some(file) = self.inner.files.borrow_mut().get_mut(&file) {
+            assert_ne!(file.is_rewritten, is_rewritten, "rewrites overlap");
+            file.is_rewritten = is_rewritten;
+            self.inner.totals.take();
+        }
+    }
+
     /// Marks `file` as having unreadable live records, so that it is kept until they are no longer
     /// referenced. Returns `false` if it has no live records.
     pub fn keep_damaged(&self, file: u32) -> bool {
@@ -101,7 +111,7 @@ impl Pages {
     }
 
     /// The first page from `block` on that has a live record.
-    pub fn next_live_page(&self, file: u32, block: u32) -> Option<u32> {
+    pub(super) fn next_live_page(&self, file: u32, block: u32) -> Option<u32> {
         let files = self.inner.files.borrow();
         let file = files.get(&file)?;
         (block..file.image.blocks).find(|it| file.starts.is_live(*it))

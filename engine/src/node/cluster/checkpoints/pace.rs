@@ -10,7 +10,7 @@ use crate::node::resources::space::DiskSpace;
 /// Delay between checkpoints on a full disk, as a multiple of the last one's duration.
 const BACKOFF_FACTOR: u64 = 4;
 
-/// Retired files may take a quarter of the live data, or this much. They count in `dbSize`.
+/// Retired files may take a quarter of the live data, or this much.
 const OBSOLETE_BYTES_MIN: u64 = 8 << 20;
 
 /// Delay after a failed checkpoint.

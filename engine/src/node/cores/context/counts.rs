@@ -59,6 +59,10 @@ pub struct Counts {
     pub events: Cell<u64>,
     /// Versions removed by compactions.
     pub compacted: Cell<u64>,
+    /// Page files whose rewrite made runs.
+    pub sorted_files: Cell<u64>,
+    /// Bytes of the records that were written to runs.
+    pub sorted_bytes: Cell<u64>,
     /// Leases granted, renewed, revoked (expired ones included) and expired; all but the renewals
     /// on core 0.
     pub leases_granted: Cell<u64>,

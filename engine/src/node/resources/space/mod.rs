@@ -45,7 +45,7 @@ pub(crate) struct Sizes {
     pub unwritten: u64,
     /// Bytes of page files that the next checkpoint will delete.
     pub obsolete: u64,
-    /// Bytes that a defragmentation would free.
+    /// See [`DiskSpace::garbage_bytes`].
     pub garbage: u64,
 }
 
@@ -140,7 +140,7 @@ impl DiskSpace {
         self.sum(|core| &core.obsolete)
     }
 
-    /// Bytes that a defragmentation would free.
+    /// Bytes that a defragmentation would free, without those that are being freed already.
     pub fn garbage_bytes(&self) -> u64 {
         self.sum(|core| &core.garbage)
     }

@@ -10,9 +10,12 @@ use crate::format::fault::Fault;
 use crate::format::page::record_bytes;
 use crate::ids::Revision;
 use crate::limits::{PAGE_BYTES, STEP_KEYS, WRITE_BYTES};
-use crate::mvcc::pages::{FileWork, PageError, Pages, Runs, SealRecord};
+use crate::mvcc::pages::{
+    FileWork, PageError, Pages, Pass, Passes, Runs, SealRecord, Survey, moving_bytes,
+};
 use crate::mvcc::version::Key;
 use crate::mvcc::{PageSlot, Value};
+use crate::node::cores::context::counts;
 use crate::node::resources::space::check_room_for_pages;
 use crate::node::shard::data::ShardData;
 
@@ -20,8 +23,8 @@ use crate::node::shard::data::ShardData;
 /// disk allow.
 const SLACK_BYTES: u64 = 8 << 20;
 
-/// Near the quota, garbage may be 1/N of the live data. Otherwise it may be two thirds of it,
-/// which stays clear of etcd's alert on fragmentation.
+/// Near the quota, garbage may be 1/N of the live data. Otherwise it may be two thirds of
+/// `dbSizeInUse`, which stays clear of etcd's alert on fragmentation.
 const TIGHT_PARTS: u64 = 4;
 
 /// Record bytes of history that a rewrite seals at a time.
@@ -55,7 +58,10 @@ impl Collector<'_> {
         drop(sealing);
         let is_damaged = work.live > 0 && {
             self.check_rewrite_room(work.live).await?;
-            self.rewrite_file(&pages, work.file, is_urgent).await?
+            pages.set_rewritten(work.file, true);
+            let rewritten = self.rewrite_file(work.file, is_urgent).await;
+            pages.set_rewritten(work.file, false);
+            rewritten?
         };
         let is_kept = pages.keep_damaged(work.file);
         debug_assert!(is_damaged || !is_kept, "all live records have moved");
@@ -72,9 +78,8 @@ impl Collector<'_> {
             let index = &self.0.store.borrow().index;
             (index.compacted(), index.stats())
         };
-        let current_bytes = index.record_bytes / index.versions.max(1) * index.live_keys;
         let work = Runs(&self.0.pages())
-            .unsorted(compacted, current_bytes)
+            .unsorted(compacted, index.current_bytes)
             .await?;
         // It frees nothing, so it must not use up the disk, even if all shards do it at once.
         let room = self
@@ -89,12 +94,14 @@ impl Collector<'_> {
         let (pages, index) = (store.pages.stats(), store.index.stats());
         let live = index.record_bytes.saturating_sub(index.staged_bytes);
         let garbage = (pages.allocated_bytes - pages.retired_bytes).saturating_sub(live);
+        // `dbSize` leaves out the padding of pages, and shares out their keys by weight.
+        let garbage = garbage.max(pages.garbage_bytes);
         let slack = SLACK_BYTES.min(4 * store.pages.file_bytes());
         let slack =
             slack.min(self.0.context.space.slack_bytes()) / u64::from(self.0.context.shards);
         let allowed = match self.0.context.space.is_near_quota() {
             true => live / TIGHT_PARTS,
-            false => live / 3 * 2,
+            false => live.min(index.quota_bytes) / 3 * 2,
         };
         garbage > allowed.max(slack).max(PAGE_BYTES as u64)
     }
@@ -114,59 +121,72 @@ impl Collector<'_> {
     /// so that readers get an error.
     async fn rewrite_file(
         &self,
-        pages: &Pages,
         file: u32,
         is_urgent: impl Fn() -> bool,
     ) -> Result<bool, PageError> {
-        let mut is_damaged = false;
-        let mut moving = Moving {
-            run_bytes_min: Runs(pages).bytes(),
-            ..Moving::default()
-        };
-        let mut block = Some(0);
-        while let Some(from) = block.and_then(|it| pages.next_live_page(file, it)) {
-            block = match pages.records(file, from).await {
-                Ok(chunk) => {
-                    for page in chunk.records.chunk_by(|a, b| a.0.page == b.0.page) {
-                        self.gather(page, &mut moving).await?;
-                    }
-                    chunk.next
-                }
-                Err(PageError::Fault(error @ Fault::Corrupt { .. })) => {
-                    is_damaged = true;
-                    tracing::error!(%error, "skipping rewrite of corrupt page");
-                    Some(from + 1)
-                }
-                Err(error) => return Err(error),
+        let (pages, context) = (self.0.pages(), &self.0.context);
+        let run_bytes = Runs(&pages).bytes();
+        let mut passes = self.plan(file, run_bytes, &is_urgent).await;
+        let (mut is_damaged, mut sorted_bytes) = (false, 0);
+        while let Some(pass) = passes.take() {
+            // Each seal ends with a sync, so many pages share one.
+            let most = if pass.is_run {
+                2 * run_bytes
+            } else {
+                BATCH_BYTES
             };
-            self.0.context.pace(is_urgent()).await;
+            let (mut moving, mut blocks) = (Moving::default(), &pass.blocks[..]);
+            while let Some(&first) = blocks.first() {
+                let records = read(&pages, file, first).await?;
+                if records.first().is_none_or(|it| it.0.page.block != first) {
+                    (is_damaged, blocks) = (true, &blocks[1..]);
+                }
+                for page in records.chunk_by(|a, b| a.0.page == b.0.page) {
+                    if let [block, later @ ..] = blocks
+                        && *block == page[0].0.page.block
+                    {
+                        blocks = later;
+                        if let Some(main) = self.gather(page, &pass, &mut moving) {
+                            passes.put_back(&pass, *block, main);
+                        }
+                        pace().await;
+                    }
+                    if moving.bytes >= most {
+                        sorted_bytes += self.flush(&mut moving, &pass).await?;
+                    }
+                }
+                context.pace(is_urgent()).await;
+            }
+            sorted_bytes += self.flush(&mut moving, &pass).await?;
         }
-        self.rewrite_run(moving.take_run()).await?;
-        self.rewrite(moving.take_history()).await?;
+        counts::add(&context.counts.sorted_files, u64::from(sorted_bytes > 0));
         Ok(is_damaged)
     }
 
-    /// Takes the live records of a page. Each seal ends with a sync, so many pages share one.
-    async fn gather(
+    async fn plan(&self, file: u32, run_bytes: usize, is_urgent: impl Fn() -> bool) -> Passes {
+        let compacted = self.0.store.borrow().index.compacted();
+        let mut survey = Survey::new(file, compacted, run_bytes);
+        while survey.step(&self.0.store.borrow().index) {
+            self.0.context.pace(is_urgent()).await;
+        }
+        survey.finish()
+    }
+
+    /// Takes a page's live records of `pass`, and returns the revision of the next live one.
+    fn gather(
         &self,
         page: &[(PageSlot, SealRecord)],
+        pass: &Pass,
         moving: &mut Moving,
-    ) -> Result<(), PageError> {
-        if moving.ends_run_before(&page[0].1.key) {
-            self.rewrite_run(moving.take_run()).await?;
+    ) -> Option<i64> {
+        for (_, record) in page.iter().filter(|it| self.names(&it.0, &it.1)) {
+            // The records of a page ascend by revision.
+            if record.revision.main > pass.last {
+                return Some(record.revision.main);
+            }
+            moving.add(record, pass);
         }
-        if moving.history_bytes >= BATCH_BYTES {
-            self.rewrite(moving.take_history()).await?;
-        }
-        let compacted = self.0.store.borrow().index.compacted();
-        for (_, record) in page
-            .iter()
-            .filter(|(slot, record)| self.names(slot, record))
-        {
-            moving.add(record, compacted);
-        }
-        pace().await;
-        Ok(())
+        None
     }
 
     /// Moves records to pages in the order of revisions.
@@ -178,9 +198,19 @@ impl Collector<'_> {
         Ok(())
     }
 
-    async fn rewrite_run(&self, run: Run) -> Result<(), PageError> {
-        let mut records = Vec::with_capacity(run.len());
+    /// Seals what `moving` holds, and returns the bytes that have gone into a run.
+    async fn flush(&self, moving: &mut Moving, pass: &Pass) -> Result<u64, PageError> {
+        let Moving { run, history, .. } = std::mem::take(moving);
+        match pass.is_run {
+            true => self.rewrite_run(run).await,
+            false => self.rewrite(history).await.map(|()| 0),
+        }
+    }
+
+    async fn rewrite_run(&self, run: Run) -> Result<u64, PageError> {
+        let (mut records, mut bytes) = (Vec::with_capacity(run.len()), 0);
         for record in run.into_values() {
+            bytes += record_bytes(record.key.len(), record.value.len()) as u64;
             records.push(record);
             if records.len().is_multiple_of(STEP_KEYS) {
                 pace().await;
@@ -189,7 +219,8 @@ impl Collector<'_> {
         let _only = self.0.sealing.lock().await;
         let slots = self.0.pages().seal_run(&mut records).await?;
         self.relocate(records, slots).await;
-        Ok(())
+        counts::add(&self.0.context.counts.sorted_bytes, bytes);
+        Ok(bytes)
     }
 
     async fn relocate(&self, records: Vec<SealRecord>, slots: Vec<PageSlot>) {
@@ -209,6 +240,22 @@ impl Collector<'_> {
     }
 }
 
+/// The records of some pages from `block` on. There are none if the first page is damaged.
+async fn read(
+    pages: &Pages,
+    file: u32,
+    block: u32,
+) -> Result<Vec<(PageSlot, SealRecord)>, PageError> {
+    match pages.records(file, block).await {
+        Ok(chunk) => Ok(chunk.records),
+        Err(PageError::Fault(error @ Fault::Corrupt { .. })) => {
+            tracing::error!(%error, "skipping rewrite of corrupt page");
+            Ok(Vec::new())
+        }
+        Err(error) => Err(error),
+    }
+}
+
 type Run = BTreeMap<(Key, Revision), SealRecord>;
 
 /// Live records on their way out of a file.
@@ -216,45 +263,24 @@ type Run = BTreeMap<(Key, Revision), SealRecord>;
 struct Moving {
     /// Those that have survived a compaction.
     run: Run,
-    run_bytes: usize,
-    run_bytes_min: usize,
-    last_key: Key,
     /// Those that watchers may still read.
     history: Vec<SealRecord>,
-    history_bytes: usize,
+    bytes: usize,
 }
 
 impl Moving {
-    fn add(&mut self, record: &SealRecord, compacted: i64) {
+    fn add(&mut self, record: &SealRecord, pass: &Pass) {
         // The copy lets go of the page.
         let record = SealRecord {
             value: Bytes::copy_from_slice(&record.value),
             ..record.clone()
         };
-        let bytes = size_of::<SealRecord>() + record_bytes(record.key.len(), record.value.len());
-        if record.revision.main > compacted {
-            self.history_bytes += bytes;
-            return self.history.push(record);
+        self.bytes += moving_bytes(record.key.len(), record.value.len());
+        if pass.is_run {
+            let place = (record.key.clone(), record.revision);
+            self.run.insert(place, record);
+        } else {
+            self.history.push(record);
         }
-        self.run_bytes += bytes;
-        self.last_key.clone_from(&record.key);
-        self.run
-            .insert((record.key.clone(), record.revision), record);
-    }
-
-    /// A run ends where the keys fall, so that an older one is not cut into two of the same
-    /// revisions.
-    fn ends_run_before(&self, key: &Key) -> bool {
-        self.run_bytes >= self.run_bytes_min * if *key < self.last_key { 1 } else { 2 }
-    }
-
-    fn take_run(&mut self) -> Run {
-        self.run_bytes = 0;
-        std::mem::take(&mut self.run)
-    }
-
-    fn take_history(&mut self) -> Vec<SealRecord> {
-        self.history_bytes = 0;
-        std::mem::take(&mut self.history)
     }
 }
