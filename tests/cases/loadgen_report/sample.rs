@@ -33,6 +33,7 @@ fn strings(cells: &[&str]) -> Vec<String> {
 /// The run that is reported.
 pub fn run() -> Run {
     Run {
+        program: "stoa-loadgen",
         began: UNIX_EPOCH + Duration::from_secs(1_790_000_000),
         seconds: 185.2,
         arguments: strings(&[
