@@ -2,6 +2,7 @@
 //! is killed, and the documented remedy ends the refusals.
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
+mod cache;
 mod campaign;
 mod cluster;
 mod commands;

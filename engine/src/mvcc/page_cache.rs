@@ -334,9 +334,16 @@ impl PageCache {
 
     /// Caches a copy of a page whose values may be outdated, if room can be made for it.
     pub(crate) fn insert(&mut self, id: PageId, page: &Page, access: Access) {
-        if self.add(id, page, access) {
+        let is_doubted = self.doubts(access, page);
+        if self.add(id, page, access) && is_doubted {
             self.outdated.insert(id);
         }
+    }
+
+    /// Whether a loaded page is to be trimmed when room is needed. If the cache is full in spite of
+    /// trimming, that would come at once, before other readers of the same history have the page.
+    fn doubts(&self, access: Access, page: &Page) -> bool {
+        access == Access::List || self.room() >= size(page)
     }
 
     /// The same for the first page of its values, for which [`Self::outdate`] is yet to be called.
@@ -394,6 +401,9 @@ impl PageCache {
 
     /// Caches a copy of a page, and prevents its eviction until a matching [`PageCache::unpin`].
     pub(crate) fn pin(&mut self, id: PageId, page: &Page) {
+        if self.peek_whole(id).is_none() && self.doubts(Access::Once, page) {
+            self.outdated.insert(id);
+        }
         self.keep_whole(id, page);
         self.entries.get_mut(&id).expect("it is cached").pins += 1;
     }
@@ -413,7 +423,6 @@ impl PageCache {
             return;
         }
         let (incoming, is_queued) = ((entry.used.get(), size(&entry.page)), entry.queue.is_some());
-        self.outdated.insert(id);
         // A page that is queued may have grown by being made whole.
         if self.make_room(incoming) || is_queued {
             if let Some(entry) = self.entries.get_mut(&id).filter(|it| it.queue.is_none()) {

@@ -44,6 +44,11 @@ impl<T> Fetch<T> {
             .push((slot, target));
     }
 
+    /// About how much memory the pages of the values take.
+    pub fn page_bytes(&self, pages: &Pages) -> usize {
+        pages.bytes_of(&Vec::from_iter(self.wanted.keys().copied())) as usize
+    }
+
     /// Passes each value to `take`. Returns the targets of those that have moved to another file.
     ///
     /// # Errors

@@ -36,8 +36,13 @@ impl Starts {
         self.0.get(block as usize).is_some_and(|it| *it > 0)
     }
 
+    pub fn live_records(&self, block: u32) -> usize {
+        let count = self.0.get(block as usize);
+        count.map_or(0, |it| it.saturating_sub(1).into())
+    }
+
     pub fn is_live(&self, block: u32) -> bool {
-        self.0.get(block as usize).is_some_and(|it| *it > 1)
+        self.live_records(block) > 0
     }
 }
 

@@ -1,11 +1,13 @@
 //! Makes room in a crowded cache by dropping superseded values, the oldest first. It follows the
 //! index's history only then, so that writes pay nothing while there is room.
 
-use super::Pages;
+use super::rewrite::record_of;
+use super::{Pages, SealRecord};
 use crate::format::page::Record;
 use crate::ids::Revision;
 use crate::limits::STEP_KEYS;
 use crate::mvcc::Index;
+use crate::mvcc::version::{PageId, PageSlot};
 
 pub struct Trimmer<'a>(pub &'a Pages);
 
@@ -20,15 +22,29 @@ impl Trimmer<'_> {
         self.0.inner.cache.borrow().room() == 0
     }
 
-    /// Takes a step toward ample room, and room for `bytes` at least. Only once no history is left
+    /// Takes a step toward ample room for `bytes` of pages. Only once no history is left
     /// does it evict current values, and only down to the limit. Returns whether there was anything
     /// to do.
     pub fn step(&self, index: &Index, settled: i64, bytes: usize) -> bool {
         let is_crowded = {
             let cache = self.0.inner.cache.borrow();
-            cache.bytes() > 0 && (cache.ample_room() == 0 || cache.room() < bytes)
+            cache.bytes() > 0 && cache.ample_room() <= bytes
         };
         is_crowded && self.trim(index, settled) || self.0.inner.cache.borrow_mut().shrink_step()
+    }
+
+    /// The live records of a trimmed page, if it has kept all of them. A rewrite then needs no read.
+    pub fn live_records(&self, id: PageId, index: &Index) -> Option<Vec<(PageSlot, SealRecord)>> {
+        let (files, cache) = (self.0.inner.files.borrow(), self.0.inner.cache.borrow());
+        let page = cache.peek(id).filter(|it| !it.is_whole())?;
+        let live = |number: u32| {
+            let record = record_of(page, number).filter(|it| !it.key.is_empty())?;
+            let slot = index.version_of(&record.key, record.revision)?.slot()?;
+            ((slot.page, slot.slot) == (id, number)).then_some((slot, record))
+        };
+        let records = Vec::from_iter((0..page.records()).filter_map(live));
+        let count = files.get(&id.file)?.starts.live_records(id.block);
+        (count > 0 && records.len() == count).then_some(records)
     }
 
     fn trim(&self, index: &Index, settled: i64) -> bool {

@@ -15,6 +15,7 @@ use crate::mvcc::pages::{Access, Fetch, HeldPages, Reading};
 use crate::mvcc::{Value, Version};
 use crate::node::shard::data::ShardData;
 use crate::node::shard::store::{Store, pair};
+use crate::node::shard::upkeep::cache;
 
 /// So much is read within the ledger's headroom. A full index leaves no room for as long as it
 /// stays full, and a core reads one step at a time.
@@ -65,6 +66,7 @@ pub(crate) async fn read(shard: &ShardData, wanted: &History) -> Result<PastEven
             end,
             ..
         } = find(shard, wanted).await?;
+        cache::make_room(shard, lacking.page_bytes(&pages)).await;
         let fill = |(at, is_previous): Target, value: &[u8]| {
             let (event, value): (&mut Event, _) = (&mut events[at], Bytes::copy_from_slice(value));
             match &mut event.prev {

@@ -23,6 +23,7 @@ use crate::mvcc::{Value, Version};
 use crate::node::cores::context::counts;
 use crate::node::cores::message::{EncodePairs, PickPairs, Picked, Turn};
 use crate::node::execution::shards::Shards;
+use crate::node::shard::upkeep::cache;
 use crate::request::route::ShardList;
 
 /// Each shard adds this many keys to a turn, since it picks more than its mean share.
@@ -338,7 +339,10 @@ impl<'a> Encoder<'a> {
             reserved.inspect(|it| it.spend(value.len() as u64));
         };
         let fetch = async |(shard, fetch): (ShardId, Fetch<Blank>)| {
-            let pages = self.shards.own(shard).pages();
+            let (shard, pages) = (self.shards.own(shard), self.shards.own(shard).pages());
+            if how.access == Access::List {
+                cache::make_room(shard, fetch.page_bytes(&pages)).await;
+            }
             fetch.run(&pages, how, fill).await
         };
         for blank in try_join_all(lacking.into_iter().map(fetch))

@@ -24,9 +24,9 @@ pub(crate) async fn run(shard: Rc<ShardData>) {
     }
 }
 
-/// Fits the cache to its memory, and trims it until it has room for `bytes` of pages. Whoever
-/// writes pages calls this first, so that no rate of writes evicts current values before history.
-pub(super) async fn make_room(shard: &ShardData, bytes: usize) {
+/// Fits the cache to its memory, and trims it until it has room for `bytes` of pages. Whoever adds
+/// many pages calls this first, so that current values stay before history at any rate.
+pub(crate) async fn make_room(shard: &ShardData, bytes: usize) {
     let (context, pages) = (&shard.context, shard.pages());
     let trimmer = Trimmer(&pages);
     loop {

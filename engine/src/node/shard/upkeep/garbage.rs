@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::cache;
 use crate::env::turn::pace;
 use crate::format::fault::Fault;
 use crate::format::page::record_bytes;
 use crate::ids::Revision;
 use crate::limits::{PAGE_BYTES, STEP_KEYS, WRITE_BYTES};
 use crate::mvcc::pages::{
-    FileWork, PageError, Pages, Pass, Passes, Runs, SealRecord, Survey, moving_bytes,
+    FileWork, PageError, Pass, Passes, Runs, SealRecord, Survey, Trimmer, moving_bytes,
 };
 use crate::mvcc::version::Key;
-use crate::mvcc::{PageSlot, Value};
+use crate::mvcc::{PageId, PageSlot, Value};
 use crate::node::cores::context::counts;
 use crate::node::resources::space::check_room_for_pages;
 use crate::node::shard::data::ShardData;
@@ -137,7 +138,7 @@ impl Collector<'_> {
             };
             let (mut moving, mut blocks) = (Moving::default(), &pass.blocks[..]);
             while let Some(&first) = blocks.first() {
-                let records = read(&pages, file, first).await?;
+                let records = read(self.0, file, first).await?;
                 if records.first().is_none_or(|it| it.0.page.block != first) {
                     (is_damaged, blocks) = (true, &blocks[1..]);
                 }
@@ -200,6 +201,7 @@ impl Collector<'_> {
 
     /// Seals what `moving` holds, and returns the bytes that have gone into a run.
     async fn flush(&self, moving: &mut Moving, pass: &Pass) -> Result<u64, PageError> {
+        cache::make_room(self.0, moving.bytes).await;
         let Moving { run, history, .. } = std::mem::take(moving);
         match pass.is_run {
             true => self.rewrite_run(run).await,
@@ -242,10 +244,14 @@ impl Collector<'_> {
 
 /// The records of some pages from `block` on. There are none if the first page is damaged.
 async fn read(
-    pages: &Pages,
+    shard: &ShardData,
     file: u32,
     block: u32,
 ) -> Result<Vec<(PageSlot, SealRecord)>, PageError> {
+    let (pages, id) = (shard.pages(), PageId { file, block });
+    if let Some(records) = Trimmer(&pages).live_records(id, &shard.store.borrow().index) {
+        return Ok(records);
+    }
     match pages.records(file, block).await {
         Ok(chunk) => Ok(chunk.records),
         Err(PageError::Fault(error @ Fault::Corrupt { .. })) => {
