@@ -1,13 +1,12 @@
 //! Starts a whole member: the engine, and on each core the server's gRPC, API and forwarding.
 
 use std::rc::Rc;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 
 use engine::ids::CoreId;
 use engine::limits::REQUEST_BYTES_DEFAULT;
-use engine::memory::{Heap, Ledger};
+use engine::memory::Ledger;
 use engine::node::cores::shared::Shared;
-use engine::node::resources::index_memory::IndexMemory;
 use engine::node::startup::{BootError, NodeOptions};
 use server::api::{Api, forwarded};
 use server::auth::{Authenticator, Passwords};
@@ -20,10 +19,8 @@ use crate::sim::links::Links;
 use crate::sim::member::{CORES_MAX, Server};
 use crate::sim::network::Network;
 use crate::sim::node::{self, SimCore};
+use crate::sim::scaled_heap::ScaledHeap;
 use crate::sim::tasks::spawn_on;
-
-/// The share of its first limit that a process takes without data.
-const OWN_PERCENT: u64 = 25;
 
 /// Call it in the life of the member that `options` name. `window` is the most unsettled revisions.
 /// `limits` are those of all cores together. The member has yet to catch up.
@@ -35,14 +32,10 @@ pub async fn boot(
     limits: Limits,
 ) -> Result<Rc<Vec<SimCore>>, BootError> {
     let member = net.member(options.identity.member).expect("it is a member");
-    let heap = ScaledHeap {
-        own_bytes: member.memory_bytes.get().unwrap_or(0) * OWN_PERCENT / 100,
-        index: Arc::default(),
-    };
+    let heap = ScaledHeap::new(member);
     let ledger = Arc::new(Ledger::new(Some(Box::new(heap.clone()))));
     let shared = Shared::with_window(options.cores, quota_bytes, ledger.clone(), window);
-    heap.index
-        .get_or_init(|| Arc::downgrade(&shared.index_memory));
+    heap.count_index(&shared.index_memory);
     let follow_limit = || ledger.set_limit(member.memory_bytes.get().unwrap_or(u64::MAX), u64::MAX);
     follow_limit();
     let links =
@@ -54,6 +47,7 @@ pub async fn boot(
     let cores = Rc::new(started.await?);
     follow_limit();
     member.servers.replace(serve(&cores, &links, &limits));
+    heap.count_responses(&member.servers.borrow());
     member.cores.replace(Some(cores.clone()));
     for at in 0..CORES_MAX {
         let receive = net.clone().receive(cores.clone(), at);
@@ -88,24 +82,4 @@ fn serve(cores: &[SimCore], links: &[Rc<Links>], limits: &Limits) -> Vec<Rc<Serv
     (0..cores.len())
         .map(|at| executor::current().on_core(at, || server(at)))
         .collect()
-}
-
-/// A heap of the index and a fixed rest, so that a limit of a megabyte works.
-#[derive(Clone, Debug)]
-struct ScaledHeap {
-    own_bytes: u64,
-    index: Arc<OnceLock<Weak<IndexMemory>>>,
-}
-
-impl Heap for ScaledHeap {
-    fn allocated(&self) -> u64 {
-        let index = self.index.get().and_then(Weak::upgrade);
-        self.own_bytes + index.map_or(0, |it| it.bytes())
-    }
-
-    fn resident(&self) -> u64 {
-        self.allocated()
-    }
-
-    fn release(&self) {}
 }

@@ -38,6 +38,7 @@ mod stalls;
 mod steps;
 mod tokens;
 mod transfers;
+mod unread;
 mod unsettled;
 
 /// Runs `script` on `nodes` members with two shards, none started yet, under several schedules.
