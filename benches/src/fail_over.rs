@@ -10,7 +10,11 @@ use testkit::target::{Kind, Launch, Target};
 use tests::clients::Clients;
 
 use crate::Failure;
+use crate::neighbours::pods;
 use crate::side_by_side::results::Spread;
+
+const QUOTA: &str = "--quota-backend-bytes=8589934592";
+const PAGE_PODS: u32 = 500;
 
 /// Times how long writes are interrupted when the leader of a cluster is killed, stopped or moved.
 #[derive(clap::Args)]
@@ -36,6 +40,10 @@ pub struct Args {
     /// Round trip between members, such as 20ms, added by a relay in front of each
     #[arg(long, value_parser = span::parse)]
     distance: Option<Duration>,
+    /// Pods of 2,500 bytes in the store. The leader lists them before each fail-over, so that it
+    /// has them in memory, which the kernel frees before it closes the leader's connections
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=2_000_000))]
+    pods: u32,
 }
 
 /// The longest gaps between acknowledged writes during one fail-over.
@@ -106,12 +114,17 @@ fn one_cluster(args: &Args, kind: &Kind, way: Way) -> Result<(Vec<Outage>, usize
         peer_delay: args.distance.map(|round_trip| round_trip / 2),
         ..Launch::bound()
     };
-    let mut targets = Target::cluster_as(kind, 3, &[], &launch)?;
+    let flags = if args.pods > 0 { &[QUOTA][..] } else { &[] };
+    let mut targets = Target::cluster_as(kind, 3, flags, &launch)?;
+    let leader = targets[wait(Target::leader(&targets))].addr();
+    crate::wait(pods::fill(&crate::options(&[leader]), args.pods))?;
     let clients = Clients::start(&targets, args.clients.into(), args.patience).at_full_speed();
     // Well above the one response per client that may be in flight when the leader exits.
     let some = usize::from(args.clients) * 10;
     let mut spans = Vec::new();
     for _ in 0..args.rounds {
+        let leader = wait(Target::leader(&targets));
+        wait(list_pods(&targets[leader], args.pods))?;
         clients.more(some)?;
         let leader = wait(Target::leader(&targets));
         let ended = Instant::now();
@@ -136,6 +149,14 @@ fn one_cluster(args: &Args, kind: &Kind, way: Way) -> Result<(Vec<Outage>, usize
         back: history.longest_pause(led..back),
     };
     Ok((spans.into_iter().map(outage).collect(), history.times.len()))
+}
+
+async fn list_pods(target: &Target, count: u32) -> Result<(), Failure> {
+    let client = Client::connect(target.addr()).await?;
+    for first in (0..count).step_by(PAGE_PODS as usize) {
+        client.range(&pods::range(first, PAGE_PODS)).await?;
+    }
+    Ok(())
 }
 
 /// Waits for the member to catch up: a linearizable read needs all earlier commits.

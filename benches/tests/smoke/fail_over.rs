@@ -8,7 +8,7 @@ use std::process::Command;
 fn fail_over_bench_runs_on_both_servers() {
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["fail_over", "--rounds", "1", "--clients", "4"])
-        .args(["--ways", "kill,move-leader"])
+        .args(["--ways", "kill,move-leader", "--pods", "600"])
         // A timeout long enough for any machine.
         .args(["--patience", "20s"])
         .output()
