@@ -87,7 +87,7 @@ pub fn write(
     let failed = |error: std::io::Error| Exit::of_io(&dir.display().to_string(), &error);
     let executor = Executor::new(Duration::ZERO).map_err(failed)?;
     sizing::memory::share_with_store(dir, wal);
-    let memory = sizing::memory::usable();
+    let memory = sizing::memory::available();
     let (out, batches) =
         flume::bounded(BATCHES_AHEAD.min(memory as usize / AHEAD_PARTS / BATCH_BYTES));
     let swept = match (is_resumable, bump_revision) {

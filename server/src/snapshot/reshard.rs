@@ -151,7 +151,7 @@ impl Reshard<'_> {
 }
 
 async fn copy(mut store: UnusedStore, to: Disk, shards: u16) -> Result<(), BootError> {
-    let (memory, mut pace) = (sizing::memory::usable(), SavePace::start());
+    let (memory, mut pace) = (sizing::memory::available(), SavePace::start());
     let superblock = Superblock {
         shards,
         ..store.superblock.clone()
