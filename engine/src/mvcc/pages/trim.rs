@@ -33,7 +33,7 @@ impl Trimmer<'_> {
         is_crowded && self.trim(index, settled) || self.0.inner.cache.borrow_mut().shrink_step()
     }
 
-    /// The live records of a trimmed page, if it has kept all of them. A rewrite then needs no read.
+    /// The live records of a trimmed page, if it has all of them. A rewrite then needs no read.
     pub fn live_records(&self, id: PageId, index: &Index) -> Option<Vec<(PageSlot, SealRecord)>> {
         let (files, cache) = (self.0.inner.files.borrow(), self.0.inner.cache.borrow());
         let page = cache.peek(id).filter(|it| !it.is_whole())?;
