@@ -183,7 +183,7 @@ fn trimmed_page_has_its_current_values_until_the_whole_one_is_loaded() {
         (found(&cache), cache.bytes() / 1000),
         ([false, true, false], 1)
     );
-    cache.insert(id(0), &whole, Access::Get);
+    cache.insert(id(0), &whole, Access::List);
     assert_eq!((found(&cache), cache.bytes()), ([true; 3], BLOCK_BYTES));
     assert!(cache.trim_next(|_| false) && cache.bytes() == 0);
 }
