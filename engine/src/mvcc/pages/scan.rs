@@ -12,8 +12,8 @@ use crate::limits::{PAGE_BYTES, PAGE_READS_MAX, PAGE_RUN_BYTES};
 use crate::memory::Charge;
 use crate::mvcc::version::{PageId, PageSlot, first_slots};
 
-/// Of the memory for a pass in the order of revisions, the window gets 1/N, and runs the rest.
-const WINDOW_PARTS: usize = 7;
+/// In a pass in the order of revisions, the window takes up to 1/N of what the runs may.
+const WINDOW_PARTS: usize = 6;
 
 /// Holds the pages that were asked for last.
 #[derive(Default)]
@@ -88,8 +88,7 @@ impl Scan {
         if slots.iter().all(|slot| is_cached(pages, slot)) {
             return self.load(pages, slots).await;
         }
-        self.reserve(pages);
-        let window = self.granted_bytes / WINDOW_PARTS;
+        let window = self.reserve(pages);
         let slots = Vec::from_iter(first_slots(slots.iter().copied(), window.max(PAGE_BYTES)));
         let most = self.granted_bytes - window;
         self.ahead.read(pages, &slots, most).await;
@@ -100,10 +99,14 @@ impl Scan {
     }
 
     /// Follows the shard's share of the memory, as far as that is free. A pass does not wait for
-    /// memory, since with less it only reads more often.
-    fn reserve(&mut self, pages: &Pages) {
-        let runs = (Runs(pages).kept_bytes() as u64).min(pages.stats().allocated_bytes) as usize;
-        let wanted = runs + runs / (WINDOW_PARTS - 1);
+    /// memory, since with less it only reads more often. Returns the window's part.
+    fn reserve(&mut self, pages: &Pages) -> usize {
+        let (kept, all) = (
+            Runs(pages).kept_bytes(),
+            pages.stats().allocated_bytes as usize,
+        );
+        let window = (kept / WINDOW_PARTS).min(all);
+        let wanted = kept.min(all) + window;
         self.granted_bytes = self.granted_bytes.min(wanted);
         let ledger = &pages.inner.options.memory.ledger;
         let halves = (0..3).map(|times| (wanted - self.granted_bytes) >> times);
@@ -113,6 +116,7 @@ impl Scan {
             more.set(self.granted_bytes.saturating_sub(self.ahead.bytes) as u64);
             self.reserved = Some(more);
         }
+        window * self.granted_bytes / wanted.max(1)
     }
 
     /// The value at `slot`, if it is at hand.
