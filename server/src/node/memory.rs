@@ -103,10 +103,19 @@ pub fn ledger(cache: Option<u64>) -> Arc<Ledger> {
 
 /// Runs on a thread of its own, since reading the cgroups takes a lock that the whole host shares.
 fn follow_limit(ledger: &Ledger, cache: Option<u64>) {
-    let [shortest, longest] = READ_INTERVALS;
+    let ([shortest, longest], mut has_warned) = (READ_INTERVALS, false);
     loop {
+        let (others, limit) = (ledger.others(), ledger.total());
+        if others > limit / 2 && !has_warned {
+            tracing::warn!(
+                others,
+                limit,
+                "other processes use over half of the memory limit"
+            );
+        }
+        has_warned = others > limit / if has_warned { 4 } else { 2 };
         let until_full = Duration::from_secs_f64(ledger.free() as f64 / OTHERS_BYTES_PER_SECOND);
-        let is_shared = ledger.others() > 0;
+        let is_shared = others > 0;
         std::thread::sleep(if is_shared {
             until_full.clamp(shortest, longest)
         } else {

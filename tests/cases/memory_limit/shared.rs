@@ -56,6 +56,10 @@ fn cache_gives_way_to_a_neighbour_and_returns() {
             neighbour.take(30);
             cache_mib(&|it| it < 288 - taken).await;
         }
+        let wait = cluster.wait_for("a warning");
+        while !cluster.members[0].log().contains("other processes use") {
+            wait.pause().await;
+        }
         drop(neighbour);
         steps::until_metric(&cluster, 0, "stoa_memory_others_bytes", |it| it == 0).await;
         steps::write(&cluster, LARGE, 0..LARGE.count_in(150)).await;
