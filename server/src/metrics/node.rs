@@ -102,8 +102,8 @@ node_metrics! {
     memory_allocated_bytes: Gauge => gauge "stoa_memory_allocated_bytes";
     /// Bytes of stoa_memory_used_bytes that are page cache, which shrinks when memory is scarce.
     memory_cache_bytes: Gauge => gauge "stoa_memory_cache_bytes";
-    /// Bytes of stoa_memory_used_bytes that are pages which the cache cannot give back, since
-    /// requests or unread responses use them.
+    /// Bytes of stoa_memory_used_bytes that are pages which the cache has let go of, but which
+    /// requests or unread responses still use.
     memory_pinned_bytes: Gauge => gauge "stoa_memory_pinned_bytes";
     /// Whether stoa_index_bytes has reached stoa_index_limit_bytes: 1 or 0.
     memory_full: Gauge => gauge "stoa_memory_full";
