@@ -4,10 +4,13 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use loadgen::span;
+use proto::etcdserverpb as pb;
 use testkit::client::{Client, run as wait};
 use testkit::target::{Kind, Launch, Target};
 use tests::clients::Clients;
+use tests::linear::UNCHECKED;
 
 use crate::Failure;
 use crate::neighbours::pods;
@@ -117,7 +120,11 @@ fn one_cluster(args: &Args, kind: &Kind, way: Way) -> Result<(Vec<Outage>, usize
     let flags = if args.pods > 0 { &[QUOTA][..] } else { &[] };
     let mut targets = Target::cluster_as(kind, 3, flags, &launch)?;
     let leader = targets[wait(Target::leader(&targets))].addr();
-    crate::wait(pods::fill(&crate::options(&[leader]), args.pods))?;
+    let put = |pod| pb::PutRequest {
+        key: pod_key(pod),
+        ..pods::put(pod)
+    };
+    crate::wait(async { pods::write(&crate::connect(leader).await?, args.pods, put).await })?;
     let clients = Clients::start(&targets, args.clients.into(), args.patience).at_full_speed();
     // Well above the one response per client that may be in flight when the leader exits.
     let some = usize::from(args.clients) * 10;
@@ -151,10 +158,20 @@ fn one_cluster(args: &Args, kind: &Kind, way: Way) -> Result<(Vec<Outage>, usize
     Ok((spans.into_iter().map(outage).collect(), history.times.len()))
 }
 
+/// The check of the clients' history passes over such a key.
+fn pod_key(pod: u32) -> Bytes {
+    [UNCHECKED.as_bytes(), &pods::key(pod)].concat().into()
+}
+
 async fn list_pods(target: &Target, count: u32) -> Result<(), Failure> {
     let client = Client::connect(target.addr()).await?;
     for first in (0..count).step_by(PAGE_PODS as usize) {
-        client.range(&pods::range(first, PAGE_PODS)).await?;
+        let page = pb::RangeRequest {
+            key: pod_key(first),
+            range_end: pod_key(first + PAGE_PODS),
+            ..Default::default()
+        };
+        client.range(&page).await?;
     }
     Ok(())
 }
