@@ -96,6 +96,8 @@ pub struct Inner {
     turn_clock: TurnClock,
     /// How long a task waits for each of its turns, by (life, core).
     slowed: RefCell<BTreeMap<(u64, usize), Duration>>,
+    /// A disk operation may be overtaken by a timer that is at most this far away.
+    disk_delay_max_ns: Cell<u64>,
     scheduling: RefCell<Random>,
     entropy: RefCell<Random>,
     trace: Cell<u64>,
@@ -149,6 +151,7 @@ impl Executor {
             schedulers: RefCell::default(),
             turn_clock,
             slowed: RefCell::default(),
+            disk_delay_max_ns: Cell::new(u64::MAX),
             scheduling: RefCell::new(Stream::Scheduling.of(seed)),
             entropy: RefCell::new(Stream::Entropy.of(seed)),
             trace: Cell::new(0),
@@ -304,7 +307,7 @@ impl Inner {
             self.run(task);
             return true;
         }
-        if jump && self.jump() {
+        if jump && self.is_timer_within(self.disk_delay_max_ns.get()) && self.jump() {
             return true;
         }
         if disk() {
@@ -312,6 +315,17 @@ impl Inner {
             return true;
         }
         self.jump()
+    }
+
+    /// A slow disk operation lasts until the next timer, which on an idle lone member may be a
+    /// client's deadline. From now on, a timer further away than `delay` waits for the disk.
+    pub fn limit_disk_delay(&self, delay: Duration) {
+        self.disk_delay_max_ns.set(delay.as_nanos() as u64);
+    }
+
+    fn is_timer_within(&self, time_ns: u64) -> bool {
+        let next = self.timers.borrow().keys().next().copied();
+        next.is_some_and(|(at_ns, _)| at_ns.saturating_sub(self.now_ns()) <= time_ns)
     }
 
     /// Gives each ready task a turn, in the order of waking and in no time, and after each calls

@@ -24,6 +24,10 @@ use crate::sim::workload::key;
 const CYCLES: usize = 90;
 const CYCLE_PUTS: u64 = 16;
 
+/// No call of the light load may fail, so the disk has to be sound. This is a cluster's heartbeat,
+/// which bounds a slow operation wherever there are several members.
+const DISK_DELAY_MAX: Duration = Duration::from_millis(100);
+
 /// Longer than the interval of any job that writes.
 const QUIET: Duration = Duration::from_secs(6);
 
@@ -69,6 +73,7 @@ pub(super) fn grow_old(cluster: &Cluster, plan: &ClusterPlan) -> Result<(), Stri
     cluster.observer.take();
     cluster.net.loss.set(u64::MAX);
     cluster.net.bytes_per_s.set(None);
+    cluster.executor.limit_disk_delay(DISK_DELAY_MAX);
     let mut client = cluster.balancer(0, plan.seed);
     // The longest outlasts the five minutes between a lease's checkpoints twice.
     let pause_ms = client.random.pick(&[100, 100, 200, 1000]);
@@ -80,7 +85,10 @@ pub(super) fn grow_old(cluster: &Cluster, plan: &ClusterPlan) -> Result<(), Stri
         });
         let outcome;
         (outcome, client) = cluster.drive("a cycle", played)?;
-        outcome.map_err(|error| format!("cycle {number} of the light load failed: {error}"))?;
+        outcome.map_err(|error| {
+            let state = cluster.describe();
+            format!("cycle {number} of the light load failed: {error}\n{state}")
+        })?;
         cluster.logs.take();
         samples.push(sample(cluster, cluster.executor.steps() - before));
     }

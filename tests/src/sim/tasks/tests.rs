@@ -50,3 +50,16 @@ fn timers_fire_in_deadline_order() {
 fn simulator_passes_openraft_runtime_suite() {
     engine::env::raft_runtime::check(|future| run(future));
 }
+
+#[test]
+fn far_timer_overtakes_the_disk_only_without_a_limit() {
+    for (limit_s, is_overtaken) in [(3600, true), (1, false)] {
+        let executor = Executor::new(1);
+        executor.limit_disk_delay(Duration::from_secs(limit_s));
+        let sleeper = spawn(sleep(Duration::from_secs(60)));
+        for _ in 0..1000 {
+            executor.step(&|| true);
+        }
+        assert_eq!(sleeper.take().is_some(), is_overtaken);
+    }
+}
