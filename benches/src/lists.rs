@@ -91,7 +91,7 @@ fn measure(args: &Args, kind: &Kind) -> Result<Figures, Failure> {
     Target::restart_all(&mut members)?;
     let (member, options) = (&members[0], tls.options(&[0]));
     let pid = member.process().pid();
-    let start_canary = || args.steady.then(|| Canary::start(options.clone()));
+    let start_canary = || args.steady.then(|| Canary::start(options.clone(), false));
     let canary = start_canary();
     let compacted = wait(async { age(args, &Channel::connect(&options, 0).await?, member).await })?;
     let mut figures = vec![

@@ -22,7 +22,8 @@ use canary::{CALLS, Canary, Latencies};
 use neighbour::Neighbour;
 use side::Side;
 
-/// Times a small client's puts, gets, renewals and events beside lists, floods and upkeep.
+/// Times a small client's puts, gets, renewals and events, and 500 heartbeats a second on another
+/// connection, beside lists, floods and upkeep.
 #[derive(clap::Args)]
 pub struct Args {
     /// Cluster sizes, separated by commas. A lone member has a CPU to itself. In a larger cluster,
@@ -54,6 +55,12 @@ pub struct Args {
     /// Reads and writes a second that each member's disk allows, once the store is filled
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     iops: Option<u32>,
+    /// Gives the clients' member an eighth of a CPU while a neighbour runs. Needs root
+    #[arg(long)]
+    slow_cpu: bool,
+    /// Leaves the heartbeats out
+    #[arg(long)]
+    no_heartbeats: bool,
     /// A flag for Stoa, such as --stoa-flag=--scrub-interval=1s; may be repeated
     #[arg(long, allow_hyphen_values = true)]
     stoa_flag: Vec<String>,
@@ -126,12 +133,14 @@ fn measure(
 ) -> Result<(), Failure> {
     let options = side.options();
     wait(neighbour.prepare(args, side))?;
-    let canary = Canary::start(options);
+    let canary = Canary::start(options, !args.no_heartbeats);
+    side.slow_cpu(true)?;
     let (began, cpu_ns) = (std::time::Instant::now(), side.cpu_ns());
     let done = wait(neighbour.run(args, side));
     let took = began.elapsed().as_secs_f64();
     cell.loads
         .push(side.cpu_ns().saturating_sub(cpu_ns) as f64 / 1e9 / took);
+    side.slow_cpu(false)?;
     cell.latencies.add(canary.stop()?);
     cell.rates.push(done? / took);
     side.wait_until_quiet();
@@ -157,7 +166,7 @@ fn table(servers: &[Server], cells: BTreeMap<(Neighbour, usize), Cell>) -> Table
         ]);
         row
     };
-    let [put, get, renewal, event] = CALLS;
+    let [put, get, renewal, event, heartbeat] = CALLS;
     let columns = [
         "neighbour",
         "server",
@@ -165,6 +174,7 @@ fn table(servers: &[Server], cells: BTreeMap<(Neighbour, usize), Cell>) -> Table
         get,
         renewal,
         event,
+        heartbeat,
         "failed",
         "the neighbour got",
         "CPUs",

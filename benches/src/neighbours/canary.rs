@@ -1,13 +1,15 @@
 //! The small steady client. It has a thread and a connection of its own, and sends a put, a
 //! linearizable get and a renewal every 10 ms without waiting for answers. It watches its puts.
+//!
+//! A second connection may carry heartbeats, as the one of kube-apiserver does for 5,000 nodes.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use loadgen::client::{Channel, Options, Status, calls, within};
 use proto::etcdserverpb as pb;
 use tokio::task::{JoinSet, spawn_local};
@@ -15,8 +17,13 @@ use tokio::time::MissedTickBehavior;
 
 use crate::{Failure, wait};
 
-pub const CALLS: [&str; 4] = ["put", "get", "renewal", "event"];
+pub const CALLS: [&str; 5] = ["put", "get", "renewal", "event", "heartbeat"];
 const EVENT: usize = 3;
+const HEARTBEAT: usize = 4;
+
+const NODES: u64 = 5000;
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(2);
+static NODE_LEASE: [u8; 500] = [b'l'; 500];
 
 const KEY: &str = "/registry/leases/canary";
 const INTERVAL: Duration = Duration::from_millis(10);
@@ -58,12 +65,12 @@ pub struct Canary {
 
 impl Canary {
     /// Returns once it has begun, or failed.
-    pub fn start(options: Options) -> Self {
+    pub fn start(options: Options, has_heartbeats: bool) -> Self {
         let (tick, running) = mpsc::channel();
         let thread = thread::spawn(move || {
             // It should not wait for a CPU behind the neighbour's client. Only root may ask that.
             let _ = rustix::process::setpriority_process(None, -20);
-            wait(run(&options, || tick.send(()).is_ok()))
+            wait(run(&options, has_heartbeats, || tick.send(()).is_ok()))
         });
         let _ = running.recv();
         Self { running, thread }
@@ -78,7 +85,11 @@ impl Canary {
     }
 }
 
-async fn run(options: &Options, goes_on: impl Fn() -> bool) -> Result<Latencies, Status> {
+async fn run(
+    options: &Options,
+    has_heartbeats: bool,
+    goes_on: impl Fn() -> bool,
+) -> Result<Latencies, Status> {
     let channel = Channel::connect(options, 0).await?;
     let lease = channel.grant(3600).await?.id;
     let (all, origin) = (Rc::new(RefCell::new(Latencies::default())), Instant::now());
@@ -100,6 +111,11 @@ async fn run(options: &Options, goes_on: impl Fn() -> bool) -> Result<Latencies,
         }
     });
     let (mut ticks, mut open) = (tokio::time::interval(INTERVAL), JoinSet::new());
+    let is_beating = Rc::new(Cell::new(true));
+    if has_heartbeats {
+        let busy = Channel::connect(options, 0).await?;
+        open.spawn_local(beat(busy, all.clone(), is_beating.clone()));
+    }
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     while goes_on() {
         ticks.tick().await;
@@ -113,11 +129,42 @@ async fn run(options: &Options, goes_on: impl Fn() -> bool) -> Result<Latencies,
             });
         }
     }
+    is_beating.set(false);
     open.join_all().await;
     // The event without a time is the last.
     channel.put(&calls::put(KEY, "")).await?;
     within(PATIENCE, async { Ok(watching.await.is_ok()) }).await?;
     Ok(all.take())
+}
+
+/// Updates the nodes' Leases in turn, without waiting for answers.
+async fn beat(channel: Channel, all: Rc<RefCell<Latencies>>, is_beating: Rc<Cell<bool>>) {
+    let (mut ticks, mut open) = (tokio::time::interval(HEARTBEAT_INTERVAL), JoinSet::new());
+    for node in (0..NODES).cycle().take_while(|_| is_beating.get()) {
+        ticks.tick().await;
+        let (channel, all, sent) = (channel.clone(), all.clone(), Instant::now());
+        open.spawn_local(async move {
+            let ended = within(PATIENCE, channel.txn(&heartbeat(node))).await;
+            let mut all = all.borrow_mut();
+            all.samples[HEARTBEAT].push(sent.elapsed());
+            all.failures += usize::from(ended.is_err());
+        });
+    }
+    open.join_all().await;
+}
+
+/// An update as kube-apiserver sends it, but with a compare that holds at any revision.
+fn heartbeat(node: u64) -> pb::TxnRequest {
+    use pb::request_op::Request::{RequestPut, RequestRange};
+    let key = Bytes::from(format!("/registry/leases/kube-node-lease/node-{node}"));
+    let mut compare = calls::unchanged(&key, -1);
+    compare.set_result(pb::compare::CompareResult::NotEqual);
+    let put = calls::put(key.clone(), &NODE_LEASE[..]);
+    pb::TxnRequest {
+        compare: vec![compare],
+        success: vec![calls::op(RequestPut(put))],
+        failure: vec![calls::op(RequestRange(calls::read(key)))],
+    }
 }
 
 async fn call(channel: &Channel, kind: &str, lease: i64, sent: Duration) -> Result<(), Status> {

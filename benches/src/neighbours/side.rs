@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use loadgen::client::Options;
 use rustix::thread::sched_setaffinity;
+use testkit::cpu_quota::CpuQuota;
 use testkit::target::{Kind, Launch, Target};
 
 use super::{Args, Server};
@@ -17,11 +18,15 @@ use crate::{Failure, NO_QUOTA, wait};
 const QUIET: Duration = Duration::from_millis(600);
 const QUIET_TRIES: usize = 50;
 
+const SLOW_CPU_PARTS: u32 = 8;
+
 pub struct Side {
     members: Vec<Target>,
     leader: usize,
     tls: Tls,
     _disks: Option<Disks>,
+    /// With `--slow-cpu`, the cgroup of the clients' member.
+    cpu: Option<CpuQuota>,
 }
 
 impl Side {
@@ -55,11 +60,17 @@ impl Side {
         if let Some(disks) = &disks {
             disks.ration(&mut members)?;
         }
+        let cpu = args.slow_cpu.then(CpuQuota::new).transpose()?;
+        if let Some(cpu) = &cpu {
+            let pid = members[(leader + 1) % count].process().pid();
+            std::fs::write(cpu.dir().join("cgroup.procs"), pid.to_string())?;
+        }
         let mut side = Self {
             members,
             leader,
             tls,
             _disks: disks,
+            cpu,
         };
         side.wait_until_quiet();
         Ok(side)
@@ -68,6 +79,15 @@ impl Side {
     /// For the member that the clients use.
     pub fn options(&self) -> Options {
         self.tls.options(&[(self.leader + 1) % self.members.len()])
+    }
+
+    /// Does nothing without `--slow-cpu`.
+    pub fn slow_cpu(&self, is_slow: bool) -> std::io::Result<()> {
+        match &self.cpu {
+            Some(cpu) if is_slow => cpu.limit(SLOW_CPU_PARTS),
+            Some(cpu) => cpu.lift(),
+            None => Ok(()),
+        }
     }
 
     /// A follower without clients, in a cluster of three or more.

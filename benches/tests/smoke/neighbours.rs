@@ -24,7 +24,7 @@ fn neighbours_bench_times_the_small_client_beside_each() {
     for row in rows {
         let cells = Vec::from_iter(row.split('|').map(str::trim));
         assert!(
-            !row.contains("NaN") && cells[7] == "0" && !cells[8].starts_with("0 "),
+            !row.contains("NaN") && cells[8] == "0" && !cells[9].starts_with("0 "),
             "{row}"
         );
     }
