@@ -12,6 +12,7 @@ mod list_place;
 mod merged;
 pub mod packed;
 pub(crate) mod page_cache;
+mod page_hasher;
 pub mod pages;
 pub mod read;
 pub mod usage_report;

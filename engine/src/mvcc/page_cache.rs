@@ -17,11 +17,12 @@ mod memory;
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::hash::{BuildHasherDefault, Hasher};
+use std::hash::BuildHasherDefault;
 use std::rc::Rc;
 
 use self::memory::{CREDIT_BYTES, CacheMemory};
 use super::list_place::{ListPlace, NextUse};
+use super::page_hasher::PageHasher;
 use super::version::{PageId, PageSlot};
 use crate::env::signal::Notify;
 use crate::format::page::{Page, RECORD_BYTES, Record};
@@ -346,14 +347,15 @@ impl PageCache {
         access == Access::List || self.room() >= size(page)
     }
 
-    /// The same for the first page of its values, for which [`Self::outdate`] is yet to be called.
+    /// Caches a copy of a page whose values were in no page before. [`Self::outdate`] is yet to be
+    /// called for each of them.
     pub(crate) fn insert_new(&mut self, id: PageId, page: &Page) {
         self.add(id, page, Access::Once);
     }
 
     fn add(&mut self, id: PageId, page: &Page, access: Access) -> bool {
         let more = size(page).saturating_sub(self.peek(id).map_or(0, size));
-        let fits = self.make_room((access, more));
+        let fits = self.evict_for((access, more));
         if fits {
             self.keep_whole(id, page);
             let entry = self.entries.get_mut(&id).expect("it is cached");
@@ -368,7 +370,7 @@ impl PageCache {
 
     /// Evicts pages, so that another takes the cache neither over its limit, nor further over it.
     /// Returns whether that has succeeded.
-    fn make_room(&mut self, incoming @ (_, more): Incoming) -> bool {
+    fn evict_for(&mut self, incoming @ (_, more): Incoming) -> bool {
         let (limit, mut evicted) = (self.limit(), 0);
         let ceiling = limit.max(self.taken_bytes());
         while more <= limit && self.taken_bytes() + more > ceiling {
@@ -401,6 +403,10 @@ impl PageCache {
 
     /// Caches a copy of a page, and prevents its eviction until a matching [`PageCache::unpin`].
     pub(crate) fn pin(&mut self, id: PageId, page: &Page) {
+        if let Some(entry) = self.entries.get(&id).filter(|it| it.queue.is_some()) {
+            // A queued page counts toward the limit, and grows if it was trimmed.
+            self.evict_for((Access::Once, size(page).saturating_sub(size(&entry.page))));
+        }
         if self.peek_whole(id).is_none() && self.doubts(Access::Once, page) {
             self.outdated.insert(id);
         }
@@ -422,14 +428,13 @@ impl PageCache {
         if entry.pins > 0 {
             return;
         }
-        let (incoming, is_queued) = ((entry.used.get(), size(&entry.page)), entry.queue.is_some());
-        // A page that is queued may have grown by being made whole.
-        if self.make_room(incoming) || is_queued {
-            if let Some(entry) = self.entries.get_mut(&id).filter(|it| it.queue.is_none()) {
+        let incoming = (entry.used.get(), size(&entry.page));
+        if entry.queue.is_none() {
+            if !self.evict_for(incoming) {
+                self.evict(id);
+            } else if let Some(entry) = self.entries.get_mut(&id) {
                 enqueue(&mut self.queues, id, entry, Access::Once);
             }
-        } else {
-            self.evict(id);
         }
         self.report(CREDIT_BYTES);
     }
@@ -523,30 +528,6 @@ fn enqueue(queues: &mut [Queue; 3], id: PageId, entry: &mut Entry, least: Access
     entry.queue = Some(access);
     queues[access as usize].pages.push_back(id);
     queues[access as usize].bytes += size(&entry.page);
-}
-
-/// An unseeded hasher for page ids. Clients do not control them, and a seed would break
-/// determinism.
-#[derive(Default)]
-pub(crate) struct PageHasher(u64);
-
-impl Hasher for PageHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        for &byte in bytes {
-            self.write_u32(u32::from(byte));
-        }
-    }
-
-    fn write_u32(&mut self, number: u32) {
-        // Multiplying by a large odd number mixes the low bits upward. The rotation moves the mixed
-        // bits back down to those that select the bucket.
-        let mixed = (self.0 ^ u64::from(number)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        self.0 = mixed.rotate_left(26);
-    }
 }
 
 #[cfg(test)]

@@ -91,6 +91,15 @@ fn pinned_pages_stay_and_evict_nothing() {
 }
 
 #[test]
+fn pinning_a_page_of_a_full_cache_evicts_nothing() {
+    let mut cache = PageCache::new(4 * BLOCK_BYTES, ShardShare::unlimited());
+    fill(&mut cache, 0..4, Access::Once);
+    cache.pin(id(3), &page(3));
+    cache.unpin(id(3));
+    assert!(has(&cache, 0..4));
+}
+
+#[test]
 fn removed_pages_leave_nothing_behind() {
     let mut cache = PageCache::new(100 * BLOCK_BYTES, ShardShare::unlimited());
     fill(&mut cache, 0..50, Access::Get);

@@ -5,7 +5,7 @@ use std::hash::BuildHasherDefault;
 
 use super::weight;
 use crate::format::checkpoint::FileImage;
-use crate::mvcc::page_cache::PageHasher;
+use crate::mvcc::page_hasher::PageHasher;
 use crate::mvcc::version::PageSlot;
 
 /// Blocks of a file at which a page is known to begin. A page ends at the next one, or sooner.
