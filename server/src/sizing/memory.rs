@@ -60,11 +60,7 @@ impl Budget {
     /// `None` if the cgroups cannot be read, as when descriptors have run out.
     pub fn read() -> Option<Self> {
         let limits = cgroups::limits(machine())?;
-        let total = limits
-            .iter()
-            .map(|it| it.bytes)
-            .min()
-            .unwrap_or_else(machine);
+        let total = least(&limits);
         let (usable, mut left) = (without_files(total), total);
         for limit in &limits {
             let before = resident();
@@ -146,8 +142,11 @@ fn without_files(total: u64) -> u64 {
 }
 
 fn total() -> Option<u64> {
-    let limits = cgroups::limits(machine())?;
-    Some(limits.iter().map(|it| it.bytes).fold(machine(), u64::min))
+    cgroups::limits(machine()).map(|limits| least(&limits))
+}
+
+fn least(limits: &[cgroups::Limit]) -> u64 {
+    limits.iter().map(|it| it.bytes).fold(machine(), u64::min)
 }
 
 fn machine() -> u64 {
