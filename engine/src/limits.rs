@@ -178,14 +178,12 @@ pub const RETRIES_MAX: usize = 64;
 /// Attempts at a transaction that writes. It may lose one for each seal while it waits for room.
 pub const WRITE_ATTEMPTS_MAX: usize = 1024;
 
-/// A node runs this many heavy reads concurrently, or one per core if that is more.
-pub const HEAVY_MIN: usize = 4;
+/// What a read may return without asking for more (`request/budget.rs`). With its header, that fits
+/// the smallest usual window of an HTTP/2 stream.
+pub const READ_ALLOWANCE_BYTES: usize = 60 << 10;
 
 /// Memory budget for concurrent heavy reads, estimated from counts. A lone read may exceed it.
 pub const HEAVY_BYTES: u64 = 512 << 20;
-
-/// Maximum number of queued heavy reads. More are rejected with `too many requests`.
-pub const HEAVY_WAITING_MAX: usize = 4096;
 
 /// Maximum number of open dumps. Each one delays space reclamation.
 pub const DUMPS_MAX: usize = 16;
@@ -263,7 +261,6 @@ const _: () = assert!(UNSETTLED_MAX >= 2 * BATCH_OPS_MAX as u64);
 const _: () = assert!(REQUEST_BYTES_MAX + (16 << 20) <= CORE_REQUEST_BYTES_MIN);
 const _: () = assert!(REQUEST_BYTES_MAX < u32::MAX as usize);
 const _: () = assert!(REQUEST_BYTES_DEFAULT < BATCH_BYTES_MAX);
-const _: () = assert!(HEAVY_WAITING_MAX < CORE_REQUESTS_MAX);
 const _: () = assert!(WATCH_CATCH_UP_BYTES_MIN <= WATCH_CATCH_UP_BYTES);
 const _: () = assert!(WATCH_CATCH_UP_BYTES * 4 <= WATCH_QUEUED_BYTES);
 const _: () = assert!(WATCHERS_CONNECTION_BYTES * 4 <= WATCHERS_BYTES);

@@ -3,6 +3,7 @@
 // Only the binary and its tests use this crate, so self-explanatory items need no docs.
 #![allow(missing_docs)]
 
+pub mod admission;
 pub mod api;
 pub mod auth;
 pub mod config;

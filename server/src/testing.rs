@@ -10,13 +10,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use engine::request::budget::{Caller, Demand};
+use engine::request::cost::ReadCost;
 use h2::client::SendRequest;
 use http::{Request, StatusCode};
 use runtime::seam::Time;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 
+use crate::admission::{CallKind, Returns};
 use crate::grpc::context::Node;
-use crate::grpc::{Cost, Inbound, Limits, Metadata, Method, Outbound, Reply, Service, Status};
+use crate::grpc::{Inbound, Limits, Metadata, Method, Outbound, Reply, Service, Status};
 use crate::http::access::Access;
 use crate::http::front::{Front, Traffic};
 use crate::http::{Handler, Request as HttpRequest, Response};
@@ -61,7 +64,8 @@ pub struct Seen {
     pub open: Cell<usize>,
     /// Calls whose future was dropped before completion.
     pub dropped: Cell<usize>,
-    /// Peak of `open`, sampled when a large call starts.
+    /// Large calls that have been admitted and not ended, and their peak.
+    pub heavy: Cell<usize>,
     pub most: Cell<usize>,
     /// Messages that streams have sent.
     pub sent: Cell<usize>,
@@ -86,17 +90,22 @@ impl Drop for Running<'_> {
 }
 
 /// A mock service. Range echoes. Put parses its message as a decimal number and returns that many
-/// bytes. DeleteRange does the same after a delay and counts as large. Txn never responds. Compact
+/// bytes. DeleteRange does the same after a delay as a heavy read. Txn never responds. Compact
 /// fails. Watch echoes each message. Snapshot sends 64 KiB messages forever. LeaseKeepAlive neither
 /// reads nor sends. Lock waits forever.
 #[derive(Clone, Debug, Default)]
 pub struct MockService(pub Rc<Seen>);
 
+impl crate::admission::Cluster for MockService {}
+
 impl Service for MockService {
-    fn cost(&self, method: Method, _: &[u8]) -> Cost {
-        match method {
-            Method::KvDeleteRange => Cost::Large,
-            _ => Cost::Small,
+    fn classify(&self, method: Method, _: &[u8]) -> CallKind {
+        CallKind {
+            returns: match method {
+                Method::KvDeleteRange => Returns::Found,
+                _ => Returns::Nothing,
+            },
+            ..CallKind::default()
         }
     }
 
@@ -105,11 +114,21 @@ impl Service for MockService {
         let result = match method {
             Method::KvRange => Ok(Reply::from_pieces([message])),
             Method::KvPut | Method::KvDeleteRange => {
+                let n = std::str::from_utf8(&message).unwrap().parse().unwrap_or(0);
                 if method == Method::KvDeleteRange {
-                    self.0.most.set(self.0.most.get().max(self.0.open.get()));
+                    let demand = Demand {
+                        response_bytes: n,
+                        permit: Some(ReadCost::TURN),
+                    };
+                    let _grant = Caller::current()
+                        .unwrap()
+                        .admit(demand, message.len())
+                        .await?;
+                    self.0.heavy.update(|count| count + 1);
+                    self.0.most.update(|most| most.max(self.0.heavy.get()));
                     tokio::time::sleep(Duration::from_millis(10)).await;
+                    self.0.heavy.update(|count| count - 1);
                 }
-                let n = std::str::from_utf8(&message).unwrap().parse().unwrap();
                 Ok(Reply::from_pieces([Bytes::from(vec![b'x'; n])]))
             }
             Method::KvTxn | Method::LockLock => pending().await,

@@ -295,9 +295,10 @@ fn partial_messages_are_bounded_across_connections() {
 fn excess_partial_message_is_rejected() {
     let target = server();
     let mut raw = Raw::connect(target.addr(), &[]).unwrap();
-    let half = vec![0; 1 << 20];
-    let begun = [&[0, 0, 0x18, 0, 0][..], &half].concat();
-    for _ in 0..80 {
+    let part = vec![0; 512 << 10];
+    let begun = [&[0, 0, 0x18, 0, 0][..], &part].concat();
+    // This client ignores that the server narrows its streams' windows.
+    for _ in 0..320 {
         raw.call(PUT, &begun, false).unwrap();
     }
     raw.ping(*b"all read").unwrap();
@@ -310,5 +311,5 @@ fn excess_partial_message_is_rejected() {
             _ => {}
         }
     }
-    assert!(refused, "80 MB of unfinished messages on one connection");
+    assert!(refused, "160 MB of unfinished messages on one connection");
 }

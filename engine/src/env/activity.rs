@@ -1,5 +1,7 @@
 //! The kinds of work that share a core, and the scheduling class of each.
 
+use crate::limits::STEP_BYTES;
+
 /// A scheduling class, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Class {
@@ -50,6 +52,15 @@ pub enum Activity {
 }
 
 impl Activity {
+    /// That of reading or sending a response of `bytes`.
+    #[inline]
+    pub fn of_read(bytes: usize) -> Self {
+        match bytes > STEP_BYTES {
+            true => Self::LargeRead,
+            false => Self::Request,
+        }
+    }
+
     #[inline]
     pub fn class(self) -> Class {
         match self {
@@ -71,7 +82,7 @@ impl Activity {
             Self::Consensus => "replicating or applying writes",
             Self::Request => "a client's request",
             Self::LargeRead => "a large read or hash",
-            Self::LargeWrite => "a large delete, revoke or transaction",
+            Self::LargeWrite => "a large delete or revoke",
             Self::Snapshot => "a snapshot",
             Self::Events => "watch events",
             Self::Sealing => "writing values to pages",

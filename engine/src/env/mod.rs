@@ -3,11 +3,14 @@
 
 pub mod activity;
 mod buffer;
+pub mod bulk_turns;
 mod channels;
 pub mod disk;
+pub mod least_served;
 #[cfg(any(test, feature = "testing"))]
 pub mod memory;
 pub mod raft_runtime;
+pub mod reader;
 pub mod scheduler;
 pub mod signal;
 #[cfg(any(test, feature = "testing"))]

@@ -21,7 +21,7 @@ const CREDIT_NS: u64 = 8 * SLICE_NS;
 
 /// No turn is charged more. The thread may have been suspended in it, and its class would then pay
 /// with a pause several times as long.
-const CHARGE_MAX_NS: u64 = 16 * SLICE_NS;
+pub const CHARGE_MAX_NS: u64 = 16 * SLICE_NS;
 
 /// A turn of this length is reported.
 pub const LONG_TURN_NS: u64 = 100_000_000;
@@ -106,7 +106,7 @@ impl Scheduler {
     #[inline]
     pub fn run<T>(&self, class: Class, activity: Activity, poll: impl FnOnce() -> T) -> T {
         let began_ns = self.now_ns();
-        turn::begin(class, activity, self.clock, began_ns);
+        turn::begin(activity, self.clock, began_ns);
         let output = poll();
         let (remarks, call) = turn::end();
         self.resume();

@@ -119,12 +119,7 @@ fn poll_task(id: usize) {
 
 /// A turn whose slice is used up from the start, so that paced work yields at each step.
 fn shortest_turn<T>(poll: impl FnOnce() -> T) -> T {
-    turn::begin(
-        super::activity::Class::Bulk,
-        Activity::Consensus,
-        || u64::MAX,
-        0,
-    );
+    turn::begin(Activity::Consensus, || u64::MAX, 0);
     let output = poll();
     turn::end();
     output

@@ -1,12 +1,13 @@
 //! The running task's view of the [scheduler](super::scheduler). A *turn* is one poll of a task.
 //! Nothing preempts it, so long work awaits [`pace`] between its steps.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::pin;
-use std::task::Poll;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker, ready};
 
-use super::activity::{Activity, Class};
+use super::activity::Activity;
 
 /// A turn should end after this long, and the kernel is polled as often.
 pub const SLICE_NS: u64 = 250_000;
@@ -14,15 +15,12 @@ pub const SLICE_NS: u64 = 250_000;
 /// What a task has said during its turn.
 #[derive(Clone, Copy)]
 pub(super) struct Remarks {
-    /// It was told that its slice is used up.
-    pub was_cut: bool,
-    /// One of its futures has yielded for that.
+    /// One of its futures has yielded because the slice is used up.
     has_yielded: bool,
     pub is_urgent: bool,
 }
 
 const NO_REMARKS: Remarks = Remarks {
-    was_cut: false,
     has_yielded: false,
     is_urgent: false,
 };
@@ -33,17 +31,26 @@ pub type TurnClock = fn() -> u64;
 struct Turn {
     /// `None` between turns, and on threads without a scheduler.
     end: Cell<Option<(TurnClock, u64)>>,
-    class: Cell<Class>,
     activity: Cell<Activity>,
     call: Cell<Option<&'static str>>,
     remarks: Cell<Remarks>,
 }
 
+/// A future that has [turns in two classes](super::bulk_turns).
+pub(super) trait BulkTurns {
+    fn is_bulk_turn(&self) -> bool;
+
+    /// Wakes `waker` in the next turn of bulk work.
+    fn park(self: Rc<Self>, waker: &Waker);
+}
+
 thread_local! {
+    /// Those of the future that is being polled, if it has any.
+    static BULK_TURNS: RefCell<Option<Rc<dyn BulkTurns>>> = const { RefCell::new(None) };
+
     static TURN: Turn = const {
         Turn {
             end: Cell::new(None),
-            class: Cell::new(Class::Consensus),
             activity: Cell::new(Activity::Consensus),
             call: Cell::new(None),
             remarks: Cell::new(NO_REMARKS),
@@ -52,10 +59,9 @@ thread_local! {
 }
 
 #[inline]
-pub(super) fn begin(class: Class, activity: Activity, clock: TurnClock, now_ns: u64) {
+pub(super) fn begin(activity: Activity, clock: TurnClock, now_ns: u64) {
     TURN.with(|turn| {
         turn.end.set(Some((clock, now_ns + SLICE_NS)));
-        turn.class.set(class);
         turn.activity.set(activity);
     });
 }
@@ -82,9 +88,7 @@ fn remark(change: impl FnOnce(&mut Remarks)) {
 /// Whether the slice is used up. The task should then wake itself and return.
 pub fn is_over() -> bool {
     let end = TURN.with(|turn| turn.end.get());
-    let is_over = end.is_some_and(|(clock, end_ns)| clock() >= end_ns);
-    remark(|it| it.was_cut |= is_over);
-    is_over
+    end.is_some_and(|(clock, end_ns)| clock() >= end_ns)
 }
 
 /// Whether a future of this task waits in [`pace`] for the next turn.
@@ -104,17 +108,36 @@ pub fn pace() -> impl Future<Output = ()> {
         if !has_yielded() {
             return Poll::Ready(());
         }
-        cx.waker().wake_by_ref();
+        match activity().class().is_background() {
+            true => wake_in_bulk_turn(cx),
+            false => cx.waker().wake_by_ref(),
+        }
         Poll::Pending
     })
 }
 
-/// Whether the task runs as a short request. If so, it goes on as bulk work once it has woken
-/// itself and returned.
-pub fn demote() -> bool {
-    let is_short = TURN.with(|turn| turn.end.get().is_some() && turn.class.get() == Class::Short);
-    remark(|it| it.was_cut |= is_short);
-    is_short
+pub(super) fn with_bulk_turns<T>(turns: Rc<dyn BulkTurns>, poll: impl FnOnce() -> T) -> T {
+    let outer = BULK_TURNS.replace(Some(turns));
+    let polled = poll();
+    BULK_TURNS.set(outer);
+    polled
+}
+
+/// Ready if bulk work may run in this turn. Otherwise `cx` is woken in a turn in which it may.
+pub fn poll_bulk_turn(cx: &Context<'_>) -> Poll<()> {
+    if BULK_TURNS.with_borrow(|turns| turns.as_ref().is_none_or(|it| it.is_bulk_turn())) {
+        return Poll::Ready(());
+    }
+    wake_in_bulk_turn(cx);
+    Poll::Pending
+}
+
+/// Wakes `cx` in the next turn in which bulk work may run.
+pub fn wake_in_bulk_turn(cx: &Context<'_>) {
+    match BULK_TURNS.with_borrow(Clone::clone) {
+        Some(turns) => turns.park(cx.waker()),
+        None => cx.waker().wake_by_ref(),
+    }
 }
 
 /// Says that this core's upkeep has fallen behind, or that somebody waits for it.
@@ -133,7 +156,7 @@ pub fn activity() -> Activity {
     TURN.with(|turn| turn.activity.get())
 }
 
-/// Makes the disk operations, calls to other cores and wake-ups of `work` part of `activity`.
+/// Makes the disk operations and calls to other cores of `work` part of `activity`.
 #[inline]
 pub fn enter<T>(activity: Activity, work: impl FnOnce() -> T) -> T {
     let outer = TURN.with(|turn| turn.activity.replace(activity));
@@ -142,23 +165,15 @@ pub fn enter<T>(activity: Activity, work: impl FnOnce() -> T) -> T {
     output
 }
 
-/// [`enter`] for a future.
+/// [`enter`] for a future. Within a connection, bulk work also waits for turns of its own
+/// class.
 pub async fn scope<T>(activity: Activity, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
-    poll_fn(|cx| enter(activity, || work.as_mut().poll(cx))).await
-}
-
-/// The class in which a task of class `own` waits, if it is woken now. A connection has both short
-/// and bulk requests, so it is judged by its turns: the next is bulk work if it goes on with one
-/// that was cut, or takes over from bulk work.
-#[inline]
-pub fn class_on_waking(own: Class, wakes_itself: bool) -> Class {
-    let is_bulk = |turn: &Turn| {
-        turn.activity.get().class() == Class::Bulk || wakes_itself && turn.remarks.get().was_cut
-    };
-    if own == Class::Short && TURN.with(is_bulk) {
-        Class::Bulk
-    } else {
-        own
-    }
+    poll_fn(|cx| {
+        if activity.class().is_background() {
+            ready!(poll_bulk_turn(cx));
+        }
+        enter(activity, || work.as_mut().poll(cx))
+    })
+    .await
 }

@@ -115,8 +115,7 @@ impl RaftNetworkV2<Types> for Client {
         };
         let heartbeat = |token| LogMessage::Heartbeat { token, head };
         let (outcome, is_whole) = in_time(option, self.ask(heartbeat, accept)).await?;
-        let mut round_trips = self.network.round_trips.borrow_mut();
-        (round_trips.entry(self.to).or_default()).note(sent_at.elapsed());
+        (self.network.owner).note_round_trip(self.to, sent_at.elapsed());
         let mut answered = self.network.answered.borrow_mut();
         match is_whole && outcome == Outcome::Accepted {
             true => answered.insert(self.to, sent_at),

@@ -11,7 +11,7 @@ pub const BATCHES_PER_ROUND_TRIP: u32 = 5;
 
 const HOLD_MAX: Duration = Duration::from_millis(5);
 
-/// A sample is forgotten after one to two times this many others.
+/// A sample is forgotten after one to two times this many calm ones.
 const WINDOW: u32 = 256;
 
 /// The longest time by which a batch begins after its predecessor.
@@ -31,7 +31,14 @@ pub struct RoundTrip {
 }
 
 impl RoundTrip {
-    pub fn note(&mut self, took: Duration) {
+    /// A sample that is not calm may have stood in a queue, so it can only lower the estimate.
+    pub fn note(&mut self, took: Duration, is_calm: bool) {
+        if !is_calm {
+            if self.get().is_some_and(|least| took < least) {
+                self.least[0] = Some(took);
+            }
+            return;
+        }
         if self.samples == WINDOW {
             (self.least, self.samples) = ([None, self.least[0]], 0);
         }
@@ -51,9 +58,9 @@ mod tests {
     #[test]
     fn round_trip_ignores_a_busy_spell_but_follows_a_lasting_change() {
         let mut round_trip = RoundTrip::default();
-        round_trip.note(FAR);
+        round_trip.note(FAR, true);
         for expected in [FAR, 20 * FAR] {
-            (0..WINDOW).for_each(|_| round_trip.note(20 * FAR));
+            (0..WINDOW).for_each(|_| round_trip.note(20 * FAR, true));
             assert_eq!(round_trip.get(), Some(expected));
         }
     }

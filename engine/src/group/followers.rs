@@ -33,9 +33,9 @@ impl Followers<'_> {
 
     /// The round trip to the nearest quorum of those members, if they make one.
     pub fn distance(&self, since: Instant) -> Option<Duration> {
-        let (replica, measured) = (&self.replica, self.replica.network.round_trips.borrow());
+        let (replica, owner) = (&self.replica, &self.replica.network.owner);
         let answering = self.answered_since(since).into_iter();
-        let others = answering.filter_map(|id| Some((id, measured.get(&id)?.get()?)));
+        let others = answering.filter_map(|id| Some((id, owner.round_trip(id)?)));
         let all: BTreeMap<MemberId, Duration> =
             others.chain([(replica.member, Duration::ZERO)]).collect();
         let members = self.replica.membership()?.logged;

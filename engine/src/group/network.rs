@@ -9,7 +9,6 @@ use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::ConflictHint;
 
 use super::calls::Calls;
-use super::distance::RoundTrip;
 use super::log_store::LogStore;
 use super::owner::Owner;
 use super::raft::Types;
@@ -25,8 +24,6 @@ pub(super) struct Network {
     pub sponsor: Cell<Option<u64>>,
     /// For each member that has all its data, when the last heartbeat that it answered was sent.
     pub answered: RefCell<BTreeMap<MemberId, Instant>>,
-    /// How long each member takes to answer a heartbeat.
-    pub round_trips: RefCell<BTreeMap<MemberId, RoundTrip>>,
     /// The term in which each member last voted for this one, and the end of its log then.
     pub voters_ends: RefCell<BTreeMap<MemberId, (u64, LogId)>>,
     /// The acknowledgements that openraft has not been given yet, by member.

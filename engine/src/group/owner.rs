@@ -1,5 +1,7 @@
 //! What a group needs from its shard.
 
+use std::time::Duration;
+
 use super::types::Vote;
 use crate::error::Error;
 use crate::format::rope::Rope;
@@ -32,6 +34,14 @@ pub trait Owner: 'static {
 
     /// Whether this node's latest vote in group 0 is for `member`.
     fn backs(&self, member: MemberId) -> bool;
+
+    /// Called with the time that `member` has taken to answer a heartbeat.
+    fn note_round_trip(&self, _member: MemberId, _took: Duration) {}
+
+    /// The round trip to `member`, if it is known.
+    fn round_trip(&self, _member: MemberId) -> Option<Duration> {
+        None
+    }
 
     /// Called when `member` needs entries that were purged after a checkpoint.
     fn needs_checkpoint(&self, member: MemberId);

@@ -67,7 +67,6 @@ impl Replica {
                 log: log.clone(),
                 sponsor: Cell::default(),
                 answered: RefCell::default(),
-                round_trips: RefCell::default(),
                 voters_ends: RefCell::default(),
                 withheld: RefCell::default(),
                 dropping: RefCell::default(),

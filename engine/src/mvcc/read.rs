@@ -8,12 +8,10 @@ use super::Version;
 use crate::format::kv_wire::KvFields;
 use crate::format::rope::Rope;
 
-mod extent;
 mod losers;
 mod pick;
 mod sort;
 
-pub use extent::Extent;
 pub use pick::{Picker, Picks, Place, Search, share};
 pub use sort::{Joining, Order, Ordered, Sort, SortTarget};
 

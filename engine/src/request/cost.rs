@@ -74,14 +74,6 @@ impl ReadCost {
         Self(picks * (PICK_BYTES + index.mean_key_bytes()) + kept * 2 * pair.0)
     }
 
-    /// Estimates one shard's keys of a lease. Too many to count in a turn cost [`Self::TURN`].
-    pub(crate) fn of_lease(index: &Index, lease: i64) -> Self {
-        let mut lengths = index.attached_key_lengths(lease);
-        let counted = lengths.by_ref().take(READ_TURN_KEYS);
-        let cost: Self = counted.map(|len| Self::of_pair(len as u64, 0)).sum();
-        lengths.next().map_or(cost, |_| cost.max(Self::TURN))
-    }
-
     /// Estimates HashKV over `live_bytes` of data, which needs a record of a few bytes per version.
     pub(crate) fn of_hash(live_bytes: u64) -> Self {
         Self((live_bytes / 8).min(HEAVY_BYTES / 2))

@@ -1,6 +1,7 @@
 //! The engine's own requests and replies. The server converts etcd's messages to and from them.
 //! The submodules have what follows from a request alone: its checks, shard, cost, claims and plan.
 
+pub mod budget;
 pub mod call_count;
 pub mod check;
 pub mod connection;

@@ -1,5 +1,5 @@
 //! Brings lagging watchers up to date from recent events or from history, round-robin and in
-//! bounded steps. The core's history task drives this between deliveries, which never wait for it
+//! bounded steps. The core's history tasks drive this between deliveries, which never wait for it
 //! (etcd 22264).
 
 use std::cell::OnceCell;
@@ -10,7 +10,7 @@ use crate::keys::KeyRange;
 use crate::limits;
 use crate::watch::batch::{self, EventBatch};
 use crate::watch::hub::{Hub, Watcher};
-use crate::watch::queue::{Members, State, WatcherKey};
+use crate::watch::queue::{Lag, Members, State, WatcherKey};
 use crate::watch::response::{Filters, Kind};
 use crate::watch::stream::Position;
 
@@ -62,9 +62,14 @@ enum Replay {
 }
 
 impl Hub {
-    /// Makes one bounded step for the watcher that has waited longest.
-    pub fn next_catch_up(&mut self) -> CatchUp {
-        let Some(watcher) = self.queue.first() else {
+    /// Whether [`Hub::next_catch_up`] has anything to do for `lag`.
+    pub fn has_waiting(&self, lag: Lag) -> bool {
+        self.queue.first(lag).is_some()
+    }
+
+    /// Makes one bounded step for the watcher that has waited longest with this `lag`.
+    pub fn next_catch_up(&mut self, lag: Lag) -> CatchUp {
+        let Some(watcher) = self.queue.first(lag) else {
             return CatchUp::Idle;
         };
         let it = self.watcher(watcher);
@@ -161,7 +166,10 @@ impl Hub {
 
     /// Puts a watcher at the end of the queue.
     pub(super) fn requeue(&mut self, watcher: u32, next: i64) {
-        let ticket = self.queue.ticket();
+        let ticket = self.queue.ticket(match self.watcher(watcher).is_awaited {
+            true => Lag::Awaited,
+            false => Lag::Behind,
+        });
         self.place(watcher, next, State::Waiting { ticket });
     }
 

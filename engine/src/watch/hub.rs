@@ -12,7 +12,7 @@ use crate::keys::KeyRange;
 use crate::memory::Ledger;
 use crate::watch::Settings;
 use crate::watch::budget::{self, Budget};
-use crate::watch::queue::{BehindQueue, State, WatcherKey};
+use crate::watch::queue::{BehindQueue, Lag, State, WatcherKey};
 use crate::watch::ranges::{RangeSlot, Ranges};
 use crate::watch::recent::Recent;
 use crate::watch::response::{CreateRequest, Filters, Kind, NO_WATCHER, Response};
@@ -412,7 +412,8 @@ impl Hub {
     /// Has a live watcher's events read from history from `next` on, unnoticed by its client.
     pub(super) fn await_history(&mut self, watcher: u32, next: i64) {
         assert_eq!(self.watcher(watcher).state, State::Live);
-        self.requeue(watcher, next);
+        let ticket = self.queue.ticket(Lag::Awaited);
+        self.place(watcher, next, State::Waiting { ticket });
         let it = &mut self.watchers[watcher as usize];
         it.is_awaited = true;
         let stream = &mut self.streams[it.stream as usize];

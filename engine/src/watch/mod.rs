@@ -41,6 +41,7 @@ pub use batch::EventBatch;
 pub use catch_up::{CatchUp, Job, JobId};
 pub use hub::{Counts, Hub};
 pub use merge::Merge;
+pub use queue::Lag;
 pub use response::{CreateRequest, Filters, Kind, Response};
 pub use router::{Part, Router};
 pub use stream::StreamId;

@@ -20,6 +20,24 @@ pub(super) enum State {
     Blocked,
 }
 
+/// Why a watcher's events have to be read. Each reason has its own line, and its own task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lag {
+    /// The watcher keeps up, but the hub lacks its events or their previous values.
+    Awaited,
+    /// The watcher began in the past, or its client was too slow.
+    Behind,
+}
+
+impl Lag {
+    pub const ALL: [Self; 2] = [Self::Awaited, Self::Behind];
+
+    /// The lowest ticket of this line.
+    fn first_ticket(self) -> u64 {
+        (self as u64) << 63
+    }
+}
+
 /// What identifies a watcher in the queue.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WatcherKey {
@@ -53,10 +71,10 @@ impl BehindQueue {
         self.by_next.len()
     }
 
-    /// Issues a ticket for the back of the queue.
-    pub(super) fn ticket(&mut self) -> u64 {
+    /// Issues a ticket for the back of a line.
+    pub(super) fn ticket(&mut self, lag: Lag) -> u64 {
         self.last_ticket += 1;
-        self.last_ticket
+        lag.first_ticket() | self.last_ticket
     }
 
     /// Indexes a watcher that enters `state`.
@@ -83,9 +101,10 @@ impl BehindQueue {
         }
     }
 
-    /// The watcher that has waited longest.
-    pub(super) fn first(&self) -> Option<u32> {
-        self.waiting.first_key_value().map(|(_, &watcher)| watcher)
+    /// The watcher that has waited longest in a line.
+    pub(super) fn first(&self, lag: Lag) -> Option<u32> {
+        let line = lag.first_ticket()..=lag.first_ticket() | u64::MAX >> 1;
+        self.waiting.range(line).next().map(|(_, &watcher)| watcher)
     }
 
     /// The watchers waiting for the same range and revision as `seat`, including itself.

@@ -135,4 +135,9 @@ impl Response {
             Kind::Created | Kind::Canceled { .. } | Kind::Progress => ENVELOPE_BYTES,
         }
     }
+
+    /// Whether it has the events of several revisions.
+    pub fn has_revisions(&self) -> bool {
+        matches!(&self.kind, Kind::Events { batch, .. } if batch.has_revisions())
+    }
 }

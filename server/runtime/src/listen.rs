@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use engine::env::activity::Activity;
+use engine::env::bulk_turns;
 use engine::env::task::spawn_as;
 use rustix::io::Errno;
 use rustix::net::{SocketFlags, SocketType, sockopt};
@@ -176,6 +177,6 @@ pub struct LocalSpawn;
 
 impl Spawn for LocalSpawn {
     fn spawn(&self, task: impl Future<Output = ()> + 'static) {
-        spawn_as(Activity::Request, task);
+        spawn_as(Activity::Request, bulk_turns::run(Box::pin(task)));
     }
 }

@@ -23,13 +23,13 @@ use std::time::{Duration, Instant};
 use async_task::{FallibleTask, ScheduleInfo, WithInfo};
 use crossbeam::queue::SegQueue;
 use engine::env::activity::{Activity, Class};
-use engine::env::turn::{self, SLICE_NS};
+use engine::env::turn::SLICE_NS;
 use slab::Slab;
 
 use super::doorbell::Doorbell;
 use super::driver::{Driver, Op, Operation};
 use super::helper::Helper;
-use super::run_queues::{RunQueues, Runnable};
+use super::run_queues::{Label, RunQueues, Runnable};
 use super::timer_queue::TimerQueue;
 
 /// The most rounds between two lulls; see [`wake_at_lull`].
@@ -54,12 +54,9 @@ impl Remote {
     fn schedule(self: &Arc<Self>, runnable: Runnable, info: ScheduleInfo) {
         let foreign = CURRENT.try_with(|current| match &*current.borrow() {
             Some(local) if Arc::ptr_eq(&local.gate, self) => {
-                let own = runnable.metadata().class();
-                let class = turn::class_on_waking(own, info.woken_while_running);
-                if info.woken_while_running {
-                    local.ready.push_unfinished(class, runnable);
-                } else {
-                    local.ready.push(class, runnable);
+                match info.woken_while_running {
+                    true => local.ready.push_unfinished(runnable),
+                    false => local.ready.push(runnable),
                 }
                 None
             }
@@ -192,9 +189,10 @@ impl Local {
         self: &Rc<Self>,
         activity: Activity,
         future: Pin<Box<dyn Future<Output = T>>>,
-    ) -> FallibleTask<T, Activity> {
+    ) -> FallibleTask<T, Label> {
         let mut tasks = self.tasks.borrow_mut();
         let entry = tasks.vacant_entry();
+        let label = self.ready.label(activity, entry.key());
         let listed = TaskEntry {
             local: self.clone(),
             key: entry.key(),
@@ -206,7 +204,7 @@ impl Local {
         let gate = self.gate.clone();
         let schedule = WithInfo(move |run, info| gate.schedule(run, info));
         let (runnable, task) = async_task::Builder::new()
-            .metadata(activity)
+            .metadata(label)
             .spawn_local(|_| future, schedule);
         entry.insert(runnable.waker());
         drop(tasks);
@@ -236,7 +234,7 @@ impl Local {
             self.take_woken();
             self.ready.run_next();
             rounds += 1;
-            let is_busy = self.ready.has_foreground() || main_waker.woken.load(SeqCst);
+            let is_busy = self.ready.has_brief_work() || main_waker.woken.load(SeqCst);
             if rounds >= ROUNDS || self.look.get() || !is_busy {
                 rounds = 0;
                 self.lull();
@@ -271,7 +269,7 @@ impl Local {
         while !self.gate.woken.is_empty()
             && let Some(runnable) = self.gate.woken.pop()
         {
-            self.ready.push(runnable.metadata().class(), runnable);
+            self.ready.push(runnable);
         }
     }
 

@@ -4,20 +4,37 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
 use engine::env::activity::{Activity, ByClass, Class};
-use engine::env::scheduler::Scheduler;
+use engine::env::least_served::LeastServed;
+use engine::env::scheduler::{CHARGE_MAX_NS, Scheduler};
 use engine::env::turn::SLICE_NS;
 
-pub(super) type Runnable = async_task::Runnable<Activity>;
+pub(super) type Runnable = async_task::Runnable<Label>;
+
+/// What the queues know of a task.
+#[derive(Clone, Copy)]
+pub(super) struct Label {
+    activity: Activity,
+    /// A small number that no other living task has.
+    key: usize,
+}
 
 /// The turns for which one bulk task may be [favored](RunQueues::push_unfinished).
 const FAVORED_TURNS_MAX: u32 = 32;
 
 pub(super) struct RunQueues {
     pub scheduler: Scheduler,
+    /// In the order of waking. That of the short class stays empty.
     queues: ByClass<RefCell<VecDeque<Runnable>>>,
-    /// Which of them have tasks.
+    short: RefCell<LeastServed<Runnable>>,
+    /// The service of each short task, by its key.
+    services_ns: RefCell<Vec<u64>>,
+    /// The short task that has just woken itself. It is queued once its turn has been charged.
+    unfinished: Cell<Option<Runnable>>,
+    /// Whether the last round of short work has used up its slice.
+    is_flooded: Cell<bool>,
+    /// Which classes have tasks.
     is_ready: Cell<ByClass<bool>>,
-    /// Since when each has waited, while it is ready.
+    /// Since when each class has waited, while it is ready.
     since_ns: ByClass<Cell<u64>>,
     /// The place of the favored task in its queue.
     favored: Cell<Option<usize>>,
@@ -31,6 +48,10 @@ impl RunQueues {
         Self {
             scheduler,
             queues: Default::default(),
+            short: RefCell::default(),
+            services_ns: RefCell::default(),
+            unfinished: Cell::new(None),
+            is_flooded: Cell::new(false),
             is_ready: Cell::default(),
             since_ns: Default::default(),
             favored: Cell::new(None),
@@ -38,8 +59,25 @@ impl RunQueues {
         }
     }
 
-    pub fn push(&self, class: Class, task: Runnable) {
-        self.queues[class as usize].borrow_mut().push_back(task);
+    /// Labels a new task.
+    pub fn label(&self, activity: Activity, key: usize) -> Label {
+        if activity.class() == Class::Short {
+            let services_ns = &mut *self.services_ns.borrow_mut();
+            services_ns.resize(services_ns.len().max(key + 1), 0);
+            services_ns[key] = 0;
+        }
+        Label { activity, key }
+    }
+
+    pub fn push(&self, task: Runnable) {
+        let Label { activity, key } = *task.metadata();
+        let class = activity.class();
+        if class == Class::Short {
+            let service_ns = self.services_ns.borrow()[key];
+            self.short.borrow_mut().push(service_ns, task);
+        } else {
+            self.queues[class as usize].borrow_mut().push_back(task);
+        }
         if !self.is_ready.as_array_of_cells()[class as usize].replace(true) {
             self.since_ns[class as usize].set(self.scheduler.now_ns());
         }
@@ -48,7 +86,11 @@ impl RunQueues {
     /// For a task that has woken itself. One bulk task at a time gets every other bulk turn.
     /// With equal turns, lists that begin together end together, and the core then waits for
     /// all their clients.
-    pub fn push_unfinished(&self, class: Class, task: Runnable) {
+    pub fn push_unfinished(&self, task: Runnable) {
+        let class = task.metadata().activity.class();
+        if class == Class::Short {
+            return self.unfinished.set(Some(task));
+        }
         let queue = &self.queues[class as usize];
         if class == Class::Bulk && self.favored.get().is_none() && queue.borrow().len() > 1 {
             self.favors.update(|count| (count + 1) % FAVORED_TURNS_MAX);
@@ -57,10 +99,17 @@ impl RunQueues {
                 return queue.borrow_mut().insert(1, task);
             }
         }
-        self.push(class, task);
+        self.push(task);
     }
 
     pub fn pop(&self, class: Class) -> Option<Runnable> {
+        if class == Class::Short {
+            let mut short = self.short.borrow_mut();
+            self.is_ready.as_array_of_cells()[class as usize].set(short.len() > 1);
+            let (service_ns, task) = short.pop()?;
+            self.services_ns.borrow_mut()[task.metadata().key] = service_ns;
+            return Some(task);
+        }
         if class == Class::Bulk {
             self.favored.update(|place| place?.checked_sub(1));
         }
@@ -73,9 +122,12 @@ impl RunQueues {
         self.is_ready.get() == ByClass::<bool>::default()
     }
 
-    pub fn has_foreground(&self) -> bool {
+    /// Whether work is ready that will soon end. A flood of short work does not, so what waits for
+    /// a lull must not wait for that.
+    pub fn has_brief_work(&self) -> bool {
         let is_ready = self.is_ready.get();
-        is_ready[Class::Consensus as usize] || is_ready[Class::Short as usize]
+        is_ready[Class::Consensus as usize]
+            || is_ready[Class::Short as usize] && !self.is_flooded.get()
     }
 
     /// Runs a round of the class that is due, if any is ready.
@@ -85,10 +137,13 @@ impl RunQueues {
         }
     }
 
-    /// Gives a turn to each task of `class` that is ready now, or to as many as begin in a slice.
+    /// Gives `class` a turn for each task that it has ready now, or as many as begin in a slice.
     pub fn run_round(&self, class: Class) {
         let began_ns = self.scheduler.now_ns();
-        let count = self.queues[class as usize].borrow().len();
+        let count = match class {
+            Class::Short => self.short.borrow().len(),
+            _ => self.queues[class as usize].borrow().len(),
+        };
         if count == 0 {
             return;
         }
@@ -96,11 +151,28 @@ impl RunQueues {
         self.scheduler.note_wait(class, began_ns - since_ns.get());
         for _ in 0..count {
             let task = self.pop(class).expect("only a round takes tasks");
-            self.scheduler.run(class, *task.metadata(), || task.run());
+            let (label, turn_began_ns) = (*task.metadata(), self.scheduler.now_ns());
+            self.scheduler.run(class, label.activity, || task.run());
+            if class == Class::Short {
+                self.charge(label, self.scheduler.now_ns() - turn_began_ns);
+            }
             if self.scheduler.now_ns() - began_ns >= SLICE_NS {
                 break;
             }
         }
         since_ns.set(self.scheduler.now_ns());
+        if class == Class::Short {
+            self.is_flooded.set(since_ns.get() - began_ns >= SLICE_NS);
+        }
+    }
+
+    /// Ends the turn of a short task.
+    fn charge(&self, label: Label, took_ns: u64) {
+        let took_ns = took_ns.min(CHARGE_MAX_NS);
+        self.services_ns.borrow_mut()[label.key] += took_ns;
+        self.short.borrow_mut().note_turn(took_ns);
+        if let Some(task) = self.unfinished.take() {
+            self.push(task);
+        }
     }
 }

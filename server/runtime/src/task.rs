@@ -9,6 +9,7 @@ use engine::env::scheduler::Scheduler;
 use glommio::task::JoinHandle;
 
 use super::helper::Helper;
+use super::run_queues::Label;
 use super::{local, on_glommio};
 
 /// A join handle. Resolves to `None` if the task was dropped with its executor. Dropping the handle
@@ -16,7 +17,7 @@ use super::{local, on_glommio};
 pub struct Handle<T>(Option<Task<T>>);
 
 enum Task<T> {
-    Local(FallibleTask<T, Activity>),
+    Local(FallibleTask<T, Label>),
     Glommio(JoinHandle<T>),
 }
 

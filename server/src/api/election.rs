@@ -59,7 +59,7 @@ impl Api {
     pub(super) async fn leader(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let request: pb::LeaderRequest = decode(message)?;
         let store = self.store(meta).await.map_err(unknown)?;
-        let (revision, leader) = first(&store, &request.name, meta.is_confirmed.get()).await?;
+        let (revision, leader) = first(&store, &request.name).await?;
         self.recheck_token(&store, meta).map_err(unknown)?;
         match leader {
             Some(leader) => Ok(self.leads(revision, leader)),
@@ -144,7 +144,7 @@ async fn elected(
     name: &[u8],
 ) -> Result<(i64, mvccpb::KeyValue), Status> {
     loop {
-        let (revision, leader) = first(store, name, false).await?;
+        let (revision, leader) = first(store, name).await?;
         if let Some(leader) = leader {
             return Ok((revision, leader));
         }
@@ -159,14 +159,8 @@ async fn elected(
 }
 
 /// The store's revision and the oldest candidate.
-async fn first(
-    store: &Store,
-    name: &[u8],
-    is_confirmed: bool,
-) -> Result<(i64, Option<mvccpb::KeyValue>), Status> {
-    let mut request = queue::first(name);
-    request.serializable = is_confirmed;
-    let reply = store.range(&request).await.map_err(unknown)?;
+async fn first(store: &Store, name: &[u8]) -> Result<(i64, Option<mvccpb::KeyValue>), Status> {
+    let reply = store.range(&queue::first(name)).await.map_err(unknown)?;
     let pairs = queue::pairs(&reply).map_err(unknown)?;
     Ok((reply.revision, pairs.into_iter().next()))
 }

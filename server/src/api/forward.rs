@@ -230,7 +230,7 @@ impl Api {
 
     /// Returns etcd's error for a leader that was not found or not reached in time. Counts an
     /// undelivered write as a failed proposal.
-    fn leader_timeout_status(&self, method: Method) -> Status {
+    pub(super) fn leader_timeout_status(&self, method: Method) -> Status {
         let context = self.core.context();
         let is_known = context.status.leader().is_some();
         if method.effect().is_repeatable() {

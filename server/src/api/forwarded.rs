@@ -5,15 +5,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use engine::env::activity::Activity;
-use engine::env::task::{boxed, spawn_boxed};
-use engine::env::turn;
+use engine::env::task::{boxed, spawn_as, spawn_boxed};
+use engine::env::{bulk_turns, turn};
 use futures::channel::oneshot;
 use futures::future::{Either, select};
 use rustc_hash::FxHashMap;
 
 use crate::Core;
-use crate::api::Api;
+use crate::admission::Returns;
 use crate::api::forward::proposal_lost;
+use crate::api::{Api, classify};
 use crate::auth::Authenticator;
 use crate::grpc::{Code, Metadata, Status};
 use crate::peer::admission::Admission;
@@ -71,7 +72,7 @@ impl Calls {
             Ok(reservation) => reservation,
             Err(error) => return self.reject(token, &Status::from(error)),
         };
-        // Pruning only when the number has doubled keeps its cost for each call constant.
+        // Pruning only when the number has doubled keeps its classify for each call constant.
         if self.running.len() >= self.prune_at {
             self.running.retain(|_, call| !call.is_canceled());
             self.prune_at = PRUNE_AT_MIN.max(2 * self.running.len());
@@ -79,31 +80,31 @@ impl Calls {
         let (sender, canceled) = oneshot::channel();
         self.running.insert(token, sender);
         let (api, outbox) = (self.api.clone(), self.outbox.clone());
-        spawn_boxed(
-            Activity::Request,
-            boxed(|| async move {
-                let _reservation = reservation;
-                // The follower does not say whether it was queued there.
-                let _running = api.core.writes.note_running(false);
-                let (method, meta) = (
-                    head.method,
-                    Metadata::of(head.credentials).vouched(head.vouch),
-                );
-                turn::name_call(method.name());
-                let answer = pin!(api.dispatch_as_leader(method, payload, &meta));
-                let answered = match select(answer, canceled).await {
-                    Either::Left((answered, _)) => answered.map_err(|it| proposal_lost(method, it)),
-                    Either::Right(_) => return,
-                };
-                if token & frame::TAKES_POSITION != 0 && method.effect().needs_position() {
-                    let position = frame::encode_position(api.core.leader.position());
-                    outbox.answer(Kind::Position, token, &[position]);
-                }
-                match answered {
-                    Ok(reply) => outbox.reply(token, reply.into_message()),
-                    Err(status) => outbox.answer(Kind::Refusal, token, &refuse(&status)),
-                }
-            }),
-        );
+        let is_large = classify::returns(head.method, &payload) == Returns::Ranges;
+        let call = boxed(|| async move {
+            let _reservation = reservation;
+            let (method, meta) = (
+                head.method,
+                Metadata::of(head.credentials).vouched(head.vouch),
+            );
+            turn::name_call(method.name());
+            let answer = pin!(api.dispatch_as_leader(method, payload, &meta));
+            let answered = match select(answer, canceled).await {
+                Either::Left((answered, _)) => answered.map_err(|it| proposal_lost(method, it)),
+                Either::Right(_) => return,
+            };
+            if token & frame::TAKES_POSITION != 0 && method.effect().needs_position() {
+                let position = frame::encode_position(api.core.leader.position());
+                outbox.answer(Kind::Position, token, &[position]);
+            }
+            match answered {
+                Ok(reply) => outbox.reply(token, reply.into_message()),
+                Err(status) => outbox.answer(Kind::Refusal, token, &refuse(&status)),
+            }
+        });
+        match is_large {
+            true => spawn_as(Activity::Request, bulk_turns::run(call)),
+            false => spawn_boxed(Activity::Request, call),
+        }
     }
 }

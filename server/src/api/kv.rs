@@ -7,11 +7,11 @@ use engine::error::Error;
 use engine::limits::RETRIES_MAX;
 use engine::mvcc::read::ENTRY_BYTES;
 use engine::node::frontend::range_stream::RangeStream;
+use engine::request::budget::Admitted;
 use engine::request::{Order, RangeReply, RangeRequest, SortTarget, check};
 use proto::etcdserverpb as pb;
 
-use super::{Api, convert, cost, decode};
-use crate::grpc::reservation::Reservation;
+use super::{Api, classify, convert, decode};
 use crate::grpc::{Code, Inbound, Metadata, Method, Outbound, Reply, Status, wire};
 
 /// Size of etcd's proposal envelope, which counts towards the request size limit.
@@ -21,14 +21,13 @@ const FIRST_PART_KEYS: usize = 10;
 
 impl Api {
     pub(super) async fn range(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
-        let mut request = {
+        let request = {
             let decoded: pb::RangeRequest = decode(message)?;
             if !decoded.serializable {
                 self.check_not_learner()?;
             }
             convert::range(decoded)?
         };
-        request.serializable |= meta.is_confirmed.get();
         let store = self.store(meta).await?;
         let reply = store.range(&request).await?;
         self.recheck_token(&store, meta)?;
@@ -62,14 +61,13 @@ impl Api {
         let message_bytes = message.len();
         let mut request = convert::txn(decode(message)?);
         convert::copy_minor_values(&mut request, message_bytes);
-        let mut plan = match self.core.writes.plan(request, self.limits.txn_ops) {
+        let plan = match self.core.writes.plan(request, self.limits.txn_ops) {
             Ok(plan) if is_large && plan.may_write => Err(self.refuse_large(meta).await),
             Ok(plan) => Ok(plan),
             // Only the leader can raise the quota's alarm.
             Err(invalid) if is_large || !self.core.context().order.is_open() => Err(invalid.error),
             Err(invalid) => Err(self.core.writes.refuse(invalid).await),
         }?;
-        plan.is_linearizable &= !meta.is_confirmed.get();
         let may_write = plan.may_write;
         let store = self.store(meta).await?;
         let reply = store.txn(&plan.into()).await?;
@@ -82,14 +80,14 @@ impl Api {
     /// Whether a transaction needs the leader. That checks it, but not against this member's limit,
     /// so it is decoded here only if it may exceed that, or would have to wait for a leader.
     pub(super) fn txn_may_write(&self, message: &Bytes) -> Result<bool, Status> {
-        if cost::is_read_only(Method::KvTxn, message) {
+        if classify::is_read_only(Method::KvTxn, message) {
             return Ok(false);
         }
         let (ops_max, has_leader) = (
             self.limits.txn_ops,
             self.core.context().status.leader().is_some(),
         );
-        if has_leader && cost::is_plain_txn(message, ops_max) {
+        if has_leader && classify::is_plain_txn(message, ops_max) {
             return Ok(true);
         }
         let plan = self
@@ -145,10 +143,8 @@ impl Api {
                 };
             store.check_read_locally(&request.range)?;
             let bytes = part.kvs_bytes();
-            outbound.send_now(wire::range_part(
-                is_last.then(|| self.header(part.revision)),
-                part,
-            ))?;
+            let part = wire::range_part(is_last.then(|| self.header(part.revision)), part);
+            turn::enter(activity, || outbound.send_now(part))?;
             if is_last {
                 return Ok(());
             }
@@ -175,18 +171,15 @@ impl Api {
     }
 }
 
-/// Also returns whether it is the last, and the reservation to hold until it is sent.
+/// Also returns whether it is the last, and the admission to hold until it is sent.
 async fn next_part(
     list: &mut RangeStream,
     keys: usize,
     outbound: &Outbound,
-) -> Result<(RangeReply, bool, Reservation), Error> {
-    // The read will have the same error.
-    let measure = async || list.measure(keys).await.unwrap_or(0) as usize + keys * ENTRY_BYTES;
-    let room = outbound
-        .reserve(measure)
-        .await
-        .or(Err(Error::TooManyRequests))?;
+) -> Result<(RangeReply, bool, Admitted), Error> {
+    outbound.room().await;
+    let bytes = list.measure(keys).await? as usize + keys * ENTRY_BYTES;
+    let room = outbound.admit(bytes).await?;
     let (part, is_last) = list.next(keys).await?;
     Ok((part, is_last, room))
 }

@@ -42,6 +42,16 @@ impl LeaderWatch {
         context.leader_changed.until(outcome).await
     }
 
+    /// Whether a new call that requires a leader fails at once.
+    pub(super) fn is_missing(&self, core: &Core) -> bool {
+        self.is_missing.get() && core.context().status.leader().is_none()
+    }
+
+    pub(super) async fn wait_until_missing(&self, core: &Core) {
+        let is_missing = || self.is_missing(core).then_some(());
+        core.context().leader_changed.until(is_missing).await;
+    }
+
     /// Runs a stream to completion, or fails it with `NoLeader` when the leader is missing too
     /// long.
     pub(super) async fn run(

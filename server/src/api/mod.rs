@@ -8,9 +8,9 @@ pub mod forwarded;
 mod audit;
 mod auth;
 mod caller;
+mod classify;
 mod client;
 mod cluster;
-mod cost;
 mod election;
 mod forward;
 mod health;
@@ -20,7 +20,6 @@ mod leader_watch;
 mod lease;
 mod lock;
 mod maintenance;
-mod measure;
 mod migration;
 mod queue;
 mod queue_watch;
@@ -48,10 +47,11 @@ use proto::etcdserverpb as pb;
 
 use self::forward::proposal_lost;
 use crate::Core;
+use crate::admission::{CallKind, Cluster};
 use crate::auth::Authenticator;
 use crate::grpc::status::UNDECODABLE;
 use crate::grpc::wire::{Header, HeaderBase};
-use crate::grpc::{Code, Cost, Inbound, Metadata, Method, Outbound, Reply, Service, Status};
+use crate::grpc::{Code, Inbound, Metadata, Method, Outbound, Reply, Service, Status};
 use crate::metrics::CoreMetrics;
 use crate::peer::dial::Paths;
 use crate::rpc::method::Audit;
@@ -248,6 +248,16 @@ impl Api {
     }
 }
 
+impl Cluster for Api {
+    fn base_latency_ns(&self) -> u64 {
+        runtime::seam::ns(self.core.leader.write_latency())
+    }
+
+    fn leader_changes(&self) -> u64 {
+        self.core.context().status.leader_changes()
+    }
+}
+
 impl Service for Api {
     fn relieve_memory(&self) {
         self.core.relieve_memory();
@@ -265,48 +275,28 @@ impl Service for Api {
         self.user_of(meta)
     }
 
-    fn cost(&self, method: Method, message: &[u8]) -> Cost {
-        cost::of(method, message)
+    fn classify(&self, method: Method, message: &[u8]) -> CallKind {
+        classify::kind(method, message)
     }
 
-    async fn measure(&self, method: Method, message: Bytes, meta: &Metadata) -> usize {
-        measure::response_bytes(self, method, message, meta).await
+    fn write_timeout(&self) -> Duration {
+        self.core.context().timing.request()
     }
 
-    fn is_read_only(&self, method: Method, message: &[u8]) -> bool {
-        cost::is_read_only(method, message)
+    fn timed_out(&self, method: Method) -> Status {
+        self.leader_timeout_status(method)
     }
 
-    fn write_operations(&self, method: Method, message: &[u8]) -> Option<usize> {
-        cost::write_operations(method, message)
-    }
-
-    fn begin_write(&self, was_queued: bool) -> impl Sized {
-        self.core.writes.note_running(was_queued)
-    }
-
-    fn write_patience(&self) -> Duration {
-        self.core.leader.patience()
-    }
-
-    fn leader_changes(&self) -> u64 {
-        self.core.context().status.leader_changes()
-    }
-
-    fn needs_confirmation(&self, method: Method, message: &[u8]) -> bool {
-        !self.is_alone()
-            && cost::is_linearizable(method, message)
-            && !self.is_learner()
-            && self.core.context().fitness.is_fit()
-    }
-
-    async fn confirm(&self, meta: &Metadata) -> Result<(), Status> {
-        if self.lacks_leader(meta) {
-            Box::pin(self.leader_watch.wait_for_leader(&self.core)).await?;
+    async fn refusal(&self, meta: &Metadata) -> Status {
+        if !meta.require_leader {
+            return std::future::pending().await;
         }
-        self.core.leader.catch_up().await?;
-        meta.is_confirmed.set(true);
-        Ok(())
+        self.leader_watch.wait_until_missing(&self.core).await;
+        Error::NoLeader.into()
+    }
+
+    fn is_leader_missing(&self) -> bool {
+        self.leader_watch.is_missing(&self.core)
     }
 
     async fn unary(

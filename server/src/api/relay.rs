@@ -13,9 +13,10 @@ use engine::request::call_count::CallCount;
 use engine::request::route::shard_of;
 use futures::future::select;
 
-use super::cost;
+use super::classify;
 use crate::Core;
-use crate::grpc::{Cost, Method};
+use crate::admission::Returns;
+use crate::grpc::Method;
 use crate::peer::call_head::CallHead;
 use crate::peer::connection::Answer;
 use crate::peer::dial::Paths;
@@ -65,7 +66,8 @@ impl Relay {
         }
         let shard = shard_of(scan::first_key(head.method, message)?, context.shards);
         let core = context.layout.owner(shard);
-        (core != context.core && cost::of(head.method, message) != Cost::Large).then_some(core)
+        (core != context.core && classify::returns(head.method, message) != Returns::Ranges)
+            .then_some(core)
     }
 
     async fn call_from(

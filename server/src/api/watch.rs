@@ -8,6 +8,7 @@ use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use engine::env::activity::Activity;
 use engine::env::turn;
 use engine::error::Error;
 use engine::limits::STEP_BYTES;
@@ -185,10 +186,16 @@ async fn carry(
                 output.set(feed.next());
                 let began = Instant::now();
                 // Only the last can be large.
-                if let Some(large) = responses.last().filter(|it| it.wire_bytes() > STEP_BYTES) {
-                    Box::pin(feed.prepare(large)).await;
+                let large = responses.last().filter(|it| it.wire_bytes() > STEP_BYTES);
+                let activity = match large.is_some_and(Response::has_revisions) {
+                    // Only a watcher that is behind gets several revisions in one response.
+                    true => Activity::Events,
+                    false => Activity::Request,
+                };
+                if let Some(large) = large {
+                    Box::pin(turn::scope(activity, feed.prepare(large))).await;
                 }
-                responses.iter().try_for_each(&send)?;
+                turn::enter(activity, || responses.iter().try_for_each(&send))?;
                 feed.sent(&responses, began.elapsed());
                 if responses.len() > 1 {
                     turn::pace().await;

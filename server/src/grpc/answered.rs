@@ -20,6 +20,8 @@ pub(super) struct Answered<'a> {
     pub method: Method,
     pub meta: &'a Metadata,
     pub request: &'a Bytes,
+    /// Whether the call is sure to change nothing.
+    pub is_read: bool,
     pub code: Code,
     pub response_bytes: usize,
     pub phases: &'a Phases,
@@ -77,7 +79,7 @@ impl Answered<'_> {
         if let Some(weight) = activity.select(self.now_ns, bytes)
             && let Some(key) = scan::first_key(self.method, self.request)
         {
-            let (reads, writes) = match node.service.is_read_only(self.method, self.request) {
+            let (reads, writes) = match self.is_read {
                 true => (weight, 0),
                 false => (0, weight),
             };

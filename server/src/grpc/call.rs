@@ -6,25 +6,30 @@ use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll};
 
 use bytes::Bytes;
+use engine::env::activity::Activity;
+use engine::env::task::boxed;
 use engine::env::turn;
-use engine::request::wait::Wait;
+use engine::request::budget::Caller;
+use futures::TryFutureExt;
+use futures::future::Either;
 use runtime::seam::Time;
 
 use super::answered::Answered;
 use super::context::{Context, Deadline};
 use super::http_proxy;
-use super::limits::SMALL_BYTES_MAX;
 use super::message::Reply;
 use super::metadata::{Metadata, is_grpc_refusal};
 use super::method::{Kind, Method};
 use super::phases::Phases;
 use super::receiving::Head;
-use super::reservation::{Reservation, ReservationRequest};
 use super::service::Service;
 use super::status::{Code, Status, UNDECODABLE};
 use super::stream::{self, Inbound, Outbound};
 use super::transport::Gone;
-use super::write_queue::Ticket;
+use super::writes::{Write, unless_refused};
+use crate::admission::CallKind;
+use crate::admission::limits::SMALL_BYTES_MAX;
+use crate::admission::meter::Reserved;
 
 pub(super) async fn run<S: Service, T: Time>(context: Rc<Context<S, T>>, id: u32, head: Head) {
     let (method, mut meta) = match head {
@@ -70,14 +75,14 @@ pub fn call_bytes<S: Service, T: Time>() -> usize {
 impl<S, T: Time> Context<S, T> {
     /// Whether the call must yield until the connection's next turn. If so, schedules its wake-up.
     fn is_turn_over(&self, cx: &TaskContext<'_>) -> bool {
-        let is_over = self.link.turn.ends(|| self.node.time.now_ns());
+        let is_over = self.link.turn.ends();
         if is_over {
             cx.waker().wake_by_ref();
         }
         is_over
     }
 
-    fn check_deadline(&self, meta: &Metadata) -> Result<(), Status> {
+    pub(super) fn check_deadline(&self, meta: &Metadata) -> Result<(), Status> {
         match meta.deadline_ns {
             Some(end_ns) if end_ns <= self.deadlines.now() => Err(deadline_exceeded()),
             _ => Ok(()),
@@ -99,7 +104,11 @@ impl<S, T: Time> Context<S, T> {
             if self.is_turn_over(cx) {
                 return Poll::Pending;
             }
-            if let Poll::Ready(result) = self.connection.enter(|| work.as_mut().poll(cx)) {
+            let caller = Caller::new(self.link.account.clone(), id);
+            if let Poll::Ready(result) = self
+                .connection
+                .enter(|| caller.enter(|| work.as_mut().poll(cx)))
+            {
                 return Poll::Ready(result);
             }
             if self.link.poll_gone(id, cx).is_ready() {
@@ -124,13 +133,22 @@ fn deadline_exceeded() -> Status {
     Status::new(Code::DeadlineExceeded, "context deadline exceeded")
 }
 
+const DROPPED: &str =
+    "grpc: request was executed, but its response was dropped: too many unread responses";
+
+#[derive(Default)]
+struct Request {
+    message: Bytes,
+    kind: CallKind,
+}
+
 async fn unary<S: Service, T: Time>(
     context: &Context<S, T>,
     method: Method,
     meta: &Metadata,
     id: u32,
 ) -> Code {
-    let (mut request, phases) = (Bytes::new(), Phases::new(context.deadlines.now()));
+    let (mut request, phases) = (Request::default(), Phases::new(context.deadlines.now()));
     let answered = {
         let mut answer = pin!(answer(context, method, meta, id, &mut request, &phases));
         let phases = &phases;
@@ -142,12 +160,27 @@ async fn unary<S: Service, T: Time>(
         context.work(id, meta, method.waits(), timed).await
     };
     let (node, link) = (&context.node, &context.link);
-    let checked = answered.and_then(|(reply, room)| reply.check().map(|()| (reply, room)));
+    let checked = answered.and_then(|(reply, promise)| {
+        reply.check()?;
+        match link
+            .account
+            .end(id, request.kind.returns, promise, reply.len())
+        {
+            Ok(meter) => Ok((reply, meter)),
+            Err(refusal) if request.kind.is_read => Err(refusal.into()),
+            Err(_) => Err(Status::new(Code::ResourceExhausted, DROPPED)),
+        }
+    });
     let (code, response_bytes) = match checked {
-        Ok((reply, room)) => {
+        Ok((reply, meter)) => {
             let bytes = reply.len();
-            stream::answer(link, id, reply, room.meter(link, id, bytes));
-            room.settle(link, bytes, || node.time.now_ns());
+            turn::enter(Activity::of_read(bytes), || {
+                stream::answer(link, id, reply, meter);
+            });
+            if bytes > SMALL_BYTES_MAX {
+                // The next response of this turn must see it.
+                link.account.note_unread(context.deadlines.now());
+            }
             node.counters.method(method).sent.inc();
             (Code::Ok, bytes)
         }
@@ -157,11 +190,12 @@ async fn unary<S: Service, T: Time>(
         }
     };
     let now_ns = node.time.now_ns();
-    link.turn.note(now_ns);
+    link.turn.look();
     let answered = Answered {
         method,
         meta,
-        request: &request,
+        request: &request.message,
+        is_read: request.kind.is_read,
         code,
         response_bytes,
         phases: &phases,
@@ -171,120 +205,54 @@ async fn unary<S: Service, T: Time>(
     code
 }
 
-/// Reserves memory for the response, then calls the service.
+/// Receives the request, waits until it may begin, and calls the service. Also returns what the
+/// response was promised.
 async fn answer<S: Service, T: Time>(
     context: &Context<S, T>,
     method: Method,
     meta: &Metadata,
     id: u32,
-    request: &mut Bytes,
+    request: &mut Request,
     phases: &Phases,
-) -> Result<(Reply, Reservation), Status> {
+) -> Result<(Reply, Option<Reserved>), Status> {
     let (link, service) = (&context.link, &context.node.service);
     link.turn.begun();
-    *request = stream::only(|cx| link.poll_message(id, cx)).await?;
-    let message = &*request;
-    // Start no work until the response has a reservation.
-    let wanted = ReservationRequest {
-        link,
-        id,
-        cost: service.cost(method, message),
-        is_read: service.is_read_only(method, message),
-        is_part: false,
-        request: message.len(),
-    };
-    let measure = async || service.measure(method, message.clone(), meta).await;
-    let mut confirmed_ns = None;
-    if wanted.is_scarce() && service.needs_confirmation(method, message) {
-        phases.restart(context.deadlines.now());
-        Box::pin(wanted.queue(service.confirm(meta))).await??;
-        confirmed_ns = Some(context.deadlines.now());
+    request.message = stream::only(|cx| link.poll_message(id, cx)).await?;
+    request.kind = service.classify(method, &request.message);
+    let Request { message, kind } = &*request;
+    if !link.account.may_begin(kind.returns) {
+        let room = || link.account.wait_to_begin(id, kind.returns, message.len());
+        boxed(|| unless_refused(service, meta, room().err_into())).await?;
     }
-    let mut room = wanted.find(measure).await?;
-    room.check_before_read()?;
+    let promise = link.account.promise(kind.returns);
     if method.waits() || method.hashes_password() {
         link.keep_request(id, message.len())?;
     }
     context.node.counters.method(method).received.inc();
-    // A confirmation is part of the latency, unless a wait for the client has come after it.
-    if confirmed_ns != Some(context.deadlines.now()) {
-        phases.restart(context.deadlines.now());
-    }
+    phases.restart(context.deadlines.now());
     context.check_deadline(meta)?;
-    let mut ticket = None;
-    let _running;
-    if !wanted.is_read
-        && let Some(operations) = service.write_operations(method, message)
-    {
-        let bytes = context.node.limits.write_call_bytes + message.len();
-        let writes = &context.node.writes;
-        writes.note_leader_changes(service.leader_changes());
-        let ticket = ticket.insert(writes.enter(
-            &context.writes,
-            writes.weight(bytes, operations),
-            context.deadlines.now(),
-            meta.deadline_ns,
-        ));
-        let is_queued = ticket.is_queued();
-        if is_queued {
-            Box::pin(wait_in_queue(context, ticket, meta, id, message.len())).await?;
-        }
-        _running = service.begin_write(is_queued);
-    }
-    let mut repeats = 0;
-    let reply = loop {
-        let bytes = match service.unary(method, message.clone(), meta).await {
-            answer if let Some(ticket) = ticket.take() => {
-                ticket.end(answer.is_ok(), context.deadlines.now());
-                break answer?;
-            }
-            Err(status) => return Err(status),
-            Ok(reply) if wanted.admits(&room, reply.len()) => break reply,
-            Ok(discarded) => discarded.len(),
+    let mut way = {
+        let write = Write {
+            context,
+            id,
+            method,
+            meta,
+            message,
         };
-        repeats += 1;
-        room.learn(bytes);
-        drop(room);
-        let waiting = Wait::Client.begin();
-        room = Box::pin(wanted.find_again(bytes, repeats)).await?;
-        drop(waiting);
-        phases.restart(context.deadlines.now());
-    };
-    if wanted.overflows(&room, reply.len()) {
-        room.learn(reply.len());
-        let text =
-            "grpc: request was executed, but its response was dropped: too many unread responses";
-        return Err(Status::new(Code::ResourceExhausted, text));
-    }
-    // The engine has found room for a larger one. Dropping that would let it read the next while
-    // the allocator still holds the pages.
-    if wanted.is_read && reply.len() <= SMALL_BYTES_MAX {
-        link.shared.check_room(reply.len())?;
-    }
-    Ok((reply, room))
-}
-
-/// Waits until a write whose request has `bytes` may begin.
-async fn wait_in_queue<S: Service, T: Time>(
-    context: &Context<S, T>,
-    ticket: &mut Ticket<'_>,
-    meta: &Metadata,
-    id: u32,
-    bytes: usize,
-) -> Result<(), Status> {
-    let _held = context.node.waiting_writes.hold(Some(bytes))?;
-    let _waiting = Wait::WriteQueue.begin();
-    poll_fn(|cx| {
-        if context.link.poll_gone(id, cx).is_ready() {
-            return Poll::Ready(Err(Gone.into()));
+        match kind.write_operations.map(|it| write.enter(it)) {
+            Some(ticket) if ticket.is_queued() => Either::Right(Box::pin(write.run_queued(ticket))),
+            ticket => Either::Left(ticket),
         }
-        context.check_deadline(meta)?;
-        let patience = || context.node.service.write_patience();
-        ticket
-            .poll_begin(context.deadlines.now(), patience, cx)
-            .map_err(Status::from)
-    })
-    .await
+    };
+    let ticket = match &mut way {
+        Either::Left(ticket) => ticket,
+        Either::Right(queued) => return Ok((queued.await?, promise)),
+    };
+    let answer = service.unary(method, message.clone(), meta).await;
+    if let Some(ticket) = ticket.take() {
+        ticket.end(answer.is_ok(), context.deadlines.now(), service);
+    }
+    Ok((answer?, promise))
 }
 
 /// Runs a streaming call. Streams can last forever, so a drain ends them and clients reconnect
@@ -298,8 +266,8 @@ async fn streaming<S: Service, T: Time>(
     let node = &context.node;
     context.link.turn.begun();
     let class = match method {
-        Method::KvRangeStream => &context.link.large,
-        _ => &context.link.streamed,
+        Method::KvRangeStream => context.link.account.lists(),
+        _ => &context.link.account.streamed,
     };
     let outbound = Outbound::new(context.link.clone(), id, class);
     let inbound = Inbound::new(context.link.clone(), id);

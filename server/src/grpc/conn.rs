@@ -15,22 +15,23 @@ use http2::{Code as H2Code, Connection, ConnectionError, poll_send_paced};
 use runtime::seam::{Time, ns};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::call;
 use super::context::{Client, Context, Deadlines, Node, next_connection};
 use super::fairness::{Pace, STEP_WORK, TURN_WORK};
 use super::http_request::Pages;
-use super::limits::{Limits, STALLED_WRITE_TIMEOUT};
 use super::liveness::{Liveness, Pings};
 use super::receiving::{Head, Incoming, Receiving, set_waker};
 use super::service::Service;
 use super::transport::Transport;
+use super::{call, large_requests};
+use crate::admission::limits::{Limits, STALLED_WRITE_TIMEOUT};
+use crate::admission::output::Output;
+use crate::admission::write_queue::ConnectionWrites;
 use crate::net::drain::{Drain, Watch};
 use crate::net::linger::{Rest, linger};
-use crate::net::step::poll_pace;
 
 const READ_BYTES: usize = 64 << 10;
 
-/// How often a connection wakes up while one of its calls waits for the core's response budget.
+/// How often a connection looks again while one of its calls waits for what others hold.
 const ROOM_EVERY: Duration = Duration::from_millis(500);
 
 /// Reading pauses at this many unsent bytes, as backpressure on a peer that does not read.
@@ -56,15 +57,16 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
     let time = node.time.clone();
     let now = time.now_ns();
     let limits = node.limits.clone();
-    let link = Transport::new(&limits, &node.shared);
+    let connection = next_connection();
+    let link = Transport::new(&limits, &node.admission, connection);
     let watch = drain.watch();
     let deadlines = Deadlines::default();
     let context = Rc::new(Context {
-        connection: next_connection(),
+        connection,
         node,
         link,
         deadlines,
-        writes: Rc::default(),
+        writes: ConnectionWrites::new(connection),
         drain,
         client,
         pages,
@@ -88,7 +90,7 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
         opened: Vec::new(),
     };
     poll_fn(|cx| driver.poll_turn(cx)).await?;
-    // Cancel the open calls now, or they would keep their reservations while the socket lingers.
+    // Cancel the open calls now, or they would keep their memory while the socket lingers.
     let Driver { io, calls, .. } = driver;
     drop(calls);
     linger(io, &time, Rest::LITTLE, &context.drain).await;
@@ -164,22 +166,11 @@ where
     /// Runs one turn: reads the available input, polls the calls and sends their responses.
     fn turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
         let now = self.time.now_ns();
-        // Each turn of a hundred flooding connections is short, but not all of them together.
-        if self
-            .context
-            .node
-            .writes
-            .is_flooded_by(&self.context.writes, now)
-            && turn::demote()
-        {
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
-        }
         self.context.deadlines.set_now(now);
         let link = self.context.link.clone();
         link.h2.borrow_mut().begin_turn();
         link.coded.set(0);
-        link.turn.begin(now);
+        link.turn.begin();
         self.give_up(now)?;
         self.poll_drain(now, cx);
         let was_behind = link.turn.is_behind();
@@ -191,8 +182,7 @@ where
             false => self.poll_read(now, cx),
         };
         // The client may have opened its window.
-        link.offer();
-        link.unpark();
+        link.account.unpark();
         link.turn.opened(self.opened.len());
         for (id, head) in self.opened.drain(..) {
             self.calls.push((self.begin)(id, head));
@@ -209,10 +199,7 @@ where
             cx.waker().wake_by_ref();
         }
         self.take_counts();
-        let is_over_share = self
-            .limits
-            .is_over_write_share(self.context.writes.waiting_bytes());
-        link.h2.borrow_mut().withhold_credit(is_over_share);
+        self.grant_credit();
         let sent = self.poll_send(cx);
         if self.is_held_back && link.h2.borrow().output().len() < UNSENT_BYTES {
             // The socket was not polled, and so does not wake this task.
@@ -226,7 +213,7 @@ where
                     return Poll::Ready(Ok(()));
                 }
                 self.note_unsent(now, sent.is_pending());
-                if link.usage.is_given_up.get() {
+                if link.account.is_given_up() {
                     cx.waker().wake_by_ref();
                 }
                 self.poll_timers(now, cx)
@@ -277,7 +264,7 @@ where
                 &kept[..]
             };
             let mut incoming = Incoming {
-                held: &link.held,
+                intake: &link.intake,
                 now_ns: now,
                 has_pages: self.context.pages.is_some(),
                 opened: &mut self.opened,
@@ -318,9 +305,10 @@ where
     fn poll_send(&mut self, cx: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
         let link = &self.context.link;
         let h2 = &mut *link.h2.borrow_mut();
-        let mut incoming = Incoming::sending(&link.held, &mut self.opened);
+        let mut incoming = Incoming::sending(&link.intake, &mut self.opened);
+        let before = h2.written();
         let pace = |bytes, cx: &TaskContext<'_>| {
-            let paced = poll_pace(bytes, cx);
+            let paced = link.send_class.poll_write(before + bytes, bytes, cx);
             // It is this side that holds up the rest.
             self.life.stalled.take_if(|_| paced.is_pending());
             paced
@@ -335,6 +323,16 @@ where
         }
     }
 
+    /// Lets large messages in, and slows a connection that has many writes waiting. Without a
+    /// leader those do not move, and the calls behind them must be heard in order to be refused.
+    fn grant_credit(&self) {
+        let (link, waiting) = (&self.context.link, self.context.writes.waiting_bytes());
+        let h2 = &mut *link.h2.borrow_mut();
+        large_requests::admit(&mut link.intake.large.borrow_mut(), h2, self.limits);
+        let is_over = waiting > 0 && waiting > self.limits.connection_requests_max();
+        h2.withhold_credit(is_over && !self.context.node.service.is_leader_missing());
+    }
+
     fn take_counts(&self) {
         let (counters, link) = (&self.context.node.counters, &self.context.link);
         counters.received_bytes.add(link.received_bytes.take());
@@ -345,19 +343,19 @@ where
     /// responses.
     fn give_up(&mut self, now: u64) -> Result<(), io::Error> {
         let link = &self.context.link;
-        if link.shared.take_eviction_mark(&**link) {
+        if link.intake.held.take_eviction() {
             link.evict_requests();
         }
-        if !link.usage.is_given_up.take() || link.unread() == 0 {
+        if !link.account.take_given_up() || link.unread() == 0 {
             return Ok(());
         }
         let h2 = &mut *link.h2.borrow_mut();
-        let is_stalled = link.usage.is_stalled(now);
+        let is_stalled = link.account.is_stalled(now);
         if is_stalled && h2.queued() == 0 {
             // The client is not even reading the output buffer, so close the connection.
             return Err(io::ErrorKind::TimedOut.into());
         }
-        let mut incoming = Incoming::sending(&link.held, &mut self.opened);
+        let mut incoming = Incoming::sending(&link.intake, &mut self.opened);
         let is_chosen = |call: &Receiving| is_stalled || call.is_stalled(now);
         h2.reset_waiting(H2Code::ENHANCE_YOUR_CALM, &mut incoming, is_chosen);
         Ok(())
@@ -367,11 +365,13 @@ where
     fn note_unsent(&mut self, now: u64, full: bool) {
         let link = &self.context.link;
         let queued = link.unread();
-        link.shared.note_unread(&**link, queued, now);
-        link.shared.clear(now);
+        if queued == 0 {
+            link.send_class.note_all_sent();
+        }
+        link.account.note_unread(now);
+        self.context.node.admission.responses.evict_stalled(now);
         self.context.node.service.relieve_memory();
-        link.offer();
-        link.unpark();
+        link.account.unpark();
         self.life.stalled = match self.life.stalled {
             Some((since, then)) if full && queued >= then => Some((since, then)),
             _ if full => Some((now, queued)),
@@ -429,11 +429,7 @@ where
             }
             next = next.min(end);
         }
-        let link = &self.context.link;
-        if link.usage.turn.get().is_some()
-            || !link.throttled.is_empty()
-            || !link.rationed.is_empty()
-        {
+        if self.context.link.account.waits_for_others() || self.context.writes.waiting_bytes() > 0 {
             next = next.min(now.saturating_add(ns(ROOM_EVERY)));
         }
         if let Some(deadline) = self.context.deadlines.next() {

@@ -9,16 +9,14 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Poll, Waker};
 
-use engine::node::resources::in_flight::Load;
 use engine::request::connection::ConnectionId;
 
-use super::budgets::Shared;
 use super::fairness::BufferedInput;
 use super::http_request::Pages;
-use super::limits::Limits;
 use super::slow_log::SlowLog;
 use super::transport::Transport;
-use super::write_queue::{Flow, WriteQueue};
+use crate::admission::write_queue::ConnectionWrites;
+use crate::admission::{Admission, Limits, MemberAdmission};
 use crate::metrics::Counters;
 use crate::net::drain::Drain;
 
@@ -27,7 +25,7 @@ pub struct Node<S, T> {
     pub service: S,
     pub time: T,
     pub limits: Limits,
-    pub shared: Rc<Shared>,
+    pub admission: Admission,
     pub counters: Arc<Counters>,
     /// Bytes buffered for large, incomplete HTTP/1 request heads.
     pub heads: Cell<usize>,
@@ -35,19 +33,21 @@ pub struct Node<S, T> {
     pub bodies: Cell<usize>,
     pub(super) kept: BufferedInput,
     pub slow_log: SlowLog,
-    pub writes: WriteQueue,
-    /// The memory of those that wait there.
-    pub(super) waiting_writes: Rc<Load>,
 }
 
 impl<S, T> Node<S, T> {
+    /// The only core of a member.
     pub fn new(service: S, time: T, limits: Limits) -> Rc<Self> {
+        let member = MemberAdmission::new(&limits);
+        Self::of_member(service, time, limits, member)
+    }
+
+    /// All cores of a member need the same `member`, and clocks with the same origin.
+    pub fn of_member(service: S, time: T, limits: Limits, member: MemberAdmission) -> Rc<Self> {
         Rc::new(Self {
             service,
             time,
-            shared: Shared::new(&limits),
-            writes: WriteQueue::new(limits.flooded_cores.clone()),
-            waiting_writes: Load::within(limits.core_waiting_writes_max, limits.memory.clone()),
+            admission: Admission::new(&limits, member),
             limits,
             counters: Arc::default(),
             slow_log: SlowLog::default(),
@@ -69,7 +69,7 @@ pub(super) struct Context<S, T> {
     pub node: Rc<Node<S, T>>,
     pub link: Rc<Transport>,
     pub deadlines: Deadlines,
-    pub writes: Rc<Flow>,
+    pub writes: ConnectionWrites,
     pub drain: Drain,
     pub client: Client,
     /// Handler for non-gRPC requests, if this listener serves them.

@@ -79,35 +79,26 @@ impl<'a> Pace<'a> {
     }
 }
 
-/// A send costs as much as several small calls. So a turn of fewer than [`LOOK_EVERY`] calls may
-/// outlast the scheduler's slice, up to this time.
-const TURN_NS: u64 = 4 * turn::SLICE_NS;
-
 /// The polls of calls between two looks at the scheduler's slice.
 const LOOK_EVERY: u32 = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Turn {
-    end_ns: Cell<u64>,
     is_over: Cell<bool>,
     unseen: Cell<u32>,
     unbegun: Cell<usize>,
 }
 
 impl Turn {
-    pub fn begin(&self, now_ns: u64) {
-        self.end_ns.set(now_ns.saturating_add(TURN_NS));
+    pub fn begin(&self) {
         self.is_over.set(false);
         self.unseen.set(0);
     }
 
-    /// Records a clock reading and checks it against the time slice.
-    pub fn note(&self, now_ns: u64) {
-        if now_ns >= self.end_ns.get() {
-            // The scheduler has to know too.
-            turn::is_over();
-            self.is_over.set(true);
-        }
+    /// Asks the scheduler whether the slice is used up.
+    pub fn look(&self) {
+        self.unseen.set(0);
+        self.is_over.set(turn::is_over());
     }
 
     pub fn is_over(&self) -> bool {
@@ -116,13 +107,10 @@ impl Turn {
 
     /// Whether the turn is over. Called before each poll of a call; reads the clock only
     /// occasionally.
-    pub fn ends(&self, now_ns: impl FnOnce() -> u64) -> bool {
-        let unseen = self.unseen.get() + 1;
-        self.unseen.set(unseen);
-        if unseen > LOOK_EVERY {
-            self.unseen.set(0);
-            self.is_over.set(turn::is_over());
-            self.note(now_ns());
+    pub fn ends(&self) -> bool {
+        self.unseen.update(|unseen| unseen + 1);
+        if self.unseen.get() > LOOK_EVERY {
+            self.look();
         }
         self.is_over()
     }

@@ -39,7 +39,7 @@ pub(super) async fn run<S, T: Time>(context: &Context<S, T>, pages: &Pages, id: 
         }
         Err(poll_fn(|cx| link.poll_failed(id, cx)).await)
     };
-    let outbound = Outbound::new(link.clone(), id, &link.streamed);
+    let outbound = Outbound::new(link.clone(), id, &link.account.streamed);
     let told = tell(from, &outbound, page.wants_head);
     let answered = async {
         match select(pin!(told), select(pin!(served), pin!(asked))).await {

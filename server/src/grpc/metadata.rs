@@ -1,7 +1,6 @@
 //! The headers of a request beside its path: token, leader requirement, client version, time limit.
 //! `call` parses it once per call; the API services read it.
 
-use std::cell::Cell;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -36,9 +35,6 @@ pub struct Metadata {
     is_from_gateway: bool,
     /// `hasleader: true`: reject the call, or end the stream, when there is no leader.
     pub require_leader: bool,
-    /// This member has caught up with a confirmed leader since the call arrived, so a read of its
-    /// own state is linearizable.
-    pub is_confirmed: Cell<bool>,
     pub client_api_version: Option<Box<str>>,
     /// Whether requests may be gzip-compressed and responses should be.
     pub gzip: bool,

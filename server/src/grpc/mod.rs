@@ -7,16 +7,13 @@
 //! each call as far as it can go, encodes the responses and writes them together. There is no task
 //! per call and no flush per response.
 //!
-//! Every resource that a peer can grow is limited by a field of [`limits::Limits`].
+//! What may begin, and how much memory a peer can take, is decided in [`crate::admission`].
 
-pub mod budgets;
 pub mod conn;
 pub mod context;
 pub mod http_request;
-pub mod limits;
 pub mod message;
 pub mod metadata;
-pub mod meter;
 pub mod service;
 pub mod stream;
 pub mod summary;
@@ -26,22 +23,20 @@ mod answered;
 mod call;
 mod fairness;
 mod http_proxy;
+mod large_requests;
 mod liveness;
 mod phases;
 mod receiving;
-pub(crate) mod reservation;
+mod sending;
 mod slow_log;
 mod transport;
-mod usage;
-pub mod write_queue;
-mod write_window;
+mod writes;
 
+pub use crate::admission::Limits;
 pub use crate::rpc::{Code, Kind, Method, Status, method, status};
 #[cfg(test)]
 pub use call::call_bytes;
-pub use limits::Limits;
 pub use message::Reply;
 pub use metadata::{Credentials, Metadata};
-pub use reservation::Cost;
 pub use service::Service;
 pub use stream::{Inbound, Outbound};

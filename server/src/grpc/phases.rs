@@ -44,6 +44,7 @@ impl Phases {
         self.wait.set(Wait::Store);
     }
 
+    /// The call's latency, which leaves out its waits for the client.
     pub fn took_ns(&self, now_ns: u64) -> u64 {
         now_ns.saturating_sub(self.begun_ns.get())
     }
@@ -56,8 +57,14 @@ impl Phases {
     /// Runs one poll of the call, in the turn that began at `now_ns`.
     pub fn poll<R>(&self, now_ns: u64, poll: impl FnOnce() -> R) -> R {
         if now_ns > self.begun_ns.get() {
-            let waited = u32::try_from(self.uncharged_us(now_ns)).unwrap_or(u32::MAX);
-            self.spent_us[self.wait.get() as usize].update(|us| us.saturating_add(waited));
+            let waited_us = self.uncharged_us(now_ns);
+            match self.wait.get() {
+                Wait::Client => self.begun_ns.update(|ns| ns + 1000 * waited_us),
+                wait => {
+                    let waited = u32::try_from(waited_us).unwrap_or(u32::MAX);
+                    self.spent_us[wait as usize].update(|us| us.saturating_add(waited));
+                }
+            }
         }
         Wait::take_change();
         let polled = poll();

@@ -1,22 +1,23 @@
 //! The receiving side of a connection's calls. [`Incoming`] is the HTTP/2 event handler and
 //! [`Receiving`] is its per-call state.
 
-use std::cell::Cell;
-use std::collections::VecDeque;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::task::{Context, Waker};
 
 use bytes::Bytes;
 use http2::{Code as H2Code, Fields, Handler};
 
-use super::budgets::Shared;
 use super::http_request::{self, Page};
 use super::message::Decoder;
 use super::metadata::{Metadata, Refusal};
-use super::meter::Meter;
 use super::method::Method;
 use super::status::{Code, Status};
-use super::usage::{OpenCall, Rank, has_stalled};
+use crate::admission::limits::{SMALL_BYTES_MAX, has_stalled};
+use crate::admission::meter::Meter;
+use crate::admission::open_calls::{OpenCall, OpenCalls};
+use crate::admission::requests::Held;
 
 /// Minimum size charged for a queued message.
 pub(super) const MESSAGE_BYTES_MIN: usize = 64;
@@ -30,38 +31,15 @@ pub(super) enum Head {
     Page(Page),
 }
 
-/// Accounts for a connection's buffered messages, both incomplete and not yet consumed.
+/// What admits a connection's calls and their messages.
 #[derive(Debug)]
-pub(super) struct Held {
-    pub bytes: Cell<usize>,
-    /// Incremented each time an eviction fails the calls that are waiting for a reservation.
-    pub evictions: Cell<u64>,
-    pub max: usize,
-    pub message_max: usize,
-    pub number: u64,
+pub(super) struct Intake {
+    pub held: Rc<Held>,
+    pub core_calls: OpenCalls,
+    /// The number of the connection's open calls.
     pub calls: Rc<Cell<usize>>,
-    pub rank: Rank,
-    pub shared: Rc<Shared>,
-}
-
-impl Held {
-    /// Changes one call's share from `before` to `after` bytes.
-    pub fn change(&self, before: usize, after: usize) {
-        if before == after {
-            return;
-        }
-        let bytes = self.bytes.get() - before + after;
-        self.bytes.set(bytes);
-        self.shared.holders.set(self.number, &self.rank, bytes);
-        self.shared.hold(before, after);
-    }
-
-    /// Whether a call that buffers more data must be rejected. May evict other connections'
-    /// messages instead.
-    pub fn is_refused(&self) -> bool {
-        let bytes = self.bytes.get();
-        bytes > self.max || self.shared.is_refused(self.number, bytes)
-    }
+    /// The streams that may have an incomplete large message.
+    pub large: RefCell<BTreeSet<u32>>,
 }
 
 #[derive(Debug)]
@@ -80,7 +58,10 @@ pub(super) struct Receiving {
     /// Size of a message that the handler may still hold: the last decompressed one, or the
     /// request of a waiting call.
     pub plain: usize,
+    /// The flow-control credit that the stream has not been given back.
     pub owed: usize,
+    /// Whether the incomplete large message, if any, gets credit.
+    pub is_let_in: bool,
     /// This call's share of [`Held::bytes`].
     pub held: usize,
     pub failed: Option<Status>,
@@ -105,6 +86,7 @@ impl Receiving {
             queued: 0,
             plain: 0,
             owed: 0,
+            is_let_in: false,
             held: 0,
             failed: None,
             ended,
@@ -124,6 +106,12 @@ impl Receiving {
         let held = self.decoder.held() + self.queued + self.plain + self.head;
         all.change(self.held, held);
         self.held = held;
+    }
+
+    /// The length of the incomplete message, if it is large.
+    pub fn large_message(&self) -> Option<usize> {
+        let expected = self.decoder.expected().filter(|_| self.failed.is_none());
+        expected.filter(|bytes| *bytes > SMALL_BYTES_MAX)
     }
 
     pub fn is_stalled(&self, now_ns: u64) -> bool {
@@ -151,6 +139,7 @@ impl Receiving {
         while self.failed.is_none() && !rest.is_empty() {
             match self.decoder.push(&mut rest) {
                 Ok(Some(message)) => {
+                    self.is_let_in = false;
                     self.queued += message.len().max(MESSAGE_BYTES_MIN);
                     self.messages
                         .push_back((message, self.decoder.is_compressed()));
@@ -182,7 +171,7 @@ pub(super) fn set_waker(slot: &mut Option<Waker>, cx: &Context<'_>) {
 }
 
 pub(super) struct Incoming<'a> {
-    pub held: &'a Held,
+    pub intake: &'a Intake,
     pub now_ns: u64,
     /// Whether non-gRPC requests are served.
     pub has_pages: bool,
@@ -192,9 +181,9 @@ pub(super) struct Incoming<'a> {
 
 impl<'a> Incoming<'a> {
     /// Creates a handler for the send path, which never opens calls.
-    pub fn sending(held: &'a Held, opened: &'a mut Vec<(u32, Head)>) -> Self {
+    pub fn sending(intake: &'a Intake, opened: &'a mut Vec<(u32, Head)>) -> Self {
         Self {
-            held,
+            intake,
             now_ns: 0,
             has_pages: false,
             opened,
@@ -206,7 +195,7 @@ impl Handler for Incoming<'_> {
     type Stream = Receiving;
 
     fn opened(&mut self, id: u32, fields: Fields<'_>, end: bool) -> Result<Receiving, H2Code> {
-        let open = self.held.shared.calls.take(&self.held.calls);
+        let open = self.intake.core_calls.take(&self.intake.calls);
         // REFUSED_STREAM means that nothing was executed, so the client may retry.
         let open = open.ok_or(H2Code::REFUSED_STREAM)?;
         let is_page = self.has_pages && http_request::is_page(fields);
@@ -227,13 +216,13 @@ impl Handler for Incoming<'_> {
         let mut call = Receiving {
             is_page,
             head: held,
-            ..Receiving::new(open, self.held.message_max, gzip, end)
+            ..Receiving::new(open, self.intake.held.limits().message_bytes_max, gzip, end)
         };
         if held > 0 {
-            call.account(self.held);
-            if self.held.is_refused() {
+            call.account(&self.intake.held);
+            if self.intake.held.is_refused() {
                 call.head = 0;
-                call.refuse(self.held);
+                call.refuse(&self.intake.held);
                 head = Head::Refused(Refusal::new(
                     503,
                     Code::ResourceExhausted,
@@ -260,7 +249,7 @@ impl Handler for Incoming<'_> {
 
     fn data(
         &mut self,
-        _: u32,
+        id: u32,
         call: &mut Receiving,
         data: &[u8],
         end: bool,
@@ -270,10 +259,12 @@ impl Handler for Incoming<'_> {
         }
         call.ended = end;
         if call.failed.is_none() {
-            call.take(data, self.held);
+            call.take(data, &self.intake.held);
         }
         wake(&mut call.reader);
-        if call.messages.is_empty() {
+        if !call.is_let_in && call.large_message().is_some() {
+            self.intake.large.borrow_mut().insert(id);
+        } else if call.messages.is_empty() {
             // Return the flow-control credit now: incomplete messages have their own limit.
             return Ok(data.len());
         }
@@ -282,7 +273,7 @@ impl Handler for Incoming<'_> {
     }
 
     fn reset(&mut self, _: u32, mut call: Receiving, _: H2Code, unsent: usize) {
-        self.held.change(call.held, 0);
+        self.intake.held.change(call.held, 0);
         if let Some(meter) = &call.meter {
             meter.sub(unsent);
         }

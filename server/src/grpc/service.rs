@@ -10,72 +10,42 @@ use bytes::Bytes;
 use super::message::Reply;
 use super::metadata::Metadata;
 use super::method::Method;
-use super::reservation::Cost;
 use super::status::Status;
 use super::stream::{Inbound, Outbound};
+use crate::admission::{CallKind, Cluster};
 
 /// Handles calls. There is one instance per core, shared by all of its connections.
 ///
 /// The futures are dropped when the client cancels, the deadline passes or the connection closes,
 /// so work that is not cancel-safe belongs in the engine. They run in the connection's task, so a
 /// long computation blocks the other calls on the core.
-pub trait Service: 'static {
-    /// Estimates the response size of a unary call. Used to reserve memory before the call starts,
-    /// which keeps unread responses bounded.
-    fn cost(&self, method: Method, message: &[u8]) -> Cost {
+pub trait Service: Cluster + 'static {
+    /// What a unary call is. It is asked before the call begins.
+    fn classify(&self, method: Method, message: &[u8]) -> CallKind {
         let _ = (method, message);
-        Cost::Small
+        CallKind::default()
     }
 
-    /// Estimates the response size of a unary call in bytes, from the data. Asked only if a
-    /// response of its [`Service::cost`] would have to wait.
-    fn measure(
-        &self,
-        method: Method,
-        message: Bytes,
-        meta: &Metadata,
-    ) -> impl Future<Output = usize> {
-        let _ = (method, message, meta);
-        std::future::ready(usize::MAX)
-    }
-
-    /// Whether a unary call certainly changes nothing, so that it may be run again.
-    fn is_read_only(&self, method: Method, message: &[u8]) -> bool {
-        let _ = message;
-        method == Method::KvRange
-    }
-
-    /// The operations of a write beyond those of a put. `None` if it skips the queue of writes.
-    fn write_operations(&self, method: Method, message: &[u8]) -> Option<usize> {
-        let _ = (method, message);
-        None
-    }
-
-    /// Called as such a write begins. The result is dropped when it ends.
-    fn begin_write(&self, was_queued: bool) -> impl Sized {
-        let _ = was_queued;
-    }
-
-    /// How long such a write may wait while none succeeds.
-    fn write_patience(&self) -> Duration {
+    /// How long a write may take while none succeeds.
+    fn write_timeout(&self) -> Duration {
         Duration::MAX
     }
 
-    /// Rises whenever another member takes over the writes.
-    fn leader_changes(&self) -> u64 {
-        0
+    /// The error of a write that has taken that long.
+    fn timed_out(&self, method: Method) -> Status {
+        let _ = method;
+        engine::error::Error::Timeout.into()
     }
 
-    /// Whether a read waits for other members, and [`Service::confirm`] can do that first.
-    fn needs_confirmation(&self, method: Method, message: &[u8]) -> bool {
-        let _ = (method, message);
-        false
-    }
-
-    /// Waits for the other members on behalf of a read, which then no longer does.
-    fn confirm(&self, meta: &Metadata) -> impl Future<Output = Result<(), Status>> {
+    /// Resolves once a call that has not begun is sure to be refused, so that it need wait no more.
+    fn refusal(&self, meta: &Metadata) -> impl Future<Output = Status> {
         let _ = meta;
-        std::future::ready(Ok(()))
+        std::future::pending()
+    }
+
+    /// Whether no leader has been known for so long that calls may be refused for that.
+    fn is_leader_missing(&self) -> bool {
+        false
     }
 
     /// Called after each turn of a connection, whose buffers may have grown.

@@ -7,14 +7,15 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use engine::error::Error;
+use engine::request::budget::Admitted;
 
-use super::limits::{SMALL_BYTES_MAX, STREAM_QUEUED_BYTES, TINY_BYTES_MAX};
 use super::message::Reply;
-use super::meter::Meter;
-use super::reservation::{Cost, Reservation, ReservationRequest};
 use super::status::{Code, Status};
 pub use super::transport::Gone;
 use super::transport::Transport;
+use crate::admission::limits::{SMALL_BYTES_MAX, STREAM_QUEUED_BYTES, TINY_BYTES_MAX};
+use crate::admission::meter::Meter;
 
 #[derive(Debug)]
 pub struct Inbound {
@@ -140,15 +141,16 @@ impl Outbound {
             link, id, meter, ..
         } = &*self.0;
         ready!(meter.poll_room((*id).into(), cx));
-        let is_throttled = meter.is_parent_full() && link.is_throttling() || link.is_rationed();
-        link.throttled.poll(*id, !is_throttled, cx)
+        let account = &link.account;
+        let is_throttled =
+            meter.is_parent_full() && account.is_throttling() || account.is_rationed();
+        account.throttled.poll(*id, !is_throttled, cx)
     }
 
     /// Returns the size to which a message that can be split should be cut now, so that streams
     /// which are not read hold little.
     pub fn message_bytes_max(&self) -> usize {
-        let link = &self.0.link;
-        match link.shared.has_plenty(link.streamed.bytes()) {
+        match self.0.link.account.has_plenty() {
             true => usize::MAX,
             false => SMALL_BYTES_MAX,
         }
@@ -162,22 +164,10 @@ impl Outbound {
             .set_mark(STREAM_QUEUED_BYTES + bytes.min(self.message_bytes_max()));
     }
 
-    /// Waits for send capacity and for the memory to read a message from the store, whose size
-    /// `measure` estimates. Hold the reservation until the message is sent.
-    pub async fn reserve(
-        &self,
-        measure: impl AsyncFnOnce() -> usize,
-    ) -> Result<Reservation, Status> {
-        self.room().await;
-        let wanted = ReservationRequest {
-            link: &self.0.link,
-            id: self.0.id,
-            cost: Cost::Large,
-            is_read: true,
-            is_part: true,
-            request: 0,
-        };
-        wanted.find(measure).await
+    /// Waits for the memory to read a message of `bytes` from the store. Hold the result until the
+    /// message is sent.
+    pub async fn admit(&self, bytes: usize) -> Result<Admitted, Error> {
+        self.0.link.account.admit_part(self.0.id, bytes).await
     }
 
     /// Sends without backpressure. Callers that send many messages must wait for `room` in between,
@@ -255,7 +245,7 @@ impl Outbound {
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        self.link.throttled.forget(self.id);
+        self.link.account.throttled.forget(self.id);
     }
 }
 

@@ -2,22 +2,26 @@
 //! requests and write responses. `receiving` buffers the input.
 
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use engine::env::turn;
+use engine::request::connection::ConnectionId;
 use http2::{Code as H2Code, Connection, Encoded, Pieces, Role};
 
-use super::budgets::{BudgetUser, Shared};
 use super::fairness::Turn;
 use super::http_request::is_hop_by_hop;
-use super::limits::{Limits, SMALL_BYTES_MAX, TINY_BYTES_MAX};
 use super::message::{self, Decoder, Reply};
 use super::metadata::is_grpc_refusal;
-use super::meter::{Meter, Parked};
-use super::receiving::{Held, MESSAGE_BYTES_MIN, Receiving, set_waker, too_many, wake};
+use super::receiving::{Intake, MESSAGE_BYTES_MIN, Receiving, set_waker, too_many, wake};
+use super::sending::SendClass;
 use super::status::{Code, Status};
-use super::usage::{Rank, Usage};
+use crate::admission::account::Account;
+use crate::admission::meter::Meter;
+use crate::admission::output::Output;
+use crate::admission::requests::Held;
+use crate::admission::{Admission, Limits};
 
 /// Budget for gzip compression and decompression per turn. One message may overshoot it. After
 /// that, compressed requests wait for the next turn and responses are sent uncompressed.
@@ -34,27 +38,15 @@ const NO_GRPC: &[u8] = b"This port serves gRPC: a call is a POST whose content-t
 #[derive(Debug)]
 pub(super) struct Transport {
     pub h2: RefCell<Connection<Receiving>>,
-    /// The queued responses by class, so that none waits for those of another; see `reservation`.
-    pub small: Rc<Meter>,
-    pub medium: Rc<Meter>,
-    pub large: Rc<Meter>,
-    pub streamed: Rc<Meter>,
-    /// Unary calls whose send window has not opened yet.
-    pub windowless: Parked,
-    /// Streams that wait because the core is far over its budget.
-    pub throttled: Parked,
-    /// Unary calls that wait while the connection is rationed.
-    pub rationed: Parked,
-    pub held: Held,
-    /// The core's shared budgets, and this connection's usage of them.
-    pub shared: Rc<Shared>,
-    pub usage: Usage,
+    pub intake: Intake,
+    pub account: Rc<Account>,
     /// Byte counts that `conn` moves to the metrics each turn.
     pub received_bytes: Cell<u64>,
     pub sent_bytes: Cell<u64>,
     /// Bytes compressed or decompressed in this turn.
     pub coded: Cell<usize>,
     pub turn: Turn,
+    pub send_class: SendClass,
     /// The headers with which every response begins.
     head: RefCell<Encoded>,
     ok_trailers: RefCell<Encoded>,
@@ -64,52 +56,31 @@ pub(super) struct Transport {
     pub waker: RefCell<Option<Waker>>,
 }
 
-impl Drop for Transport {
-    fn drop(&mut self) {
-        self.shared.remove(self);
-        self.held.change(self.held.bytes.get(), 0);
-        self.shared.admit();
+impl Output for Transport {
+    fn window(&self, call: u32) -> usize {
+        self.h2.borrow().window(call)
     }
-}
 
-impl BudgetUser for Transport {
-    fn usage(&self) -> &Usage {
-        &self.usage
+    fn is_open(&self) -> bool {
+        self.h2.borrow().has_initial_window()
+    }
+
+    fn unread(&self) -> usize {
+        let h2 = self.h2.borrow();
+        h2.queued() + h2.output().len()
     }
 
     fn written(&self) -> usize {
         self.h2.borrow().written()
     }
 
-    fn stalled(&self, now_ns: u64) -> usize {
-        if self.usage.is_stalled(now_ns) {
-            return self.usage.unread.get();
-        }
+    fn stalled_streams(&self, now_ns: u64) -> usize {
         let h2 = &mut *self.h2.borrow_mut();
         let stalled = h2.blocked().filter_map(|(call, bytes)| {
             call.blocked_since.get_or_insert(now_ns);
             call.is_stalled(now_ns).then_some(bytes)
         });
         stalled.sum()
-    }
-
-    fn held(&self) -> (usize, &Rank) {
-        (self.held.bytes.get(), &self.held.rank)
-    }
-
-    fn next_to_begin(&self) -> Option<u32> {
-        Self::next_to_begin(self)
-    }
-
-    fn grant(&self) -> bool {
-        Self::grant(self)
-    }
-
-    fn give_up(&self) {
-        let losses = self.usage.losses.get();
-        self.usage.losses.set(losses.saturating_add(1));
-        self.usage.is_given_up.set(true);
-        self.touch();
     }
 
     fn touch(&self) {
@@ -120,88 +91,38 @@ impl BudgetUser for Transport {
 }
 
 impl Transport {
-    pub fn new(limits: &Limits, shared: &Rc<Shared>) -> Rc<Self> {
-        let number = shared.number();
-        let link = Rc::new(Self {
-            h2: RefCell::new(Connection::new(Role::Server, limits.http2())),
-            small: Meter::new(limits.queued_bytes_max, None),
-            medium: Meter::new(limits.queued_bytes_max, None),
-            large: Meter::new(limits.fitted(limits.core_unread_bytes_max) / 2, None),
-            streamed: Meter::new(limits.queued_bytes_max, None),
-            windowless: Parked::default(),
-            throttled: Parked::default(),
-            rationed: Parked::default(),
-            held: Held {
-                bytes: Cell::new(0),
-                evictions: Cell::new(0),
-                max: limits.partial_bytes_max,
-                message_max: limits.message_bytes_max,
-                number,
-                calls: Rc::default(),
-                rank: Rank::default(),
-                shared: shared.clone(),
-            },
-            shared: shared.clone(),
-            usage: Usage::new(number),
-            received_bytes: Cell::new(0),
-            sent_bytes: Cell::new(0),
-            coded: Cell::new(0),
-            turn: Turn::default(),
-            head: RefCell::default(),
-            ok_trailers: RefCell::default(),
-            in_turn: Cell::new(false),
-            waker: RefCell::new(None),
-        });
-        shared.add(number, link.clone());
-        link
-    }
-
-    pub fn unread(&self) -> usize {
-        let h2 = self.h2.borrow();
-        h2.queued() + h2.output().len()
-    }
-
-    /// Whether a response of `bytes` is small. One that exceeds its stream's window is not, since
-    /// it may stay queued while the client reads others.
-    pub fn is_small(&self, id: u32, bytes: usize) -> bool {
-        bytes <= SMALL_BYTES_MAX && bytes <= self.h2.borrow().window(id)
-    }
-
-    /// Whether the streams that count in a full meter have to wait.
-    pub fn is_throttling(&self) -> bool {
-        self.shared.is_far_over_with(&self.usage, self.unread())
-    }
-
-    /// Whether the client has to read what is queued before it gets more.
-    pub fn is_rationed(&self) -> bool {
-        self.shared.is_rationing() && self.unread() > TINY_BYTES_MAX
-    }
-
-    /// Wakes the parked calls that may go on.
-    pub fn unpark(&self) {
-        if !self.windowless.is_empty() && self.h2.borrow().has_initial_window() {
-            self.windowless.wake_all();
-        }
-        if !self.rationed.is_empty() && !self.is_rationed() {
-            self.rationed.wake_all();
-        }
-        let has_room = || self.streamed.has_room() && self.large.has_room();
-        if !self.throttled.is_empty()
-            && (has_room() || !self.is_throttling())
-            && !self.is_rationed()
-        {
-            self.throttled.wake_all();
-        }
+    pub fn new(limits: &Limits, admission: &Admission, connection: ConnectionId) -> Rc<Self> {
+        Rc::new_cyclic(|link: &Weak<Self>| {
+            let held = Held::new(&admission.requests, connection, link.clone());
+            Self {
+                h2: RefCell::new(Connection::new(Role::Server, limits.http2())),
+                account: Account::new(admission, &held, link.clone()),
+                intake: Intake {
+                    held,
+                    core_calls: admission.calls.clone(),
+                    calls: Rc::default(),
+                    large: RefCell::default(),
+                },
+                received_bytes: Cell::new(0),
+                sent_bytes: Cell::new(0),
+                coded: Cell::new(0),
+                turn: Turn::default(),
+                send_class: SendClass::default(),
+                head: RefCell::default(),
+                ok_trailers: RefCell::default(),
+                in_turn: Cell::new(false),
+                waker: RefCell::new(None),
+            }
+        })
     }
 
     /// Evicts buffered requests. Fails every call that has an incomplete or unconsumed message, is
-    /// waiting for a reservation, or may hold a charged message indefinitely.
+    /// waiting for its response's memory, or may hold a charged message indefinitely.
     pub fn evict_requests(&self) {
-        self.held.evictions.set(self.held.evictions.get() + 1);
         let h2 = &mut *self.h2.borrow_mut();
         for call in h2.streams() {
             if call.held > 0 {
-                call.refuse(&self.held);
+                call.refuse(&self.intake.held);
             }
             call.wake();
         }
@@ -221,7 +142,7 @@ impl Transport {
         }
         if let Some((message, is_compressed)) = call.messages.pop_front() {
             call.queued -= message.len().max(MESSAGE_BYTES_MIN);
-            call.account(&self.held);
+            call.account(&self.intake.held);
             let message = if is_compressed {
                 self.inflate(&message, call)
             } else {
@@ -253,12 +174,14 @@ impl Transport {
 
     /// Decompresses a message. An error also fails the call.
     fn inflate(&self, message: &[u8], call: &mut Receiving) -> Result<Bytes, Status> {
-        let plain = message::inflate(message, self.held.message_max);
-        let made = plain.as_ref().map_or(self.held.message_max, Bytes::len);
+        let plain = message::inflate(message, self.intake.held.limits().message_bytes_max);
+        let made = plain
+            .as_ref()
+            .map_or(self.intake.held.limits().message_bytes_max, Bytes::len);
         self.coded.set(self.coded.get() + message.len() + made);
         call.plain = plain.as_ref().map_or(0, Bytes::len);
-        call.account(&self.held);
-        let plain = match self.held.is_refused() {
+        call.account(&self.intake.held);
+        let plain = match self.intake.held.is_refused() {
             true => Err(too_many()),
             false => plain,
         };
@@ -273,8 +196,8 @@ impl Transport {
         let h2 = &mut *self.h2.borrow_mut();
         let call = h2.stream(id).ok_or_else(canceled)?;
         call.plain = bytes;
-        call.account(&self.held);
-        match self.held.is_refused() {
+        call.account(&self.intake.held);
+        match self.intake.held.is_refused() {
             true => Err(too_many()),
             false => Ok(()),
         }
@@ -344,7 +267,7 @@ impl Transport {
         .map_err(|_| Gone)
     }
 
-    /// Sends a message, charging any bytes left queued to `meter`.
+    /// Sends a message in the class of the caller, and charges what stays queued to `meter`.
     pub fn send(&self, id: u32, reply: Reply, meter: &Rc<Meter>) -> Result<(), Gone> {
         let bytes = self.sent_bytes.get() + reply.len() as u64;
         let gzip = self.h2.borrow_mut().stream(id).is_some_and(|c| c.gzip);
@@ -363,6 +286,10 @@ impl Transport {
     pub fn send_pieces(&self, id: u32, pieces: Pieces, meter: &Rc<Meter>) -> Result<(), Gone> {
         let h2 = &mut *self.h2.borrow_mut();
         let waits = h2.data_out(id, pieces, false).map_err(|_| Gone)?;
+        match turn::activity().class().is_background() {
+            true => self.send_class.note_bulk(h2.written()),
+            false => (self.send_class).note_short(h2.written() + h2.output().len() + waits),
+        }
         if waits > 0 {
             meter.add(waits);
             if let Some(call) = h2.stream(id) {
@@ -459,13 +386,14 @@ impl Transport {
             // the meter.
             let _ = h2.data_out(id, Bytes::from_static(NO_GRPC).into(), true);
         }
+        self.send_class.note_short(h2.written() + h2.output().len());
         self.touch();
     }
 
     /// Drops a call's unconsumed input and returns its flow-control credit.
     fn dismiss(&self, h2: &mut Connection<Receiving>, id: u32) {
         if let Some(call) = h2.stream(id) {
-            self.held.change(call.held, 0);
+            self.intake.held.change(call.held, 0);
             call.held = 0;
             call.messages.clear();
             call.queued = 0;

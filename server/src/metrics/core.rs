@@ -235,9 +235,10 @@ core_metrics! {
     watchdog_wakeups: Counter => each "stoa_core_watchdog_wakeups_total";
     /// Times that one task kept this core for 100 ms or more. The log names it.
     long_turns: Counter => each "stoa_core_long_turns_total";
-    /// Bytes of its clients' writes that this core lets into the cluster at once.
+    /// Bytes of its clients' writes that the member lets into the cluster at once. All cores share
+    /// that window, and show the same value.
     write_window: Gauge => each "stoa_core_write_window_bytes";
-    /// Bytes of writes that wait for room in that window.
+    /// Bytes of this core's writes that wait for room in that window.
     write_queue: Gauge => each "stoa_core_write_queue_bytes";
 }
 
@@ -267,7 +268,7 @@ fn render_times(cores: &[&CoreMetrics], page: &mut Page) {
     );
     by_core(
         "stoa_core_write_queue_wait_seconds_total",
-        "Time that writes have waited for room in this core's window, added up.",
+        "Time that this core's writes have waited for room in the window, added up.",
         |core| &core.write_wait_ns,
     );
     let mut by_class = |name, help, of: fn(&CoreMetrics) -> &ByClass<Counter>| {

@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use engine::env::turn;
 
 /// A turn may receive this much, and send this much, whatever else it has done.
-const STEP_BYTES: usize = 64 << 10;
+pub const STEP_BYTES: usize = 64 << 10;
 
 /// Pending, until the next turn, if `bytes` in one direction are enough for this one.
 pub fn poll_pace(bytes: usize, cx: &Context<'_>) -> Poll<()> {

@@ -1,6 +1,5 @@
 //! State shared by all cores, created by the main thread before they start.
 
-use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 
 use engine::node::cores::shared::Shared;
@@ -10,6 +9,7 @@ use tuning::Profile;
 
 use super::broken::Failures;
 use super::endpoints::Endpoints;
+use crate::admission::{Limits, MemberAdmission};
 use crate::api::removal::Removal;
 use crate::api::waiter::RecentWinners;
 use crate::auth::Authenticator;
@@ -24,8 +24,9 @@ use crate::tls::Tls;
 pub(super) struct Common {
     pub removal: Arc<Removal>,
     pub winners: Arc<RecentWinners>,
-    /// The number of cores on which writes wait.
-    pub flooded_cores: Arc<AtomicUsize>,
+    /// The limits of each core's clients.
+    pub limits: Limits,
+    pub admission: MemberAdmission,
     pub failures: Failures,
     pub shared: Shared,
     /// The cores compare their times, so they share its origin.

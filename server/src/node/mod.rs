@@ -38,6 +38,7 @@ use runtime::watchdog::{self, WatchdogConfig};
 use startup_barrier::StartupBarrier;
 use tuning::Profile;
 
+use crate::admission::MemberAdmission;
 use crate::config::{ClusterState, Config};
 use crate::fatal::lock::Locks;
 use crate::fatal::{self, Exit};
@@ -88,14 +89,17 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let (to_cores, accepted) = accept::handoff_channels(cores);
     let metrics = Metrics::new(cores, config.member_id.0).with_gates(&config.flags.feature_gates);
     credentials::reload_on_change([&tls, &peer_tls], &metrics);
+    let shared = shared_state(&config, cores);
+    let limits = options::call_limits(&config).shared_by(cores.into(), shared.memory.clone());
     let common = Arc::new(Common {
         removal: Arc::default(),
         winners: Arc::default(),
-        flooded_cores: Arc::default(),
+        admission: MemberAdmission::new(&limits),
+        limits,
         failures: flume::bounded(1),
         peer_addresses,
         to_cores,
-        shared: shared_state(&config, cores),
+        shared,
         clock: Default::default(),
         run: ThreadEntropy.next_u64(),
         home: Default::default(),

@@ -13,9 +13,9 @@ use engine::wal::LaneOptions;
 use engine::watch::Settings;
 use tuning::{DurableWrites, Profile};
 
+use crate::admission::limits::MESSAGE_OVERHEAD_BYTES;
 use crate::config::flags::PEER_URL;
 use crate::config::{AutoCompaction, ClusterState, Config, version};
-use crate::grpc::limits::MESSAGE_OVERHEAD_BYTES;
 use crate::sizing;
 
 /// No more than 1/N of the memory is logged between checkpoints, or kept: the log's small entries

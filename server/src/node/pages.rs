@@ -93,12 +93,12 @@ impl Pages {
     }
 
     fn publish_now(&self) {
-        let (core, calls, shared) = (&self.core, &self.node.counters, &self.node.shared);
+        let (core, calls, admission) = (&self.core, &self.node.counters, &self.node.admission);
         let id = core.context().core.0;
         if let Some(block) = self.metrics.core(id) {
-            publish::publish_counts(core, block, calls, shared, &self.stalls);
-            publish::publish_state(core, block, calls, shared);
-            publish::publish_queues(block, &self.node.writes);
+            publish::publish_counts(core, block, calls, admission, &self.stalls);
+            publish::publish_state(core, block, calls, admission);
+            publish::publish_queues(block, &admission.writes);
             publish::publish_logs(core, block, self.applied_before);
         }
         self.metrics.integrity.publish(core);

@@ -16,9 +16,8 @@ use futures::future::select;
 use runtime::watchdog::StallCounts;
 
 use crate::Core;
+use crate::admission::{Admission, CoreWrites};
 use crate::grpc::Method;
-use crate::grpc::budgets::Shared;
-use crate::grpc::write_queue::WriteQueue;
 use crate::metrics::peer::LogState;
 use crate::metrics::{CoreMetrics, Counters, Metrics, slow_syncs};
 
@@ -96,7 +95,7 @@ pub fn publish_counts(
     core: &Core,
     block: &CoreMetrics,
     calls: &Counters,
-    shared: &Shared,
+    admission: &Admission,
     stalls: &StallCounts,
 ) {
     let (started, refused) = calls.totals();
@@ -127,7 +126,7 @@ pub fn publish_counts(
         (&block.slow_read_indexes, counts.read_indexes_slow.get()),
         (&block.read_indexes_failed, counts.read_indexes_failed.get()),
         (&block.mail_sent, counts.mail.get()),
-        (&block.answers_given_up, shared.given_up()),
+        (&block.answers_given_up, admission.responses.given_up()),
         (&block.watchdog_wakeups, stalls.stalls(core.context().core)),
         (&block.page_hits, pages().map(|pages| pages.hits).sum()),
         (
@@ -147,7 +146,7 @@ pub fn publish_counts(
         .set(runtime::background::cpu_time().as_nanos() as u64);
 }
 
-pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared: &Shared) {
+pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, admission: &Admission) {
     let context = core.context();
     let (mut keys, mut current, mut cached) = (0, 0, 0);
     for shard in core.owned() {
@@ -157,7 +156,11 @@ pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared:
         cached += store.pages.stats().cached_bytes as i64;
     }
     let watch = context.watching.with(|hub| hub.counts());
-    let (heavy, most) = core.heavy_requests();
+    // The member's permits count once, on core 0.
+    let (heavy, most) = match context.core.0 {
+        0 => admission.heavy.running(),
+        _ => (0, 0),
+    };
     let reads: u64 = READS.iter().map(|it| calls.method(*it).open()).sum();
     let logged = core.lane().map_or(0, |lane| lane.stats().bytes);
     for (gauge, value) in [
@@ -181,14 +184,14 @@ pub fn publish_state(core: &Core, block: &CoreMetrics, calls: &Counters, shared:
         (&block.heavy_reads_most, most as i64),
         (&block.proposals_pending, context.settler.waiting() as i64),
         (&block.connections, calls.connections.get()),
-        (&block.answers_unread, shared.unread() as i64),
-        (&block.partial_bytes, shared.partial() as i64),
+        (&block.answers_unread, admission.responses.unread() as i64),
+        (&block.partial_bytes, admission.requests.bytes() as i64),
     ] {
         gauge.set(value);
     }
 }
 
-pub fn publish_queues(block: &CoreMetrics, writes: &WriteQueue) {
+pub fn publish_queues(block: &CoreMetrics, writes: &CoreWrites) {
     for class in Class::ALL {
         let usage = runtime::with_scheduler(|it| it.usage(class));
         block.run_ns[class as usize].set(usage.run_ns);

@@ -10,8 +10,8 @@ use runtime::listen::{LocalSpawn, LocalTime};
 
 use super::common::Common;
 use super::endpoints::Kind;
+use super::memory;
 use super::pages::Pages;
-use super::{memory, options};
 use crate::Core;
 use crate::api::Api;
 use crate::fatal::{self, Exit};
@@ -42,19 +42,15 @@ impl Serving {
             .with_links(links, common.removal.clone())
             .with_winners(common.winners.clone())
             .with_metrics(common.metrics.core(core.context().core.0).cloned());
-        let limits = options::call_limits(&common.config);
-        let cores = usize::from(core.context().cores);
-        let ledger = common.shared.memory.clone();
-        let mut limits = limits.shared_by(cores, ledger.clone());
-        limits.flooded_cores = common.flooded_cores.clone();
-        let time = LocalTime::default();
-        let node = Node::new(api, time, limits);
+        let (ledger, time) = (common.shared.memory.clone(), common.clock);
+        let node = Node::of_member(api, time, common.limits.clone(), common.admission.clone());
+        (core.context()).set_budget(Rc::new(node.admission.heavy.clone()));
         node.counters.time_all(flags.metrics == "extensive");
         let pages = Rc::new(Pages::new(core.clone(), node.clone(), common));
         drop(spawn_scheduled(pages.clone().publish()));
         // Work on any core may wait for what stalled clients hold here.
-        let shared = node.shared.clone();
-        let evict = move || shared.clear(time.now_ns());
+        let responses = node.admission.responses.clone();
+        let evict = move || responses.evict_stalled(time.now_ns());
         drop(spawn_scheduled(memory::release_freed(
             core.context().core,
             ledger,

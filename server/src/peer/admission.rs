@@ -9,7 +9,7 @@ use engine::memory::Ledger;
 use engine::node::options::LoadMax;
 use engine::node::resources::in_flight::{Load, LoadReservation};
 
-use crate::grpc::limits::{NODE_CALLS, NODE_UNREAD_BYTES};
+use crate::admission::limits::{NODE_CALLS, NODE_UNREAD_BYTES};
 
 /// The engine limits the requests that it works on, but not calls that wait outside it, nor their
 /// responses. One connection gets the limits of a whole node, so ordinary load reaches the engine's

@@ -312,6 +312,8 @@ impl Link {
                 if counts && connection.lane == Lane::Urgent {
                     let took = Duration::from_micros(self.micros().saturating_sub(frame.token));
                     self.counters.round_trips.observe(took);
+                    let context = local.core.context();
+                    (context.distances).note_round_trip(member, took, context.clock.now_ns());
                 }
                 connection.last_pong.set(frame.token);
                 self.changed.notify();

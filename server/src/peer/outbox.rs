@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 use super::frame::{self, Frame, Kind};
 use super::frame_queue::FrameQueue;
 use super::stream::Stream;
-use crate::grpc::limits::NODE_CALLS;
+use crate::admission::limits::NODE_CALLS;
 use crate::metrics::peer::LinkCounters;
 use crate::net::step::poll_pace;
 

@@ -39,7 +39,7 @@ fn cluster_invariants_hold_under_faults() {
     let coverage = Vec::from_iter(runs.iter().map(|run| run.coverage));
     assert_eq!(Coverage::unanswered(&coverage), []);
     let has_reached = |state| coverage.iter().any(|run| run.with_state(state) == *run);
-    assert!(has_reached(Rare::FloodGathered), "no flood was gathered");
+    assert!(has_reached(Rare::WritesQueued), "no write had to wait");
     assert!(has_reached(Rare::ReturnedToCalm), "none was disturbed");
     assert!(sum(|run| run.crashes) > 0, "too few crashes");
     assert!(sum(|run| run.multi_part) > 0, "no multi-part revision");

@@ -8,6 +8,7 @@ use engine::limits::REQUEST_BYTES_DEFAULT;
 use engine::memory::Ledger;
 use engine::node::cores::shared::Shared;
 use engine::node::startup::{BootError, NodeOptions};
+use server::admission::MemberAdmission;
 use server::api::{Api, forwarded};
 use server::auth::{Authenticator, Passwords};
 use server::grpc::Limits;
@@ -64,17 +65,18 @@ fn serve(cores: &[SimCore], links: &[Rc<Links>], limits: &Limits) -> Vec<Rc<Serv
     });
     let removal = Arc::default();
     let winners = Arc::default();
+    let limits = (limits.clone()).shared_by(cores.len(), cores[0].context().memory.clone());
+    let admission = MemberAdmission::new(&limits);
     let server = |at: usize| {
         let core = &cores[at];
         let api = Api::new(core.clone(), REQUEST_BYTES_DEFAULT, auth.clone())
             .with_links(links[at].clone(), Arc::clone(&removal))
             .with_winners(Arc::clone(&winners));
-        let limits = limits
-            .clone()
-            .shared_by(cores.len(), core.context().memory.clone());
+        let clients = Node::of_member(api, SimTime, limits.clone(), admission.clone());
+        (core.context()).set_budget(Rc::new(clients.admission.heavy.clone()));
         Rc::new(Server {
             core: core.clone(),
-            clients: Node::new(api, SimTime, limits),
+            clients,
             forwarded: forwarded::server(core.clone(), REQUEST_BYTES_DEFAULT, auth.clone()),
             paths: links[at].clone(),
         })

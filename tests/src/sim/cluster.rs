@@ -557,11 +557,11 @@ fn note_rare_states(member: &Member, book: &Recorder) {
         cores[0].owned().any(|it| it.group.is_refused()),
         Rare::RefusedCandidate,
     );
+    let has_queue = |server: &Rc<Server>| server.clients.admission.writes.stats().waiting_bytes > 0;
     book.reach_if(
-        context.order.is_open() && cores[0].writes.is_gathering_flood(),
-        Rare::FloodGathered,
+        member.servers.borrow().iter().any(has_queue),
+        Rare::WritesQueued,
     );
-    let has_queue = |server: &Rc<Server>| server.clients.writes.stats().waiting_bytes > 0;
     book.reach_if(
         context.status.leader().is_none() && member.servers.borrow().iter().any(has_queue),
         Rare::QueuedWithoutLeader,

@@ -37,7 +37,7 @@ rare! {
     WatchCompacted "a compaction ends a watch",
     TokenRenewed "a token has to be renewed",
     AccessWithdrawn "a user is refused after losing access",
-    FloodGathered "a leader gathers a flood of writes",
+    WritesQueued "writes wait for the window",
     QueuedWithoutLeader "writes queue on a member without a leader",
     GrewOld "a cluster grows old",
     ReturnedToCalm "an old cluster returns to calm after each disturbance",

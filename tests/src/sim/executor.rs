@@ -72,9 +72,7 @@ impl Wake for TaskWaker {
     fn wake_by_ref(self: &Arc<Self>) {
         if !self.queued.swap(true, Ordering::Relaxed) {
             let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
-            let wakes_itself = RUNNING.get() == Some(self.task.id);
-            let class = turn::class_on_waking(self.task.class, wakes_itself);
-            ready.push(Woken { class, ..self.task });
+            ready.push(self.task);
         }
     }
 }
@@ -91,6 +89,8 @@ pub struct Inner {
     /// Paused lives, stopped cores by (life, core), and their runnable tasks.
     paused: RefCell<BTreeSet<u64>>,
     stopped: RefCell<BTreeSet<(u64, usize)>>,
+    /// A class that gets no turn on any core.
+    starved: Cell<Option<Class>>,
     held: RefCell<Vec<Woken>>,
     schedulers: RefCell<BTreeMap<Place, Rc<Scheduler>>>,
     turn_clock: TurnClock,
@@ -106,7 +106,6 @@ pub struct Inner {
 
 thread_local! {
     static CURRENT: RefCell<Option<Rc<Inner>>> = const { RefCell::new(None) };
-    static RUNNING: Cell<Option<u64>> = const { Cell::new(None) };
     static TURN_NS: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -147,6 +146,7 @@ impl Executor {
             next_timer: Cell::new(0),
             paused: RefCell::default(),
             stopped: RefCell::default(),
+            starved: Cell::new(None),
             held: RefCell::default(),
             schedulers: RefCell::default(),
             turn_clock,
@@ -270,11 +270,17 @@ impl Inner {
         self.slowed.borrow_mut().insert((life, core), wait);
     }
 
+    /// Gives the tasks of `class` no turn until [`Inner::resume`], as behind countless others.
+    pub fn starve(&self, class: Class) {
+        self.starved.set(Some(class));
+    }
+
     /// Resumes all lives and cores, at full speed.
     pub fn resume(&self) {
         self.paused.borrow_mut().clear();
         self.stopped.borrow_mut().clear();
         self.slowed.borrow_mut().clear();
+        self.starved.set(None);
         let mut ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
         ready.append(&mut self.held.borrow_mut());
     }
@@ -403,7 +409,10 @@ impl Inner {
                 return;
             };
             let place = (task.life, task.core);
-            if self.paused.borrow().contains(&task.life) || self.stopped.borrow().contains(&place) {
+            if self.starved.get() == Some(woken.class)
+                || self.paused.borrow().contains(&task.life)
+                || self.stopped.borrow().contains(&place)
+            {
                 return self.held.borrow_mut().push(woken);
             }
             if !std::mem::take(&mut task.has_waited)
@@ -424,10 +433,8 @@ impl Inner {
         let scheduler = self.scheduler(woken.place);
         scheduler.resume();
         heap::charge_members(life != 0);
-        RUNNING.set(Some(id));
         let poll = || job.as_mut().poll(&mut Context::from_waker(&waker));
         let done = scheduler.run(woken.class, activity, poll).is_ready();
-        RUNNING.set(None);
         heap::charge_members(false);
         let ended = {
             let mut tasks = self.tasks.borrow_mut();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use engine::env::activity::Activity;
-use engine::env::turn;
+use engine::env::{bulk_turns, turn};
 use engine::ids::MemberId;
 use futures::FutureExt;
 use futures::future::RemoteHandle;
@@ -58,6 +58,7 @@ impl Channel {
             ..Client::default()
         };
         let served = conn::serve(node, &[], there, client, Drain::new(), None);
+        let served = bulk_turns::run(Box::pin(served.map(drop)));
         turn::enter(Activity::Request, || {
             drop(spawn_on(member.life.get(), dial.core, served))
         });

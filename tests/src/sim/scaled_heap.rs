@@ -51,7 +51,9 @@ impl ScaledHeap {
         SERVERS.with_borrow(|all| {
             let servers = all.get(&self.member).into_iter().flatten();
             let running = servers.filter_map(rc::Weak::upgrade);
-            running.map(|it| it.clients.shared.unread()).sum()
+            running
+                .map(|it| it.clients.admission.responses.unread())
+                .sum()
         })
     }
 }

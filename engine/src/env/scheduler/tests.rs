@@ -90,18 +90,6 @@ fn many_paced_futures_of_one_task_share_one_slice() {
 }
 
 #[test]
-fn request_that_outlasts_its_slice_goes_on_as_bulk_work() {
-    scheduler().run(Class::Short, Activity::Request, || {
-        assert!(!turn::is_over());
-        assert_eq!(turn::class_on_waking(Class::Short, true), Class::Short);
-        work(SLICE_NS);
-        assert!(turn::is_over());
-        assert_eq!(turn::class_on_waking(Class::Short, true), Class::Bulk);
-        assert_eq!(turn::class_on_waking(Class::Short, false), Class::Short);
-    });
-}
-
-#[test]
 fn long_turns_are_summed_up_and_the_longest_is_named() {
     let scheduler = scheduler();
     for (call, times) in [("Put", 0), ("Range", 1), ("Txn", 3), ("Hash", 2)] {

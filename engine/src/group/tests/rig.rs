@@ -120,6 +120,10 @@ impl Member {
 }
 
 impl Owner for Member {
+    fn round_trip(&self, _: MemberId) -> Option<std::time::Duration> {
+        Some(std::time::Duration::ZERO)
+    }
+
     fn apply(&self, _: LogId, batch: Rope) -> Result<bool, Error> {
         let batch = batch.to_bytes();
         let accepts = !self.defers.get();

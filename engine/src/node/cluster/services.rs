@@ -29,13 +29,11 @@ use crate::node::cores::context::CoreContext;
 use crate::node::cores::context::remote::Remote;
 use crate::node::cores::message::peer_requests::PeerRequests;
 use crate::node::cores::message::{NodeEvent, PeerMessage, Target};
-use crate::node::resources::heavy_permits::Permits;
 use crate::request::Alarms;
 
 pub(crate) struct Services {
     pub local: Rc<LocalMember>,
     pub roster: Rc<Roster>,
-    pub permits: Permits,
     pub sender: Rc<Sender>,
     requests: Rc<PeerRequests>,
     joining: Rc<Joining>,
@@ -63,7 +61,6 @@ impl Services {
         let leadership = Rc::new(Leadership::new(&local, &roster, &compactions));
         let checkpoints = Rc::new(Checkpoints::new(&local, checkpoints));
         Self {
-            permits: Permits::new(local.context.cores, local.context.memory.clone()),
             full_members: FullMembers::new(&local, &leadership),
             sender: Rc::new(Sender::new(&local, &checkpoints)),
             joining: Rc::new(Joining::new(&local, &roster)),

@@ -225,12 +225,6 @@ impl Shards {
         Ok(LeaseSample { keys, is_whole })
     }
 
-    pub(crate) async fn weigh_lease(&self, id: i64) -> Result<ReadCost, Error> {
-        let holders = self.lease_holders(&[id]);
-        let costs = holders.with(move |shard| ReadCost::of_lease(&shard.store.borrow().index, id));
-        Ok(costs.await?.into_iter().sum())
-    }
-
     /// The shards that may have keys of these leases. Only a leader can rule any out.
     fn lease_holders(&self, ids: &[i64]) -> Remotes<'_, Shard> {
         let of = |id: &i64| self.context.writes.leases.shards(LeaseId(*id));

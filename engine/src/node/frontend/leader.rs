@@ -141,12 +141,9 @@ impl Leader {
         let _ = self.confirmation.reach(position).await;
     }
 
-    /// How long a call may wait for its turn while the cluster answers none.
-    pub fn patience(&self) -> Duration {
-        match self.context.status.leader() {
-            Some(_) => self.context.timing.request(),
-            None => LEADER_MAX,
-        }
+    /// What a write takes from this member if it meets no queue.
+    pub fn write_latency(&self) -> Duration {
+        (self.context.distances).write_latency(self.context.other_leader())
     }
 
     /// Runs `call` on the leader, waiting for one if necessary.

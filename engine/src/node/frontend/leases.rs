@@ -14,7 +14,11 @@ use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::Vouch;
 use crate::node::execution::shards::Shards;
 use crate::node::frontend::quota;
+use crate::request::budget::Demand;
 use crate::request::{Lease, RevokeLease, check};
+
+/// What a lease takes in the response that lists all.
+const LISTED_LEASE_BYTES: usize = 13;
 
 /// Runs the lease requests of a core's clients.
 pub struct Leases {
@@ -153,21 +157,25 @@ impl Leases {
         self.shards.keys_of_leases(ids).await
     }
 
-    /// Estimates the bytes that [`Leases::keys`] would return now.
-    pub async fn measure(&self, id: i64) -> usize {
-        let cost = self.shards.weigh_lease(id).await;
-        cost.map_or(usize::MAX, |cost| cost.bytes() as usize)
-    }
-
     /// Returns the store's revision and all lease ids.
     ///
     /// # Errors
     /// Too many requests are in flight, or the node is stopping.
     pub async fn list(&self) -> Result<(i64, Vec<i64>), Error> {
-        let ids = Services::remote(&self.context)
-            .limited(0)
-            .with(|it| it.local.lease_ids())
-            .await?;
-        Ok((self.context.order.settled(), ids))
+        let mut demand = Demand::ALLOWANCE;
+        loop {
+            let grant = self.context.caller().admit(demand, 0).await?;
+            let bytes_max = grant.bytes();
+            let list = move |services: &Services| match services.local.lease_ids() {
+                ids if ids.len() * LISTED_LEASE_BYTES <= bytes_max => Ok(ids),
+                ids => Err(ids.len() * LISTED_LEASE_BYTES),
+            };
+            let services = Services::remote(&self.context).limited(0);
+            match services.with(move |it| list(it)).await? {
+                Ok(ids) => return Ok((self.context.order.settled(), ids)),
+                // More leases may have been granted by the next attempt.
+                Err(bytes) => demand = Demand::response(bytes + bytes / 4),
+            }
+        }
     }
 }

@@ -18,6 +18,7 @@ use crate::node::execution::shards::Shards;
 use crate::node::execution::usage;
 use crate::node::frontend::heavy::with_permit;
 use crate::request::HashKv;
+use crate::request::budget::{Demand, Grant};
 use crate::request::cost::ReadCost;
 use crate::request::migration::{Piece, StandbyState};
 
@@ -212,8 +213,8 @@ impl Maintenance {
         }
         let cost = ReadCost::of_hash(self.context.space.live_bytes());
         let shards = self.shards.clone();
-        let work = async move || hashes::for_client(&shards, revision).await;
-        with_permit(&self.context, cost, 0, work).await
+        let work = async move |_: &Grant| hashes::for_client(&shards, revision).await;
+        with_permit(&self.context, Demand::heavy(cost), 0, work).await
     }
 
     /// Reports what the keys under `prefix` take on this member, and the revision of that.
@@ -222,7 +223,7 @@ impl Maintenance {
     /// Too many heavy requests wait, or the node is stopping.
     pub async fn usage(&self, prefix: Bytes, rows_max: usize) -> Result<(UsageReport, i64), Error> {
         let (shards, request_bytes) = (self.shards.clone(), prefix.len());
-        let work = async move || {
+        let work = async move |_: &Grant| {
             let (revision, tally) = (
                 shards.context.order.settled(),
                 UsageTally::new(prefix.len(), rows_max),
@@ -234,7 +235,7 @@ impl Maintenance {
         };
         with_permit(
             &self.context,
-            usage::cost(self.context.shards, rows_max),
+            Demand::heavy(usage::cost(self.context.shards, rows_max)),
             request_bytes,
             work,
         )

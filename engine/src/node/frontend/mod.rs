@@ -19,9 +19,10 @@ pub mod watches;
 pub mod writes;
 
 use std::any::Any;
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::pin::pin;
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 use futures::future::{Either, select};
 
@@ -35,7 +36,7 @@ use self::reads::Reads;
 use self::watches::Watches;
 use self::writes::Writes;
 use crate::env::activity::Activity;
-use crate::env::task::{next_period, sleep, spawn, spawn_as, within};
+use crate::env::task::{next_period, now_ns, sleep, spawn, spawn_as, within};
 use crate::env::{Disk, turn};
 use crate::error::Error;
 use crate::group::DeliveryWatch;
@@ -55,8 +56,8 @@ use crate::node::options::{About, Limits};
 use crate::node::shard::Shard;
 use crate::node::shard::lane::CoreLane;
 use crate::node::shard::lane::writer::{CLOSE_MAX, LaneWriter};
-use crate::wal::{BypassWriter, Lane, Observer};
-use crate::watch::Hub;
+use crate::wal::{BypassWriter, Lane, Observer, Stage};
+use crate::watch::{Hub, Lag};
 
 pub(crate) struct CoreParts {
     pub limits: Limits,
@@ -89,6 +90,7 @@ pub struct Core {
     services: Option<Rc<Services>>,
     participant: Rc<Participant>,
     report: RefCell<Option<Rc<dyn Fn()>>>,
+    log_observer: Rc<RefCell<Option<Observer>>>,
     attached: OnceCell<Weak<dyn Any>>,
 }
 
@@ -119,6 +121,7 @@ impl Core {
             services,
             participant: parts.participant,
             report: RefCell::default(),
+            log_observer: Rc::default(),
             attached: OnceCell::new(),
         }
     }
@@ -126,9 +129,14 @@ impl Core {
     /// Spawns this core's tasks, which run until the node stops. Call only once all cores are
     /// prepared, or their writes could use the space that another lane needs to open.
     pub fn run(self: &Rc<Self>) {
+        self.time_log();
         self.log.iter().for_each(|log| log.run());
         self.owned().for_each(Shard::spawn_tasks);
-        spawn_as(Activity::Events, self.watches.clone().catch_up());
+        spawn_as(
+            Activity::Request,
+            self.watches.clone().catch_up(Lag::Awaited),
+        );
+        spawn_as(Activity::Events, self.watches.clone().catch_up(Lag::Behind));
         spawn(self.watches.clone().notify_progress());
         spawn(self.clone().poll());
         spawn(self.clone().run_ticks());
@@ -153,17 +161,10 @@ impl Core {
         &self.about
     }
 
-    /// The current and peak number of heavy requests on the node. Zero except on core 0.
-    pub fn heavy_requests(&self) -> (usize, usize) {
-        let services = self.services.as_ref();
-        services.map_or((0, 0), |it| it.permits.running())
-    }
-
     /// Counts, by name, what this core holds for calls. All are zero once no call is open.
     #[cfg(any(test, feature = "testing"))]
     pub fn held_for_calls(&self) -> Vec<(&'static str, usize)> {
         let mut held = self.context.held_for_calls();
-        held.push(("permits", self.heavy_requests().0));
         held.extend(self.owned().flat_map(|shard| shard.held_for_calls()));
         held
     }
@@ -180,6 +181,23 @@ impl Core {
 
     /// Calls `observer` at the start and end of each write that this core makes to the WAL.
     pub fn observe_log(&self, observer: Observer) {
+        self.log_observer.replace(Some(observer));
+    }
+
+    /// Times this core's writes to the WAL for the member's distances.
+    fn time_log(&self) {
+        let (distances, other) = (self.context.distances.clone(), self.log_observer.clone());
+        let began_ns = Cell::new(0);
+        let observer: Observer = Rc::new(move |stage| {
+            match stage {
+                Stage::RoundBegins => began_ns.set(now_ns()),
+                Stage::Written => {}
+                Stage::RoundEnds { bytes, .. } => {
+                    distances.note_sync(Duration::from_nanos(now_ns() - began_ns.get()), bytes);
+                }
+            }
+            other.borrow().iter().for_each(|observe| observe(stage));
+        });
         self.lane().inspect(|lane| lane.observe(observer.clone()));
         self.bypass.as_ref().inspect(|it| it.observe(observer));
     }

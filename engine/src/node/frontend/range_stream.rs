@@ -34,6 +34,7 @@ impl Source {
             request: &self.request,
             at: self.at,
             is_heavy: true,
+            grant: None,
             held: None,
             shares: true,
         }

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use super::range_stream::RangeStream;
 use crate::env::task::boxed;
 use crate::error::Error;
-use crate::ids::{ShardId, ShardMask};
+use crate::ids::ShardId;
 use crate::keys::KeyRange;
-use crate::limits::{HELD_PAGES_BYTES, READ_TURN_KEYS, RETRIES_MAX};
+use crate::limits::{HELD_PAGES_BYTES, READ_ALLOWANCE_BYTES, RETRIES_MAX};
 use crate::mvcc::pages::HeldPages;
-use crate::mvcc::read::Extent;
 use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::{GetInShard, size};
 use crate::node::execution::read::txn::TxnRead;
@@ -20,10 +19,9 @@ use crate::node::execution::read::{Found, RangeRead, reply};
 use crate::node::execution::shards::Shards;
 use crate::node::frontend::heavy::with_permit;
 use crate::node::shard::read;
-use crate::node::shard::read::MeasureReads;
+use crate::request::budget::{Demand, Grant, Held};
 use crate::request::call_count::CallCount;
-use crate::request::cost::ReadCost;
-use crate::request::route::{ShardList, shard_of};
+use crate::request::route::shard_of;
 use crate::request::txn::plan::TxnPlan;
 use crate::request::wait::Wait;
 use crate::request::{RangeReply, RangeRequest, ReadStrategy, TxnReply, check};
@@ -62,32 +60,39 @@ impl Reads {
                 false => self.get(shard, request).await,
             };
             match found {
-                // It waits as a large read does.
-                Err(Error::NoMemoryToRead) => {}
+                // It is admitted as a list is. The leader has been confirmed.
+                Err(Error::NoMemoryToRead) => {
+                    return Box::pin(self.list(request.clone(), true)).await;
+                }
                 found => return found,
             }
         }
         // Boxed, so that the future of a call that only reads a key stays small.
-        Box::pin(self.list(request.clone())).await
+        Box::pin(self.list(request.clone(), request.serializable)).await
     }
 
-    async fn list(self: &Rc<Self>, request: RangeRequest) -> Result<RangeReply, Error> {
-        let (is_serializable, bytes) = (request.serializable, size::alone(&request.range));
-        let read = async move |reads: &Self, current: i64, permit: Option<ReadCost>| {
+    async fn list(
+        self: &Rc<Self>,
+        request: RangeRequest,
+        is_serializable: bool,
+    ) -> Result<RangeReply, Error> {
+        let bytes = size::alone(&request.range);
+        let read = async move |reads: &Self, current: i64, grant: &Grant| {
             let read = RangeRead {
                 shards: &reads.shards,
                 request: &request,
                 at: reads.read_revision(&request, current)?,
-                is_heavy: permit.is_some(),
+                is_heavy: grant.permit().is_some(),
+                grant: Some(grant),
                 held: None,
                 shares: true,
             };
             Ok(match read.run().await? {
                 Ok(pairs) => Ok(pairs.into_reply(current).await),
-                Err(cost) => Err(cost),
+                Err(demand) => Err(demand),
             })
         };
-        self.permitted(is_serializable, bytes, read).await
+        self.admitted(is_serializable, bytes, read).await
     }
 
     /// Begins a list that is read in parts.
@@ -111,7 +116,8 @@ impl Reads {
     pub(super) async fn read_txn(self: &Rc<Self>, plan: Arc<TxnPlan>) -> Result<TxnReply, Error> {
         let (is_serializable, bytes) = (!plan.is_linearizable, plan.bytes);
         let (held, widened) = (HeldPages::new(HELD_PAGES_BYTES), Cell::new(None));
-        let read = async move |reads: &Self, current: i64, permit: Option<ReadCost>| {
+        let read = async move |reads: &Self, current: i64, grant: &Grant| {
+            let permit = grant.permit();
             if widened.replace(permit) != permit {
                 held.widen(permit.unwrap_or_default().bytes());
             }
@@ -119,41 +125,12 @@ impl Reads {
                 shards: &reads.shards,
                 plan: &plan,
                 current,
-                permit,
+                grant,
                 held: &held,
             };
             read.run().await
         };
-        self.permitted(is_serializable, bytes, read).await
-    }
-
-    /// Estimates the bytes that `reads` would return now. Reads no values, and does not confirm
-    /// the leader.
-    pub async fn measure(&self, reads: Vec<RangeRequest>) -> usize {
-        if reads.len() > READ_TURN_KEYS {
-            return usize::MAX;
-        }
-        let with_holders = |read: RangeRequest| {
-            let holders = self.shards.mask(&read.range);
-            (read, holders)
-        };
-        let reads: Arc<[_]> = reads.into_iter().map(with_holders).collect();
-        let holders: ShardMask = reads.iter().map(|it| it.1).collect();
-        let holders: ShardList = holders.among(self.context.shards).collect();
-        let ask = MeasureReads {
-            shards: holders.len(),
-            reads: reads.clone(),
-            current: self.context.order.settled(),
-        };
-        let holders = self.shards.each(holders).limited(0);
-        let Ok(shards) = holders.with(move |shard| read::measure(shard, &ask)).await else {
-            return usize::MAX;
-        };
-        let bytes = reads.iter().enumerate().map(|(at, (read, _))| {
-            let parts = shards.iter().map(|extents| extents[at]);
-            Extent::joined_bytes(parts, read.limit())
-        });
-        bytes.fold(0, usize::saturating_add)
+        self.admitted(is_serializable, bytes, read).await
     }
 
     fn confirms_at_owner(&self, request: &RangeRequest) -> bool {
@@ -168,6 +145,7 @@ impl Reads {
         shard: ShardId,
         request: RangeRequest,
     ) -> Result<RangeReply, Error> {
+        let _allowance = self.allowance(&request).await?;
         let _waiting = Wait::ReadIndex.begin();
         let owner = self
             .shards
@@ -178,16 +156,24 @@ impl Reads {
             .await
     }
 
+    fn allowance(
+        &self,
+        request: &RangeRequest,
+    ) -> impl Future<Output = Result<Held, Error>> + use<> {
+        self.context.caller().allowance(size::alone(&request.range))
+    }
+
     /// Reads one key from any core's shard, and allocates nothing but the reply.
     async fn get(&self, shard: ShardId, request: &RangeRequest) -> Result<RangeReply, Error> {
         for _ in 0..=RETRIES_MAX {
             self.context.check_running()?;
             let current = self.newest(request.serializable).await?;
             let at = self.read_revision(request, current)?;
+            let _allowance = self.allowance(request).await?;
             if let Some(Ok(it)) = self
                 .shards
                 .get(shard)
-                .map(|own| read::get(own, request, at))
+                .map(|own| read::get(own, request, at, READ_ALLOWANCE_BYTES))
             {
                 return Ok(reply(current, [it.run], false, it.count));
             }
@@ -198,6 +184,7 @@ impl Reads {
                     GetInShard {
                         request: request.clone(),
                         at,
+                        bytes_max: READ_ALLOWANCE_BYTES,
                     },
                 )
                 .await;
@@ -209,33 +196,33 @@ impl Reads {
         Err(Error::Timeout)
     }
 
-    /// Runs `read`, which is given the current revision and its permit. It runs again if it turns
-    /// out to be heavy, or a compaction passes that revision. The leader is confirmed only once, so
-    /// no permit is held while a quorum is awaited. `bytes` is the memory that the request holds.
-    async fn permitted<R: 'static>(
+    /// Runs `read`, which is given the current revision and its grant. It runs again if it needs a
+    /// larger grant, or a compaction passes that revision. The leader is confirmed first and only
+    /// once, so no grant is held while a quorum is awaited. `bytes` is the request's own memory.
+    async fn admitted<R: 'static>(
         self: &Rc<Self>,
         is_serializable: bool,
         bytes: usize,
-        read: impl AsyncFn(&Self, i64, Option<ReadCost>) -> Result<Found<R>, Error> + 'static,
+        read: impl AsyncFn(&Self, i64, &Grant) -> Result<Found<R>, Error> + 'static,
     ) -> Result<R, Error> {
         let (mut current, order) = (self.newest(is_serializable).await?, &self.context.order);
-        let (read, mut permit) = (Rc::new(read), None);
+        let (read, mut demand) = (Rc::new(read), Demand::ALLOWANCE);
         for _ in 0..=RETRIES_MAX {
             let found;
-            (current, found) = match permit {
-                None => (current, read(self, current, None).await),
-                Some(cost) => {
-                    let (this, read) = (self.clone(), read.clone());
-                    let work = async move || {
-                        let current = this.context.order.settled();
-                        Ok((current, read(&this, current, permit).await))
-                    };
-                    with_permit(&self.context, cost, bytes, work).await?
-                }
+            (current, found) = if demand.permit.is_none() {
+                let grant = self.context.caller().admit(demand, bytes).await?;
+                (current, read(self, current, &grant).await)
+            } else {
+                let (this, read) = (self.clone(), read.clone());
+                let work = async move |grant: &Grant| {
+                    let current = this.context.order.settled();
+                    Ok((current, read(&this, current, grant).await))
+                };
+                Box::pin(with_permit(&self.context, demand, bytes, work)).await?
             };
             match found {
                 Ok(Ok(reply)) => return Ok(reply),
-                Ok(Err(cost)) => permit = Some(cost).max(permit.map(ReadCost::doubled)),
+                Ok(Err(needed)) => demand = demand.raised_to(needed),
                 Err(Error::Compacted) if current < order.oldest_readable() => {
                     current = order.settled()
                 }

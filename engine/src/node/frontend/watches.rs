@@ -16,7 +16,7 @@ use crate::node::cores::message::size;
 use crate::node::cores::shared::watchers::Interest;
 use crate::node::execution::shards::Shards;
 use crate::node::shard::history::{self, History, PastEvents};
-use crate::watch::{CatchUp, CreateRequest, Hub, Job, Merge, Response, StreamId};
+use crate::watch::{CatchUp, CreateRequest, Hub, Job, Lag, Merge, Response, StreamId};
 
 /// Maximum interval between checks for due progress notifications.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
@@ -83,10 +83,10 @@ impl Watches {
         Ok(())
     }
 
-    /// Task that reads history for lagging watchers. Live delivery never waits for it.
-    pub(super) async fn catch_up(self: Rc<Self>) {
+    /// Task that reads history for the watchers with `lag`. Live delivery never waits for it.
+    pub(super) async fn catch_up(self: Rc<Self>, lag: Lag) {
         loop {
-            match self.context.watching.next_catch_up().await {
+            match self.context.watching.next_catch_up(lag).await {
                 CatchUp::Read(job) => self.read_history(job).await,
                 CatchUp::Again | CatchUp::Idle => {}
             }

@@ -11,7 +11,6 @@ use crate::limits::WRITE_ATTEMPTS_MAX;
 use crate::memory::Charge;
 use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::{Reply, RunTxn, WaitForRoom, Written, size};
-use crate::node::cores::shared::flood::RunningWrite;
 use crate::node::execution::shards::Shards;
 use crate::node::execution::write::participant::Participant;
 use crate::node::execution::write::{across, here};
@@ -19,6 +18,7 @@ use crate::node::frontend::heavy::with_permit;
 use crate::node::frontend::quota;
 use crate::node::frontend::reads::Reads;
 use crate::node::options::Limits;
+use crate::request::budget::{Demand, Grant};
 use crate::request::cost::{ReadCost, may_be_large};
 use crate::request::route::{ShardList, shard_of};
 use crate::request::txn::job::{Deletes, Halt, WriteLimits};
@@ -50,18 +50,6 @@ impl Writes {
             txn_ops_max: limits.txn_ops_max,
             large_delete_keys: limits.large_delete_keys as u32,
         }
-    }
-
-    /// Call it as a write begins. Those that have waited in the server's queue are a flood, and
-    /// share larger batches while no other write runs.
-    #[inline]
-    pub fn note_running(&self, was_queued: bool) -> RunningWrite<'_> {
-        self.context.writes.rounds.flood.enter(was_queued)
-    }
-
-    /// Whether a round would now wait for more writes of a flood.
-    pub fn is_gathering_flood(&self) -> bool {
-        self.context.writes.rounds.flood.revisions_to_gather() > Some(0)
     }
 
     /// This node's `--max-txn-ops`.
@@ -215,8 +203,13 @@ impl Writes {
             };
             let written = if cost.needs_permit() {
                 let own = self.participant.clone();
-                let work = async move || attempt_large(&own, txn, estimate).await;
-                Box::pin(with_permit(&self.context, cost, bytes, work)).await?
+                let work = async move |_: &Grant| attempt_large(&own, txn, estimate).await;
+                let demand = Demand {
+                    // A cost is twice the response.
+                    response_bytes: cost.bytes() as usize / 2,
+                    permit: Some(cost),
+                };
+                Box::pin(with_permit(&self.context, demand, bytes, work)).await?
             } else {
                 let _waiting = Wait::Commit.begin();
                 attempt(&self.participant, txn).await?

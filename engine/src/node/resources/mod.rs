@@ -3,12 +3,10 @@
 //! | module | rations | when that runs out |
 //! |---|---|---|
 //! | `in_flight` | a core's requests, by number and size | a request is refused |
-//! | `heavy_permits` | the node's long reads | the read waits in a queue |
 //! | `memory_pressure` | free memory | caches shrink; large work waits, then fails |
 //! | `index_memory` | memory for indexes and leases | puts are refused |
 //! | `space` | the quota and the disk | puts are refused, and NOSPACE is raised |
 
-pub(crate) mod heavy_permits;
 pub mod in_flight;
 pub mod index_memory;
 pub(crate) mod memory_pressure;

@@ -1,6 +1,7 @@
 //! What a shard's Raft group may ask of the node.
 
 use std::rc::{Rc, Weak};
+use std::time::Duration;
 
 use crate::format::rope::Rope;
 use crate::group::Owner;
@@ -43,6 +44,18 @@ impl Owner for GroupOwner {
 
     fn is_whole(&self) -> bool {
         self.data.context.status.is_recovered()
+    }
+
+    fn note_round_trip(&self, member: MemberId, took: Duration) {
+        // The other groups' heartbeats wait behind their entries.
+        if self.data.id == ShardId(0) {
+            let context = &self.data.context;
+            (context.distances).note_round_trip(member, took, context.clock.now_ns());
+        }
+    }
+
+    fn round_trip(&self, member: MemberId) -> Option<Duration> {
+        self.data.context.distances.to_peer(member)
     }
 
     fn needs_checkpoint(&self, member: MemberId) {

@@ -18,7 +18,7 @@ use crate::node::shard::store::{Store, pair};
 use crate::node::shard::upkeep::cache;
 
 /// So much is read within the ledger's headroom. A full index leaves no room for as long as it
-/// stays full, and a core reads one step at a time.
+/// stays full, and a core reads two steps at a time at most.
 pub(crate) const SMALL_BYTES: usize = 64 << 10;
 
 /// Which past events to read.

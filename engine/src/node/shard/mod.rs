@@ -149,7 +149,8 @@ impl Shard {
     /// Spawns the shard's tasks, which run until the node stops.
     pub(crate) fn spawn_tasks(self: &Rc<Self>) {
         spawn(self.proposer.clone().run());
-        spawn_as(Activity::LargeWrite, self.writer.clone().stage_backlog());
+        // What is in the backlog has its revision, so all later writes wait for it.
+        spawn(self.writer.clone().stage_backlog());
         spawn_as(Activity::Sealing, self.clone().maintain());
         spawn_as(Activity::Compaction, self.reclaimer.clone().run());
         spawn(self.repairer.clone().run());
@@ -223,7 +224,7 @@ impl Shard {
     fn run(self: &Rc<Self>, request: ShardRequest, responder: Responder) {
         let (mailbox, settler) = (&self.context.mailbox, &self.context.settler);
         let stop = match &request {
-            ShardRequest::Get(get) => match read::get(self, &get.request, get.at) {
+            ShardRequest::Get(get) => match read::get(self, &get.request, get.at, get.bytes_max) {
                 Ok(found) => return mailbox.respond(responder, Ok(found.erase())),
                 Err(stop) => stop,
             },

@@ -89,8 +89,12 @@ impl Proposer {
         let (order, rounds) = (&context.order, &context.writes.rounds);
         while let Some(first) = { self.head.borrow().growing() }.filter(|_| order.is_open())
             && let unsettled = (order.settled(), order.last())
-            && let Some(hold) =
-                rounds.hold(first, unsettled, context.shards, context.clock.now_ns())
+            && let Some(hold) = rounds.hold(
+                first,
+                unsettled,
+                (context.shards, context.distances.to_quorum()),
+                context.clock.now_ns(),
+            )
         {
             match hold.until {
                 Some(revision) => {

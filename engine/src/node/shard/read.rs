@@ -1,14 +1,10 @@
 //! What one shard reads by itself: single keys, and estimates of ranges.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 
 use crate::error::{Class, Error};
-use crate::ids::ShardMask;
-use crate::limits::READ_TURN_KEYS;
 use crate::mvcc::pages::{Access, Pages, Pinned};
-use crate::mvcc::read::{ENTRY_BYTES, Extent, Run, Sort, listed, share};
+use crate::mvcc::read::{ENTRY_BYTES, Run, listed};
 use crate::mvcc::{PageId, Value};
 use crate::node::cores::message::ShardRun;
 use crate::node::shard::data::ShardData;
@@ -19,8 +15,14 @@ use crate::request::cost::ReadCost;
 /// Reads the one key of `request` at revision `at`.
 ///
 /// # Errors
-/// The revision is compacted, the value's page has to be loaded, or its copy has to wait.
-pub(crate) fn get(shard: &ShardData, request: &RangeRequest, at: i64) -> Result<ShardRun, Stop> {
+/// The revision is compacted, the value's page has to be loaded, or the pair has to wait for
+/// memory, as one of over `bytes_max` does.
+pub(crate) fn get(
+    shard: &ShardData,
+    request: &RangeRequest,
+    at: i64,
+    bytes_max: usize,
+) -> Result<ShardRun, Stop> {
     let (store, key) = (shard.store.borrow(), request.range.start());
     if store.index.compacted() > at {
         return Err(Stop::Refused(0, Error::Compacted));
@@ -30,7 +32,8 @@ pub(crate) fn get(shard: &ShardData, request: &RangeRequest, at: i64) -> Result<
         .as_ref()
         .filter(|it| !request.count_only && request.filter().admits(it))
     {
-        if !request.keys_only && !shard.context.memory.fits(version.value_len() as u64) {
+        let bytes = key.len() + usize::from(!request.keys_only) * version.value_len();
+        if bytes > bytes_max || !shard.context.memory.fits(bytes as u64) {
             return Err(Stop::Refused(0, Error::NoMemoryToRead));
         }
         let view = store.pages.view(Access::Get);
@@ -82,32 +85,6 @@ pub(crate) async fn wait_for_lease_keys(
         }
     }
     lease_keys(shard, leases).or(Err(refusal))
-}
-
-/// Reads to estimate, each at `current` unless it names a revision.
-#[derive(Clone, Debug)]
-pub struct MeasureReads {
-    /// Each with the shards that may have its keys.
-    pub reads: Arc<[(RangeRequest, ShardMask)]>,
-    pub current: i64,
-    /// How many shards are asked.
-    pub shards: usize,
-}
-
-/// Estimates what each read returns, all within one turn's budget.
-pub(crate) fn measure(shard: &ShardData, wanted: &MeasureReads) -> Vec<Extent> {
-    let index = &shard.store.borrow().index;
-    let keys_max = READ_TURN_KEYS.div_ceil(wanted.reads.len().max(1));
-    let extent = |(read, holders): &(RangeRequest, ShardMask)| {
-        if read.count_only || !holders.has(shard.id) {
-            return Extent::default();
-        }
-        let at = Some(read.revision).filter(|at| *at > 0);
-        let quota = share(read.pairs_max(), wanted.shards);
-        let search = read.search(at.unwrap_or(wanted.current), Sort::BY_KEY, quota);
-        Extent::of(index, &search, keys_max)
-    };
-    wanted.reads.iter().map(extent).collect()
 }
 
 /// Estimates the cost of this shard's part of `reads`, whose keys lie on so many `shards`.

@@ -133,3 +133,25 @@ fn history_is_sent_in_one_response() {
         world.hub = Hub::new(Settings::default(), world.settled(), 0);
     }
 }
+
+#[test]
+fn watcher_that_keeps_up_waits_for_no_replay_of_history() {
+    let (mut world, stream) = (World::new(Settings::default()), |it: &mut World| {
+        it.hub.open(1, 0)
+    });
+    world.put("a", "1");
+    let request = |start_revision| CreateRequest {
+        prev_kv: true,
+        ..CreateRequest::new(all(), start_revision)
+    };
+    let [behind, live] = [stream(&mut world), stream(&mut world)];
+    world.create(behind, &request(1));
+    world.create(live, &request(0));
+    let revision = world.write(&[("a", Some("2"))]);
+    world.deliver_next(false);
+    let firsts = crate::watch::Lag::ALL.map(|lag| match world.hub.next_catch_up(lag) {
+        crate::watch::CatchUp::Read(job) => job.from,
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(firsts, [revision, 1]);
+}

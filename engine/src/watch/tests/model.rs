@@ -248,7 +248,7 @@ impl Model {
     }
 
     fn catch_up(&mut self) {
-        if let CatchUp::Read(job) = self.world.hub.next_catch_up() {
+        if let CatchUp::Read(job) = self.world.next_catch_up() {
             *self.seen.entry("job").or_default() += 1;
             self.jobs.push(job);
         }

@@ -149,10 +149,18 @@ impl World {
         (events, through)
     }
 
+    /// A step of either line.
+    pub fn next_catch_up(&mut self) -> CatchUp {
+        let lag = crate::watch::Lag::ALL
+            .into_iter()
+            .find(|it| self.hub.has_waiting(*it));
+        lag.map_or(CatchUp::Idle, |lag| self.hub.next_catch_up(lag))
+    }
+
     /// Runs catch-up until it needs a history read or is idle.
     pub fn next_job(&mut self) -> Option<Job> {
         loop {
-            match self.hub.next_catch_up() {
+            match self.next_catch_up() {
                 CatchUp::Read(job) => return Some(job),
                 CatchUp::Again => {}
                 CatchUp::Idle => return None,

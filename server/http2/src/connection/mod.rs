@@ -109,6 +109,8 @@ pub struct Connection<S> {
     receive_window: i64,
     receive_owed: i64,
     withholds_credit: bool,
+    /// The receive window of a new stream, as the peer was last told.
+    announced_window_bytes: u32,
     peer_payload_max: usize,
     peer_streams_max: u32,
     queued: usize,
@@ -171,6 +173,7 @@ impl<S> Connection<S> {
             receive_window: i64::from(config.window_bytes).max(WINDOW_DEFAULT),
             receive_owed: 0,
             withholds_credit: false,
+            announced_window_bytes: config.stream_window_bytes,
             peer_payload_max: frame::PAYLOAD_BYTES_DEFAULT,
             peer_streams_max: u32::MAX,
             queued: 0,

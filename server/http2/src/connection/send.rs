@@ -211,11 +211,40 @@ impl<S> Connection<S> {
             return;
         };
         stream.receive_owed += bytes as i64;
-        let half = stream.receive_owed * 2 >= i64::from(self.config.stream_window_bytes);
+        let half = stream.receive_owed * 2 >= i64::from(self.announced_window_bytes);
         if half && !stream.received_end {
             stream.receive_window += stream.receive_owed;
             let owed = std::mem::take(&mut stream.receive_owed) as u32;
             frame::write_number(self.out.tail(), kind::WINDOW_UPDATE, id, owed);
+        }
+    }
+
+    /// While streams are [narrow](Connection::narrow_streams), lets the peer send `bytes` more on
+    /// one at once. Later calls of [`Connection::release`] pay that back.
+    pub fn lend(&mut self, id: u32, bytes: usize) {
+        let is_narrow = self.announced_window_bytes < self.config.stream_window_bytes;
+        let stream = self.streams.get_mut(id).filter(|it| !it.received_end);
+        if let Some(stream) = stream.filter(|_| bytes > 0 && is_narrow) {
+            stream.receive_window += bytes as i64;
+            stream.receive_owed -= bytes as i64;
+            frame::write_number(self.out.tail(), kind::WINDOW_UPDATE, id, bytes as u32);
+        }
+    }
+
+    /// Asks the peer to send no more than `bytes` ahead on each stream, or with `None` as much as
+    /// at first. Only the configured window is enforced, since frames may be on their way.
+    pub fn narrow_streams(&mut self, bytes: Option<u32>) {
+        let configured = self.config.stream_window_bytes;
+        let bytes = bytes.map_or(configured, |bytes| bytes.min(configured));
+        if std::mem::replace(&mut self.announced_window_bytes, bytes) == bytes {
+            return;
+        }
+        let name = frame::setting::INITIAL_WINDOW_SIZE.to_be_bytes();
+        let payload = [&name[..], &bytes.to_be_bytes()].concat();
+        frame::write(self.out.tail(), kind::SETTINGS, 0, 0, &payload);
+        // What a stream is owed may now be more than its window.
+        for id in Vec::from_iter(self.streams.all().map(|(id, _)| id)) {
+            self.release(id, 0);
         }
     }
 
@@ -319,12 +348,6 @@ impl<S> Connection<S> {
         {
             self.take_out(id);
         }
-    }
-
-    /// Whether the connection's send window allows at least one byte.
-    #[must_use]
-    pub fn has_window(&self) -> bool {
-        self.send_window > 0
     }
 
     /// Whether the send window of a new stream allows at least one byte.

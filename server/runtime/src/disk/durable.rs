@@ -4,8 +4,9 @@
 //! A write with `RWF_DSYNC` is a single request and uses the least CPU. But if the device has a
 //! write cache and no FUA, the kernel completes it on a kernel worker, which can wait milliseconds
 //! for a CPU on a busy host. A write followed by a sync runs on this process's threads, which
-//! request short time slices (`slice`). The winner depends on the device and on changing host load,
-//! so the chooser periodically tries the other method for a few writes and keeps the faster.
+//! request short time slices (`time_slice`). The winner depends on the device and on changing
+//! host load, so the chooser periodically tries the other method for a few writes and keeps the
+//! faster.
 
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

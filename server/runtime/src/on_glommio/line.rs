@@ -2,12 +2,13 @@
 //! all in each cycle would take longer than the cycle, once there are a thousand.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 use std::task::Waker;
 
+use engine::env::least_served::LeastServed;
+
 #[derive(Default)]
-pub(super) struct Line(RefCell<VecDeque<Weak<Place>>>);
+pub(super) struct Line(RefCell<LeastServed<Weak<Place>>>);
 
 /// A task leaves the line by dropping this.
 pub(super) struct Place {
@@ -26,18 +27,23 @@ impl Line {
         self.0.borrow().is_empty()
     }
 
-    pub fn join(&self, task: &Waker) -> Rc<Place> {
+    /// Raises `service_ns` as [`LeastServed::push`] does. Tasks that give 0 are called in order.
+    pub fn join(&self, service_ns: &mut u64, task: &Waker) -> Rc<Place> {
         let place = Rc::new(Place {
             task: task.clone(),
             is_called: Cell::new(false),
         });
-        self.0.borrow_mut().push_back(Rc::downgrade(&place));
+        *service_ns = (self.0.borrow_mut()).push(*service_ns, Rc::downgrade(&place));
         place
     }
 
+    pub fn note_turn(&self, took_ns: u64) {
+        self.0.borrow_mut().note_turn(took_ns);
+    }
+
     pub fn call_next(&self) {
-        let mut places = std::iter::from_fn(|| self.0.borrow_mut().pop_front());
-        if let Some(place) = places.find_map(|it| it.upgrade()) {
+        let mut places = std::iter::from_fn(|| self.0.borrow_mut().pop());
+        if let Some(place) = places.find_map(|(_, it)| it.upgrade()) {
             place.is_called.set(true);
             place.task.wake_by_ref();
         }
@@ -51,7 +57,7 @@ mod tests {
     #[test]
     fn only_the_first_task_that_still_waits_is_called() {
         let line = Line::default();
-        let [left, second, third] = [(); 3].map(|()| line.join(Waker::noop()));
+        let [left, second, third] = [(); 3].map(|()| line.join(&mut 0, Waker::noop()));
         drop(left);
         line.call_next();
         assert!(second.is_called() && !third.is_called());

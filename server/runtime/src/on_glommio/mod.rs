@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use engine::env::activity::{Activity, ByClass, Class};
 use engine::env::scheduler::{FULL_SHARES, Scheduler};
-use engine::env::turn::{self, SLICE_NS};
+use engine::env::turn::SLICE_NS;
 use glommio::task::JoinHandle;
 use glommio::timer::Timer;
 use glommio::{
@@ -56,7 +56,7 @@ pub(crate) struct State {
     queues: OnceCell<ByClass<TaskQueueHandle>>,
     /// The time that each class has taken of this cycle, or owes from the last.
     spent_ns: ByClass<Cell<u64>>,
-    /// Since when each has paused for that.
+    /// When each class ran out of its time in this cycle.
     paused_ns: ByClass<Cell<Option<u64>>>,
     lines: ByClass<Line>,
     /// Completed pauses.
@@ -71,8 +71,8 @@ pub(crate) struct State {
 /// What a task keeps between its turns.
 struct Task {
     activity: Activity,
-    /// It cannot change its queue, but it can change the class that pays for its next turn.
-    class: Class,
+    /// The time that a short task has had. It stays 0 for the others, which take turns.
+    service_ns: u64,
     place: Option<Rc<Place>>,
 }
 
@@ -80,7 +80,7 @@ impl Task {
     fn new(activity: Activity) -> Self {
         Self {
             activity,
-            class: activity.class(),
+            service_ns: 0,
             place: None,
         }
     }
@@ -111,7 +111,7 @@ impl State {
         let mut task = Task::new(activity);
         let queue = self
             .queues
-            .get_or_init(|| Class::ALL.map(|it| self.new_queue(it)))[task.class as usize];
+            .get_or_init(|| Class::ALL.map(|it| self.new_queue(it)))[activity.class() as usize];
         let task = poll_fn(move |cx| self.poll_within_budget(&mut task, future.as_mut(), cx));
         // `spawn_local` would poll it at once.
         let task = glommio::spawn_local_into(task, queue);
@@ -137,13 +137,14 @@ impl State {
         future: Pin<&mut (impl Future<Output = T> + ?Sized)>,
         cx: &mut Context<'_>,
     ) -> Poll<T> {
-        let (class, line) = (task.class, &self.lines[task.class as usize]);
+        let class = task.activity.class();
+        let line = &self.lines[class as usize];
         match &task.place {
             Some(place) if place.is_called() => task.place = None,
             Some(_) => return Poll::Pending,
             None if line.is_empty() && self.has_budget(class) => {}
             None => {
-                task.place = Some(line.join(cx.waker()));
+                task.place = Some(line.join(&mut task.service_ns, cx.waker()));
                 self.note_pause(class);
                 self.ask_for_cycle();
                 return Poll::Pending;
@@ -151,13 +152,13 @@ impl State {
         }
         self.scheduler.resume();
         let began_ns = self.scheduler.now_ns();
-        let polled = self.scheduler.run(class, task.activity, || {
-            let polled = future.poll(cx);
-            task.class = turn::class_on_waking(task.activity.class(), true);
-            polled
-        });
-        self.spent_ns[class as usize]
-            .update(|ns| ns + (self.scheduler.now_ns() - began_ns).min(CYCLE_NS));
+        let polled = self.scheduler.run(class, task.activity, || future.poll(cx));
+        let took_ns = (self.scheduler.now_ns() - began_ns).min(CYCLE_NS);
+        self.spent_ns[class as usize].update(|ns| ns + took_ns);
+        if class == Class::Short {
+            task.service_ns += took_ns;
+            line.note_turn(took_ns);
+        }
         self.call_next(class);
         polled
     }

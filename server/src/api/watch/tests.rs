@@ -107,6 +107,8 @@ fn events(bytes: usize) -> Kind {
 
 struct Watches(Rc<Script>);
 
+impl crate::admission::Cluster for Watches {}
+
 impl Service for Watches {
     async fn unary(&self, _: Method, message: Bytes, _: &Metadata) -> Result<Reply, Status> {
         Ok(Reply::from_pieces([message]))

@@ -16,8 +16,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::input::Input;
 use super::json::Shape;
 use super::status;
+use crate::admission::limits::{GIVE_UP_AFTER, PROGRESS_BYTES};
 use crate::grpc::context::Node;
-use crate::grpc::limits::{GIVE_UP_AFTER, PROGRESS_BYTES};
 use crate::grpc::service::Service;
 use crate::grpc::{Code, Status};
 use crate::http::Response;
@@ -150,14 +150,14 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
 
     /// Writes response bytes. A stalled client times out early if other calls need the memory.
     pub async fn send(&mut self, wire: &[u8]) -> io::Result<()> {
-        let (shared, time) = (&self.node.shared, &self.node.time);
-        let _unread = shared.track_unread(wire.len());
+        let (responses, time) = (&self.node.admission.responses, &self.node.time);
+        let _unread = responses.track_unread(wire.len());
         let mut late = pin!(time.sleep(WRITE_TIMEOUT));
         for piece in wire.chunks(PROGRESS_BYTES) {
             let mut stalled = pin!(async {
                 loop {
                     time.sleep(GIVE_UP_AFTER).await;
-                    if shared.is_contended() {
+                    if responses.is_contended() {
                         return;
                     }
                 }

@@ -14,6 +14,8 @@ use crate::testing::{Server, run};
 #[derive(Debug)]
 struct Parrot;
 
+impl crate::admission::Cluster for Parrot {}
+
 impl Service for Parrot {
     async fn unary(&self, _: Method, _: Bytes, said: &Metadata) -> Result<Reply, Status> {
         let token = said.token().unwrap_or("none").to_owned();
@@ -120,6 +122,8 @@ fn http_1_0_stream_is_not_chunked() {
 #[derive(Debug)]
 struct Mute;
 
+impl crate::admission::Cluster for Mute {}
+
 impl Service for Mute {
     async fn unary(&self, _: Method, _: Bytes, _: &Metadata) -> Result<Reply, Status> {
         pending().await
@@ -150,6 +154,8 @@ fn disconnect_after_pipelined_data_cancels_call() {
 /// Never responds.
 #[derive(Debug)]
 struct Silent;
+
+impl crate::admission::Cluster for Silent {}
 
 impl Service for Silent {
     async fn unary(&self, _: Method, _: Bytes, _: &Metadata) -> Result<Reply, Status> {

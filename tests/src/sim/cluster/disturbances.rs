@@ -90,7 +90,7 @@ impl Cluster {
     pub(super) fn restart_for_disturbances(&self) {
         self.kept_log_bytes.set(KEPT_LOG_BYTES);
         self.settings.set(Settings {
-            write_call_bytes: steady::WRITE_CALL_BYTES,
+            put_weight_bytes: steady::PUT_WEIGHT_BYTES,
             window: Settings::default().window,
             ..self.settings.get()
         });

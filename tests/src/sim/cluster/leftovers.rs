@@ -30,7 +30,13 @@ impl Cluster {
         for member in self.members() {
             let cores = self.net.serving(member.id).unwrap_or_default();
             for (at, core) in cores.iter().enumerate() {
-                let held = core.held_for_calls();
+                let mut held = core.held_for_calls();
+                let server = member.servers.borrow().get(at).cloned();
+                held.extend(
+                    server
+                        .iter()
+                        .flat_map(|it| it.clients.admission.held_for_calls()),
+                );
                 let observes =
                     !has_met_observer && at + 1 == cores.len() && held.contains(&("watchers", 1));
                 has_met_observer |= observes;

@@ -14,6 +14,7 @@ use crate::sim::network::is_replication;
 use crate::sim::workload::Request;
 
 mod accounts;
+mod admission;
 mod age;
 mod bad_sectors;
 mod behind;

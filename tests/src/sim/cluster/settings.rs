@@ -31,7 +31,7 @@ pub(super) struct Settings {
     /// 0 for none.
     pub quota_bytes: u64,
     pub token_ttl: Option<Duration>,
-    pub write_call_bytes: usize,
+    pub put_weight_bytes: usize,
 }
 
 impl Default for Settings {
@@ -44,7 +44,7 @@ impl Default for Settings {
             page_file_bytes: limits::PAGE_FILE_BYTES,
             quota_bytes: 0,
             token_ttl: None,
-            write_call_bytes: Limits::default().write_call_bytes,
+            put_weight_bytes: Limits::default().put_weight_bytes,
         }
     }
 }
@@ -57,7 +57,7 @@ impl Settings {
 
     pub fn server_limits(self) -> Limits {
         Limits {
-            write_call_bytes: self.write_call_bytes,
+            put_weight_bytes: self.put_weight_bytes,
             ..Limits::default()
         }
     }
@@ -123,7 +123,7 @@ impl Cluster {
         }
         if plan.has_flood {
             // So that a few writes fill the window.
-            settings.write_call_bytes = random.pick(&[128 << 10, 512 << 10]);
+            settings.put_weight_bytes = random.pick(&[128 << 10, 512 << 10]);
         }
         self.checkpoints_leases.set(plan.grows_old);
         self.settings.set(settings);

@@ -21,7 +21,7 @@ use crate::sim::tasks::{JoinHandle, now, sleep, spawn, spawn_in};
 use crate::sim::wire;
 
 /// The weight of a write, with which those of half a second fill the window.
-pub(super) const WRITE_CALL_BYTES: usize = 256 << 10;
+pub(super) const PUT_WEIGHT_BYTES: usize = 256 << 10;
 
 /// At each member.
 const PUT_EVERY: Duration = Duration::from_millis(100);

@@ -120,7 +120,7 @@ impl Leadership {
             context.status.beat(term.number);
             let (began, ended) = (Instant::current(), group.log().changed().until(has_ended));
             if let Some(distance) = group.followers().distance(began - timing.election()) {
-                context.writes.rounds.set_distance(distance);
+                context.distances.set_to_quorum(distance);
             }
             if context.is_alone() {
                 select(pin!(ended), pin!(context.member_view.wait_for_others())).await;

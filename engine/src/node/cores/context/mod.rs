@@ -13,6 +13,7 @@ mod settler;
 pub(crate) mod state;
 pub(crate) mod watching;
 
+use std::cell::RefCell;
 use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -44,6 +45,7 @@ use crate::node::options::layout::Layout;
 use crate::node::resources::in_flight::Load;
 use crate::node::resources::memory_pressure::{Cores, Pressure};
 use crate::node::startup::NodeOptions;
+use crate::request::budget::{Budget, Caller};
 
 /// A member counts as unhealthy once its log has waited for this many election timeouts.
 const HUNG_DISK_TIMEOUTS: u32 = 3;
@@ -103,6 +105,8 @@ pub struct CoreContext {
     /// This core's metrics counters.
     pub counts: Rc<Counts>,
     pub(crate) pressure: Rc<Pressure>,
+    /// Answers for the requests that have come over no gRPC connection of a client.
+    other_caller: RefCell<Caller>,
 }
 
 impl Deref for CoreContext {
@@ -156,6 +160,7 @@ impl CoreContext {
             member_view,
             leader_changed: Signal::default(),
             fitness: Fitness::default(),
+            other_caller: RefCell::new(Caller::UNLIMITED),
             group_traffic: Notify::default(),
             counts,
             pressure,
@@ -207,6 +212,17 @@ impl CoreContext {
             turn::hurry();
         }
         turn::pace().await;
+    }
+
+    /// Has `budget` admit the requests that have none of their own.
+    pub fn set_budget(&self, budget: Rc<dyn Budget>) {
+        self.other_caller.replace(Caller::new(budget, 0));
+    }
+
+    /// Who answers for the request that is being polled.
+    #[inline]
+    pub(crate) fn caller(&self) -> Caller {
+        Caller::current().unwrap_or_else(|| self.other_caller.borrow().clone())
     }
 
     /// Requests a checkpoint so that log segments can be released.

@@ -10,7 +10,7 @@ use std::task::{Poll, Waker};
 use smallvec::SmallVec;
 
 use crate::env::activity::Activity;
-use crate::env::turn;
+use crate::env::task::spawn_as;
 use crate::event::Event;
 use crate::ids::CoreId;
 use crate::limits::WATCH_DRAIN_BYTES;
@@ -18,10 +18,10 @@ use crate::node::cores::shared::Shared;
 use crate::node::cores::shared::order::Order;
 use crate::node::cores::shared::watchers::{Interest, Watchers};
 use crate::watch::{
-    CatchUp, CreateRequest, EventBatch, Hub, Part, Response, Router, Settings, StreamId,
+    CatchUp, CreateRequest, EventBatch, Hub, Lag, Part, Response, Router, Settings, StreamId,
 };
 
-/// Sending to more streams at once is bulk work.
+/// More streams are woken in steps, so that other short work does not queue behind all of them.
 const FEW_STREAMS: usize = 32;
 
 /// A core's hub with its inbox.
@@ -39,7 +39,8 @@ pub struct Watching {
     /// Number of watchers being created. They keep the event feed open.
     coming: Cell<usize>,
     streams: RefCell<HashMap<StreamId, Option<Waker>, FixedState>>,
-    catcher: RefCell<Option<Waker>>,
+    /// The tasks that read history, by [`Lag`].
+    catchers: RefCell<[Option<Waker>; 2]>,
 }
 
 /// Guard that keeps the event feed open while a watcher is being created.
@@ -67,7 +68,7 @@ impl Watching {
             incomplete_through: Cell::new(0),
             coming: Cell::new(0),
             streams: RefCell::default(),
-            catcher: RefCell::default(),
+            catchers: RefCell::default(),
         }
     }
 
@@ -205,21 +206,15 @@ impl Watching {
     fn wake(&self) {
         let ready = self.hub.borrow_mut().take_ready();
         let mut streams = self.streams.borrow_mut();
-        let activity = if ready.len() > FEW_STREAMS {
-            Activity::Events
-        } else {
-            turn::activity()
-        };
-        for stream in ready {
-            if let Some(waker) = streams.get_mut(&stream).and_then(Option::take) {
-                turn::enter(activity, || waker.wake());
-            }
-        }
+        let waiting = ready
+            .into_iter()
+            .filter_map(|it| streams.get_mut(&it)?.take());
+        wake_in_steps(waiting);
         drop(streams);
-        if self.hub.borrow().counts().slow > 0
-            && let Some(waker) = self.catcher.borrow_mut().take()
-        {
-            waker.wake();
+        let hub = self.hub.borrow();
+        for lag in Lag::ALL.into_iter().filter(|it| hub.has_waiting(*it)) {
+            let catcher = self.catchers.borrow_mut()[lag as usize].take();
+            catcher.into_iter().for_each(Waker::wake);
         }
     }
 
@@ -303,16 +298,33 @@ impl Watching {
     }
 
     /// Waits until a watcher is lagging and returns its next catch-up step.
-    pub async fn next_catch_up(&self) -> CatchUp {
-        poll_fn(|cx| match self.with(Hub::next_catch_up) {
+    pub async fn next_catch_up(&self, lag: Lag) -> CatchUp {
+        poll_fn(|cx| match self.with(|hub| hub.next_catch_up(lag)) {
             CatchUp::Idle => {
-                *self.catcher.borrow_mut() = Some(cx.waker().clone());
+                self.catchers.borrow_mut()[lag as usize] = Some(cx.waker().clone());
                 Poll::Pending
             }
             step => Poll::Ready(step),
         })
         .await
     }
+}
+
+fn wake_in_steps(mut streams: impl Iterator<Item = Waker>) {
+    streams.by_ref().take(FEW_STREAMS).for_each(Waker::wake);
+    let mut rest = Vec::from_iter(streams).into_iter();
+    if rest.len() == 0 {
+        return;
+    }
+    let step = poll_fn(move |cx| {
+        rest.by_ref().take(FEW_STREAMS).for_each(Waker::wake);
+        if rest.len() == 0 {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    });
+    spawn_as(Activity::Request, step);
 }
 
 /// All events of a revision, in order.

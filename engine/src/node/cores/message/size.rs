@@ -8,10 +8,6 @@ use crate::request::check;
 /// Reads and deletes up to this size reserve no bytes.
 const SHORT_BYTES: usize = 1024;
 
-/// Requests up to this size reserve no bytes while they wait for a permit. It is higher because
-/// there are fewer of them.
-const WAITING_SHORT_BYTES: usize = 16 << 10;
-
 impl CoreRequest {
     /// Approximate bytes that the request holds in memory. `None` for internal requests that belong
     /// to already admitted work and are never rejected.
@@ -45,14 +41,6 @@ impl ShardRequest {
 pub fn alone(range: &KeyRange) -> usize {
     match check::range_bytes(range) {
         ..=SHORT_BYTES => 0,
-        bytes => bytes,
-    }
-}
-
-/// Bytes that a request of `bytes` reserves while it waits for a permit.
-pub fn waiting(bytes: usize) -> usize {
-    match bytes {
-        ..=WAITING_SHORT_BYTES => 0,
         bytes => bytes,
     }
 }

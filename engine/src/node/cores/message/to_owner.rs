@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::env::reader::Reader;
 use crate::ids::ShardMask;
 use crate::keys::KeyRange;
 use crate::memory::Charge;
@@ -36,6 +37,8 @@ pub struct Picked {
 pub struct EncodePairs {
     pub turns: Vec<Turn>,
     pub access: Access,
+    /// Who takes turns on the disk. `None` for a reader on this core alone.
+    pub reader: Option<Reader>,
     pub is_heavy: bool,
     pub held: Option<HeldPages>,
     pub reserved: Option<Arc<Charge>>,

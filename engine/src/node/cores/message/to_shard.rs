@@ -13,6 +13,8 @@ pub struct GetInShard {
     pub request: RangeRequest,
     /// The revision to read at.
     pub at: i64,
+    /// The largest pair for which the caller has memory.
+    pub bytes_max: usize,
 }
 
 /// The result of a [`GetInShard`].

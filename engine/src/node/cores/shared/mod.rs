@@ -1,9 +1,10 @@
 //! What all cores of a node read without sending a message. Each part has one subject and lies on
-//! cache lines of its own; only `watchers`, `auth`, `deadlines` and `writes` take locks.
+//! cache lines of its own; only `watchers`, `auth`, `deadlines`, `distances` and `writes` take
+//! locks.
 
 pub mod alarms;
 pub mod data_level;
-pub mod flood;
+pub mod distances;
 mod multicast;
 pub mod order;
 pub(crate) mod rounds;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 use self::alarms::ActiveAlarms;
 use self::data_level::DataLevel;
+use self::distances::Distances;
 use self::status::MemberStatus;
 use self::vitals::Vitals;
 use self::watchers::Watchers;
@@ -40,6 +42,7 @@ pub struct Shared {
     pub index_memory: Arc<IndexMemory>,
     pub alarms: Arc<ActiveAlarms>,
     pub data_level: Arc<DataLevel>,
+    pub distances: Arc<Distances>,
     pub watchers: Arc<Watchers>,
     pub vitals: Arc<Vitals>,
     pub auth: Arc<SharedAuth>,
@@ -66,6 +69,7 @@ impl Shared {
             memory,
             alarms: Arc::default(),
             data_level: Arc::default(),
+            distances: Arc::default(),
             watchers: Arc::new(Watchers::new(cores)),
             vitals: Arc::new(Vitals::new(cores)),
             auth: Arc::default(),

@@ -89,7 +89,7 @@ impl Batches {
                 Either::Left(((at, outcome), _)) => {
                     if outcome.is_ok() && running[at].had_leader {
                         let took = running[at].began.elapsed();
-                        self.round_trip.borrow_mut().note(took);
+                        self.round_trip.borrow_mut().note(took, true);
                     }
                     let covered = running.drain(..=at).flat_map(|batch| batch.calls);
                     covered.for_each(|call| call.send(outcome.clone()));

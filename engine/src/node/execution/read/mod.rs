@@ -18,7 +18,9 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 
 use self::cursor::Cursor;
-use crate::env::turn::pace;
+use crate::env::activity::Activity;
+use crate::env::reader::Reader;
+use crate::env::turn::{self, pace};
 use crate::error::{Error, check_response_size};
 use crate::ids::{CoreId, ShardId};
 use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS, STEP_BYTES, STEP_KEYS};
@@ -27,7 +29,7 @@ use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search, Sort, share};
 use crate::node::cores::message::{EncodePairs, PickPairs, Picked, Turn, size};
 use crate::node::execution::shards::Shards;
-use crate::request::cost::ReadCost;
+use crate::request::budget::{Demand, Grant};
 use crate::request::route::ShardList;
 use crate::request::{RangeReply, RangeRequest, ReadStrategy, SortTarget};
 
@@ -43,8 +45,8 @@ const LIST_PAIRS_MIN: usize = 256;
 /// What a pair takes beside its key and value while it is loaded and encoded.
 const PAIR_BYTES: u64 = 100;
 
-/// A read's result, or `Err` with its cost if it needs a permit, or a larger one.
-pub(crate) type Found<T> = Result<T, ReadCost>;
+/// A read's result, or `Err` with what must be admitted before its next attempt.
+pub(crate) type Found<T> = Result<T, Demand>;
 
 /// What a range returns.
 pub(crate) struct Pairs {
@@ -125,6 +127,8 @@ pub(crate) struct RangeRead<'a> {
     pub at: i64,
     /// Whether the caller holds a permit for heavy work.
     pub is_heavy: bool,
+    /// Is asked for what the search finds, unless the caller sees to the response's memory.
+    pub grant: Option<&'a Grant>,
     /// For a response that has other ranges too.
     pub held: Option<&'a HeldPages>,
     /// Whether the pairs are only sent, so that they may [share](Run::shared) their values.
@@ -141,27 +145,31 @@ impl RangeRead<'_> {
             .mailbox
             .hold(size::alone(&self.request.range))?;
         let selection = Selection::of(self.request);
-        let pairs = match selection.order {
-            Sort::BY_KEY => self.by_key(&selection).await?,
-            _ => Box::pin(self.sorted(&selection)).await?,
-        };
-        match pairs {
-            Some(pairs) => Ok(Ok(pairs)),
-            None => self.cost().await.map(Err),
+        match selection.order {
+            Sort::BY_KEY => self.by_key(&selection).await,
+            _ => Box::pin(self.sorted(&selection)).await,
         }
     }
 
-    /// `None` if that needs a permit.
-    async fn by_key(&self, selection: &Selection) -> Result<Option<Pairs>, Error> {
+    async fn by_key(&self, selection: &Selection) -> Result<Found<Pairs>, Error> {
         let (mut cursor, len) = (Cursor::new(self.request.range.clone()), selection.len);
-        if !cursor.look_ahead(self, selection.wanted()).await?
-            || !self.is_heavy && self.needs_permit(cursor.known().min(len), cursor.bytes_of(len))
-        {
-            return Ok(None);
+        if !cursor.look_ahead(self, selection.wanted()).await? {
+            return self.ask_for_permit().await;
+        }
+        let (pairs, bytes) = (cursor.known().min(len), cursor.bytes_of(len));
+        if self.needs_permit(pairs, bytes) {
+            return self.ask_for_permit().await;
+        }
+        if let Err(demand) = self.admit(pairs, bytes)? {
+            return Ok(Err(demand));
         }
         let (more, count) = (cursor.known() > self.request.pairs_max(), cursor.count());
-        let runs = self.next(&mut cursor, len, selection.resort).await?;
-        Ok(Some(Pairs { runs, more, count }))
+        let activity = match self.is_heavy {
+            true => turn::activity(),
+            false => Activity::of_read(bytes as usize),
+        };
+        let runs = turn::scope(activity, self.next(&mut cursor, len, selection.resort)).await?;
+        Ok(Ok(Pairs { runs, more, count }))
     }
 
     /// Reads up to `pairs` that `cursor` has found.
@@ -190,8 +198,8 @@ impl RangeRead<'_> {
         .await
     }
 
-    /// In any other order than that of the keys. `None` if that needs a permit.
-    async fn sorted(&self, selection: &Selection) -> Result<Option<Pairs>, Error> {
+    /// In any other order than that of the keys.
+    async fn sorted(&self, selection: &Selection) -> Result<Found<Pairs>, Error> {
         let (request, holders) = (
             self.request,
             self.shards.holders_since(&self.request.range, self.at)?,
@@ -199,7 +207,7 @@ impl RangeRead<'_> {
         let search = selection.search(request, self.at, || holders.len());
         let Some((picks, mut encoded)) = self.search(&holders, &search, !self.is_heavy).await?
         else {
-            return Ok(None);
+            return self.ask_for_permit().await;
         };
         if request.limit() == 0 {
             check_response_size(picks.bytes)?;
@@ -216,7 +224,14 @@ impl RangeRead<'_> {
             pairs += turn.len();
             turns.push(turn);
             if self.needs_permit(pairs, bytes) {
-                return Ok(None);
+                return self.ask_for_permit().await;
+            }
+            // A sort by value loads all pairs, and knows only afterwards which it returns.
+            if sorter.is_none()
+                && places.peek().is_none()
+                && let Err(demand) = self.admit(pairs, bytes)?
+            {
+                return Ok(Err(demand));
             }
             pace().await;
             // Turns that may share pages are loaded together.
@@ -246,8 +261,11 @@ impl RangeRead<'_> {
         }
         if let Some(sorter) = sorter {
             runs.push(sorter.sorted(request.drops_values()).await);
+            if let Err(demand) = self.admit(0, runs[0].bytes.len() as u64)? {
+                return Ok(Err(demand));
+            }
         }
-        Ok(Some(Pairs {
+        Ok(Ok(Pairs {
             runs,
             more: picks.candidates() > request.pairs_max(),
             count: picks.count as i64,
@@ -298,8 +316,16 @@ impl RangeRead<'_> {
         !self.is_heavy && pairs <= GET_PAIRS_MAX
     }
 
-    async fn cost(&self) -> Result<ReadCost, Error> {
-        Box::pin(self.shards.weigh(vec![self.request.clone()])).await
+    /// Asks for the memory of a response with `pairs`, whose keys and values have `bytes`.
+    fn admit(&self, pairs: usize, bytes: u64) -> Result<Found<()>, Error> {
+        check_response_size(bytes)?;
+        let encoded = (bytes + PAIR_BYTES * pairs as u64) as usize;
+        Ok(self.grant.map_or(Ok(()), |grant| grant.add(encoded)))
+    }
+
+    async fn ask_for_permit(&self) -> Result<Found<Pairs>, Error> {
+        let cost = Box::pin(self.shards.weigh(vec![self.request.clone()])).await?;
+        Ok(Err(Demand::heavy(cost)))
     }
 
     /// With `is_eager`, other cores encode a few pairs unasked, which saves a round trip.
@@ -361,6 +387,7 @@ impl RangeRead<'_> {
             // What came with the picks is not divided by turn.
             encoded.clear();
         }
+        let reader = Reader::Range(context.entropy.next_u64());
         let ask = async |(core, turns): (CoreId, Vec<Vec<Place>>)| {
             let turn = |places| Turn {
                 places,
@@ -371,6 +398,7 @@ impl RangeRead<'_> {
                 turns: turns.into_iter().map(turn).collect(),
                 access: if is_get { Access::Get } else { Access::List },
                 is_heavy: self.is_heavy,
+                reader: Some(reader),
                 held: self.held.cloned(),
                 reserved: memory.reserved.clone(),
                 shares: memory.shares,

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 
 use crate::env::activity::Activity;
+use crate::env::reader::Reader;
 use crate::env::turn::{self, pace};
 use crate::error::Error;
 use crate::format::kv_wire::KvFields;
@@ -109,7 +110,9 @@ pub(crate) async fn encode(shards: &Shards, ask: &EncodePairs) -> Result<Vec<Run
         } else {
             turn::activity()
         };
-        Box::pin(turn::scope(activity, encoder.fill(ask))).await?;
+        let reader =
+            (ask.reader).unwrap_or_else(|| Reader::Range(shards.context.entropy.next_u64()));
+        Box::pin(turn::scope(activity, reader.scope(encoder.fill(ask)))).await?;
     }
     Ok(encoder.finish())
 }

@@ -121,6 +121,7 @@ impl Turns {
             turns: self.0,
             access: if is_get { Access::Get } else { Access::List },
             is_heavy,
+            reader: None,
             held: Some(held.clone()),
             reserved: None,
             shares: false,

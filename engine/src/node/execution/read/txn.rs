@@ -8,6 +8,7 @@ use crate::mvcc::pages::HeldPages;
 use crate::mvcc::read::Run;
 use crate::node::execution::shards::Shards;
 use crate::node::shard::evaluate;
+use crate::request::budget::{Demand, Grant};
 use crate::request::cost::ReadCost;
 use crate::request::txn::plan::{FlatOp, TxnPlan};
 use crate::request::txn::program;
@@ -18,7 +19,7 @@ pub(crate) struct TxnRead<'a> {
     pub plan: &'a TxnPlan,
     /// A settled revision.
     pub current: i64,
-    pub permit: Option<ReadCost>,
+    pub grant: &'a Grant,
     pub held: &'a HeldPages,
 }
 
@@ -35,7 +36,7 @@ impl TxnRead<'_> {
                 .shards
                 .weigh(self.plan.reads().collect())
                 .await
-                .map(Err);
+                .map(|cost| Err(Demand::heavy(cost)));
         };
         let ops = &self.plan.ops[self.plan.root.branches[usize::from(!succeeded)].ops.clone()];
         let (revision, oldest) = (self.current, self.shards.context.order.oldest_readable());
@@ -60,7 +61,7 @@ impl TxnRead<'_> {
         let reads = Vec::from_iter(self.plan.compares.iter().map(Compare::read));
         let (reads, mut ahead) = (Vec::from_iter(&reads), Ahead::default());
         for (at, compare) in self.plan.compares.iter().enumerate() {
-            let Ok(pairs) = self.next(&reads[at..], &mut ahead).await? else {
+            let Ok(pairs) = self.next(&reads[at..], &mut ahead, None).await? else {
                 return Ok(None);
             };
             if !evaluate::conclude_pairs(compare, pairs.runs.iter().flat_map(Run::fields)) {
@@ -74,19 +75,32 @@ impl TxnRead<'_> {
         let (mut responses, mut ahead) = (Vec::with_capacity(reads.len()), Ahead::default());
         let mut cost = ReadCost::default();
         for at in 0..reads.len() {
-            let pairs = match self.next(&reads[at..], &mut ahead).await? {
+            let pairs = match self
+                .next(&reads[at..], &mut ahead, Some(self.grant))
+                .await?
+            {
                 Ok(pairs) => pairs,
                 // One permit covers all reads in the branch.
-                Err(own) => {
+                Err(Demand {
+                    response_bytes: 0,
+                    permit: Some(own),
+                }) => {
                     let rest = reads[at + 1..].iter().copied().cloned().collect();
-                    return Ok(Err(cost + own + self.shards.weigh(rest).await?));
+                    return Ok(Err(Demand::heavy(
+                        cost + own + self.shards.weigh(rest).await?,
+                    )));
+                }
+                // Doubling keeps the attempts few.
+                Err(mut demand) => {
+                    demand.response_bytes *= 1 + usize::from(at + 1 < reads.len());
+                    return Ok(Err(demand));
                 }
             };
             let bytes = pairs.runs.iter().map(|run| run.bytes.len() as u64).sum();
             cost = cost + ReadCost::from_bytes(bytes);
             check_response_size(cost.bytes())?;
-            if cost.outgrows(self.permit, reads.len() - at - 1) {
-                return Ok(Err(cost.extrapolated(at + 1, reads.len())));
+            if cost.outgrows(self.grant.permit(), reads.len() - at - 1) {
+                return Ok(Err(Demand::heavy(cost.extrapolated(at + 1, reads.len()))));
             }
             responses.push(OpReply::Range(reply(
                 self.current,
@@ -98,14 +112,15 @@ impl TxnRead<'_> {
         Ok(Ok(responses))
     }
 
-    /// The result of the first of `reads`.
+    /// The result of the first of `reads`. `grant` is asked for it if it is part of the response.
     async fn next(
         &self,
         reads: &[&RangeRequest],
         ahead: &mut Ahead,
+        grant: Option<&Grant>,
     ) -> Result<Found<Pairs>, Error> {
         let (shards, current, held) = (self.shards, self.current, self.held);
-        let is_heavy = self.permit.is_some();
+        let is_heavy = self.grant.permit().is_some();
         if ahead.len() == 0 && reads.len() > 1 {
             let batch = Batch {
                 shards,
@@ -119,7 +134,10 @@ impl TxnRead<'_> {
             }
         }
         match ahead.next() {
-            Some(Some(pairs)) => return Ok(Ok(pairs)),
+            Some(Some(pairs)) => {
+                let bytes = pairs.runs.iter().map(|run| run.bytes.len()).sum();
+                return Ok(grant.map_or(Ok(()), |it| it.add(bytes)).map(|()| pairs));
+            }
             Some(None) => pace().await,
             None => {}
         }
@@ -129,6 +147,7 @@ impl TxnRead<'_> {
             shares: false,
             at: reads[0].revision_or(current),
             is_heavy,
+            grant,
             held: (self.plan.compares.len() + self.plan.ops.len() > 1).then_some(held),
         };
         Box::pin(alone.run()).await

@@ -1,32 +1,52 @@
 //! What becomes of a permit whose caller is cancelled.
 
-use futures::FutureExt;
+use std::rc::Rc;
+
+use futures::future::LocalBoxFuture;
 
 use super::*;
 use crate::env::tests::{pass_ms, waits_ms};
 use crate::node::tests::cluster;
+use crate::request::budget::{Admitted, Budget};
+use crate::request::cost::ReadCost;
 
-#[test]
-fn caller_that_is_cancelled_right_after_asking_leaks_no_permit() {
-    let [node] = cluster();
-    for core in &node.cores {
-        let call = with_permit(core.context(), ReadCost::TURN, 0, async || Ok(()));
-        assert_eq!(call.now_or_never(), None);
-        pass_ms(0);
-        assert_eq!(node.cores[0].heavy_requests(), (0, 1));
+/// Admits everything. Each admission holds a clone of the `Rc`.
+struct Counting(Rc<()>);
+
+impl Budget for Counting {
+    fn try_allowance(&self, _: u32) -> bool {
+        false
+    }
+
+    fn return_allowance(&self) {}
+
+    fn try_admit(self: Rc<Self>, _: u32, _: usize) -> Option<Admitted> {
+        Some(Box::new(self.0.clone()))
+    }
+
+    fn admit(
+        self: Rc<Self>,
+        _: u32,
+        _: Demand,
+        _: usize,
+    ) -> LocalBoxFuture<'static, Result<Admitted, Error>> {
+        Box::pin(async move { Ok(Box::new(self.0.clone()) as Admitted) })
     }
 }
 
 #[test]
 fn work_keeps_its_permit_after_its_caller_is_cancelled() {
-    let [node] = cluster();
+    let ([node], admissions) = (cluster(), Rc::new(()));
+    let context = node.cores[1].context();
+    context.set_budget(Rc::new(Counting(admissions.clone())));
+    let permits = || Rc::strong_count(&admissions) - 2;
     let (finish, finished) = oneshot::channel();
-    let work = async || Ok(finished.await);
-    let call = with_permit(node.cores[1].context(), ReadCost::TURN, 0, work);
+    let work = async |_: &Grant| Ok(finished.await);
+    let call = with_permit(context, Demand::heavy(ReadCost::TURN), 0, work);
     drop(waits_ms(0, call));
     pass_ms(0);
-    assert_eq!(node.cores[0].heavy_requests().0, 1);
+    assert_eq!(permits(), 1);
     finish.send(()).unwrap();
     pass_ms(0);
-    assert_eq!(node.cores[0].heavy_requests().0, 0);
+    assert_eq!(permits(), 0);
 }

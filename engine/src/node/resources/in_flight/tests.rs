@@ -117,6 +117,7 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
             txn(vec![Op::Range(*reads(len))], vec![]),
             txn(vec![], vec![compare(len)]),
             of(GetInShard {
+                bytes_max: usize::MAX,
                 request: *reads(len),
                 at: 1,
             }),
@@ -127,9 +128,6 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
         assert!(load.hold(long).is_err(), "{long:?}");
         assert!(load.hold(short).is_ok(), "{short:?}");
     }
-    let waits = |bytes| Some(size::waiting(bytes));
-    assert!(load.hold(waits(1 << 20)).is_err());
-    assert!(load.hold(waits(4000)).is_ok());
     let _more = load.hold(of(put(1300))).unwrap();
     assert!(load.hold(of(put(1))).is_err());
     assert!(load.hold(Some(size::alone(&range(100)))).is_ok());

@@ -76,7 +76,7 @@ fn unread_responses_throttle_only_their_connection() {
 fn partial_messages_share_one_limit() {
     run(async {
         let limits = Limits {
-            partial_bytes_max: 1 << 20,
+            core_partial_bytes_max: 1 << 20,
             ..Limits::default()
         };
         let server = Server::new(limits);

@@ -44,7 +44,7 @@ fn messages_held_by_streams_do_not_block_others() {
                 settle().await;
                 let small = call(&others, RANGE, &[], framed(b"7")).await.unwrap();
                 assert_eq!(small.status(), ("0", ""), "{path}");
-                let held = server.node.shared.partial();
+                let held = server.node.admission.requests.bytes();
                 assert!(held <= MAX + message.len(), "{held} are held");
             }
         });
@@ -88,7 +88,10 @@ fn gzip_requests_get_gzip_responses() {
 #[test]
 fn gzip_bombs_fail_and_release_memory() {
     run(async {
-        let server = server();
+        let server = Server::new(Limits {
+            core_partial_bytes_max: 64 << 20,
+            ..Limits::default()
+        });
         let client = server.client().await;
         let bomb = gzipped(&vec![0; 16 << 20]);
         let calls: Vec<_> = (0..20)
@@ -102,7 +105,7 @@ fn gzip_bombs_fail_and_release_memory() {
             let text = "grpc: received message after decompression larger than max 2097152";
             assert_eq!(answer.status(), ("8", text));
         }
-        // Calls that never finish hold their decompressed requests, up to the connection's limit.
+        // Calls that never finish hold their decompressed requests, up to the core's limit.
         let large = gzipped(&vec![0; 2 << 20]);
         let mut refused = 0;
         for _ in 0..40 {
@@ -143,7 +146,7 @@ fn an_evicted_lock_call_ends_and_frees_its_request() {
             assert_eq!(served.unwrap().status(), ("0", ""));
             tokio::time::sleep(Duration::from_secs(1)).await;
             assert_eq!(server.seen.open.get(), 1);
-            assert_eq!(server.node.shared.partial(), 0);
+            assert_eq!(server.node.admission.requests.bytes(), 0);
             assert_eq!(evicted.await.unwrap().unwrap().status().0, "8");
             assert!(!ordinary.is_finished());
         });

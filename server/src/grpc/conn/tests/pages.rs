@@ -16,7 +16,7 @@ use super::*;
 fn http_headers_are_bounded_per_request_and_in_total() {
     run(async {
         let limits = Limits {
-            partial_bytes_max: 1 << 20,
+            core_partial_bytes_max: 1 << 20,
             ..Limits::default()
         };
         let node = Node::new(MockService::default(), TestTime::new(), limits);
@@ -48,12 +48,12 @@ fn http_headers_are_bounded_per_request_and_in_total() {
             open.push(ask(10 << 10).await);
         }
         settle().await;
-        let held = node.shared.partial();
+        let held = node.admission.requests.bytes();
         assert!((512 << 10..=2 << 20).contains(&held), "{held}");
         let (too_long, _body) = ask(20 << 10).await;
         drop(open);
         settle().await;
-        assert_eq!(node.shared.partial(), 0);
+        assert_eq!(node.admission.requests.bytes(), 0);
         assert_eq!(too_long.await.unwrap().status(), 431);
     });
 }

@@ -1,11 +1,12 @@
 //! Connection shutdown, timeouts and fairness.
 
 use std::cell::Cell;
-use std::rc::Rc;
 
 use http2::frame::{flag, kind};
-use runtime::seam::Time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use engine::env::activity::{Activity, Class};
+use engine::env::scheduler::Scheduler;
 
 use super::*;
 use crate::grpc::{Inbound, Metadata, Outbound, Reply, Service, Status};
@@ -142,29 +143,20 @@ fn slow_frame_within_timeout_is_accepted() {
     });
 }
 
-/// A clock that advances only by the simulated cost of each call.
-#[derive(Clone)]
-struct Costly(TestTime, Rc<Cell<u64>>);
-
-impl Time for Costly {
-    type Sleep = <TestTime as Time>::Sleep;
-
-    fn now_ns(&self) -> u64 {
-        self.1.get()
-    }
-
-    fn sleep(&self, duration: Duration) -> Self::Sleep {
-        self.0.sleep(duration)
-    }
+thread_local! {
+    /// A clock for turns, which advances only by the simulated cost of each call.
+    static WORKED_NS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Each call costs 0.1 ms and responds with the number of calls served before it.
-struct Work(Rc<Cell<u64>>, Cell<u64>);
+struct Work(Cell<u64>);
+
+impl crate::admission::Cluster for Work {}
 
 impl Service for Work {
     async fn unary(&self, method: Method, _: Bytes, _: &Metadata) -> Result<Reply, Status> {
-        self.0.set(self.0.get() + 100_000);
-        let before = self.1.replace(self.1.get() + 1);
+        WORKED_NS.set(WORKED_NS.get() + 100_000);
+        let before = self.0.replace(self.0.get() + 1);
         if method == Method::KvTxn {
             // Simulates a call that continues on another core.
             tokio::task::yield_now().await;
@@ -183,21 +175,18 @@ impl Service for Work {
 fn expensive_calls_yield_to_other_connections() {
     for path in [RANGE, TXN] {
         run(async {
-            let clock = Rc::new(Cell::new(0));
-            let time = Costly(TestTime::new(), clock.clone());
-            let service = Work(clock, Cell::new(0));
+            let (service, time) = (Work(Cell::new(0)), TestTime::new());
             let node = crate::grpc::context::Node::new(service, time, Limits::default());
             let connect = || {
                 let (near, io) = tokio::io::duplex(1 << 20);
                 let (node, drain) = (node.clone(), crate::net::drain::Drain::new());
-                tokio::task::spawn_local(crate::grpc::conn::serve(
-                    node,
-                    b"",
-                    io,
-                    None.into(),
-                    drain,
-                    None,
-                ));
+                let scheduler = Scheduler::new(|| WORKED_NS.get());
+                let served = crate::grpc::conn::serve(node, b"", io, None.into(), drain, None);
+                let mut served = Box::pin(served);
+                tokio::task::spawn_local(std::future::poll_fn(move |cx| {
+                    scheduler.resume();
+                    scheduler.run(Class::Short, Activity::Request, || served.as_mut().poll(cx))
+                }));
                 client(near)
             };
             let (busy, other) = (connect().await, connect().await);

@@ -1,7 +1,7 @@
 //! One connection asks for more than a limit allows, and another is served all the same.
 
 use engine::error::Limit;
-use engine::limits::{DUMPS_MAX, HEAVY_WAITING_MAX};
+use engine::limits::DUMPS_MAX;
 use engine::node::frontend::dump::Dump;
 use engine::node::frontend::leader::LeaderCall;
 use engine::node::options::LoadMax;
@@ -90,43 +90,4 @@ fn a_follower_forwards_no_more_than_a_connections_share() {
         assert_eq!(one, Ok(()));
         assert!(all[0].is_ok() && all[requests - 1].is_err(), "{all:?}");
     });
-}
-
-#[test]
-fn heavy_requests_take_turns_by_connection() {
-    let cluster = scripted(1, 0, |_| ());
-    let [member] = cluster.started();
-    // No hash ends while a core is stopped.
-    cluster.executor.stop_core(member.life.get(), 1);
-    let served = Rc::new(Cell::new(0));
-    let hash = |connection: ConnectionId| {
-        let served = served.clone();
-        cluster.begin_call(member, async move |core| {
-            let hash = connection.scope(core.maintenance.hash_kv(0)).await;
-            hash.map(|_| served.replace(served.get() + 1))
-        })
-    };
-    let all = Vec::from_iter((0..HEAVY_WAITING_MAX + 10).map(|_| hash(GREEDY)));
-    cluster.wait(2);
-    let one = hash(MODEST);
-    cluster.wait(1);
-    cluster.executor.resume();
-    let served_before = cluster.drive("the hash", one).unwrap().unwrap();
-    assert!(served_before < 20, "{served_before}");
-    let refusal = all.iter().find_map(|it| it.take()?.err()).unwrap();
-    assert_eq!(refusal, Limit::HeavyRequests.into());
-}
-
-#[test]
-fn heavy_requests_that_are_given_up_leave_the_queue() {
-    let cluster = scripted(1, 0, |_| ());
-    let [member] = cluster.started();
-    cluster.executor.stop_core(member.life.get(), 1);
-    cluster.call(member, async |core| {
-        let hash = || tasks::timeout(Duration::from_secs(2), core.maintenance.hash_kv(0));
-        join_all((0..HEAVY_WAITING_MAX + 10).map(|_| hash())).await;
-        assert_eq!(hash().await.ok(), None, "it waits, and is not refused");
-    });
-    cluster.executor.resume();
-    cluster.check_nothing_is_left().unwrap();
 }

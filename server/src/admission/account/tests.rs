@@ -1,13 +1,13 @@
-//! Responses that exceed their reservation.
+//! Responses that wait for their client, or exceed their promise.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::request::budget::{Caller, Demand};
 
-use crate::grpc::{
-    Code, Cost, Inbound, Limits, Metadata, Method, Outbound, Reply, Service, Status,
-};
+use crate::admission::{CallKind, Returns};
+use crate::grpc::{Code, Inbound, Limits, Metadata, Method, Outbound, Reply, Service, Status};
 use crate::testing::*;
 
 /// Size of each response, in bytes.
@@ -16,12 +16,25 @@ const ANSWER: usize = 1 << 20;
 /// Responds after 10 ms with an unusually large value.
 struct Large;
 
+impl crate::admission::Cluster for Large {}
+
 impl Service for Large {
-    fn cost(&self, _: Method, _: &[u8]) -> Cost {
-        Cost::Value
+    fn classify(&self, method: Method, _: &[u8]) -> CallKind {
+        let is_read = method == Method::KvRange;
+        CallKind {
+            is_read,
+            write_operations: None,
+            returns: if is_read {
+                Returns::Found
+            } else {
+                Returns::Values
+            },
+        }
     }
 
-    async fn unary(&self, _: Method, _: Bytes, _: &Metadata) -> Result<Reply, Status> {
+    async fn unary(&self, method: Method, _: Bytes, _: &Metadata) -> Result<Reply, Status> {
+        let demand = Demand::response(usize::from(method == Method::KvRange) * ANSWER);
+        let _grant = Caller::current().unwrap().admit(demand, 0).await?;
         tokio::time::sleep(Duration::from_millis(10)).await;
         Ok(Reply::from_pieces([Bytes::from(vec![0; ANSWER])]))
     }
@@ -36,6 +49,7 @@ fn waiting_for_client_is_not_counted_as_slow() {
     run(async {
         let limits = Limits {
             queued_bytes_max: 100_000,
+            core_unread_bytes_max: 4 << 20,
             ..Limits::default()
         };
         let server = Server::of(Large, limits);
@@ -57,7 +71,7 @@ fn waiting_for_client_is_not_counted_as_slow() {
     });
 }
 
-/// Every write of the burst starts before the first response corrects the estimate.
+/// Every write of the burst starts before the first response raises the promise.
 #[test]
 fn a_burst_of_writes_cannot_queue_more_than_twice_the_budget() {
     const BUDGET: usize = 4 << 20;
@@ -76,7 +90,7 @@ fn a_burst_of_writes_cannot_queue_more_than_twice_the_budget() {
             open.push(response);
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
-        let unread = server.node.shared.unread();
+        let unread = server.node.admission.responses.unread();
         assert!(unread < 2 * BUDGET + 2 * ANSWER, "{unread} are unread");
         let puts = server.node.counters.method(Method::KvPut);
         assert!(puts.handled(Code::ResourceExhausted) > 0);

@@ -1,6 +1,6 @@
 //! Backpressure on queued response bytes, so that a client that does not read costs bounded memory.
-//! `transport` updates the meter as bytes are written or dropped; `call` and `stream` wait on it.
-//! Calls in progress also reserve their estimated response size here.
+//! The connection updates a meter as bytes are written or dropped, and its calls wait on it. A
+//! response that is admitted counts before it is queued.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,9 +29,16 @@ impl Meter {
         })
     }
 
-    /// Only while no writer waits.
     pub fn set_mark(&self, mark: usize) {
-        self.mark.set(mark);
+        if self.mark.replace(mark) < mark {
+            self.wake_next();
+        }
+    }
+
+    /// Counts `bytes` that are yet to be queued, until the result is dropped.
+    pub fn reserve(self: &Rc<Self>, bytes: usize) -> Reserved {
+        self.add(bytes);
+        Reserved(self.clone(), bytes)
     }
 
     pub fn bytes(&self) -> usize {
@@ -39,16 +46,7 @@ impl Meter {
     }
 
     pub fn has_room(&self) -> bool {
-        self.has_room_with(0)
-    }
-
-    /// Whether there would be room with `more` bytes.
-    pub fn has_room_with(&self, more: usize) -> bool {
-        self.bytes.get() + more <= self.mark.get()
-    }
-
-    pub fn is_half_full(&self) -> bool {
-        self.bytes.get() > self.mark.get() / 2
+        self.bytes.get() <= self.mark.get()
     }
 
     pub fn is_parent_full(&self) -> bool {
@@ -76,7 +74,7 @@ impl Meter {
         }
     }
 
-    pub(super) fn wake_next(&self) {
+    fn wake_next(&self) {
         if self.bytes.get() <= self.mark.get() {
             // End the borrow first: waking may run code that registers again.
             let next = self.waiting.borrow_mut().pop_first();
@@ -86,7 +84,7 @@ impl Meter {
         }
     }
 
-    pub(super) fn add(&self, n: usize) {
+    pub fn add(&self, n: usize) {
         self.bytes.set(self.bytes.get() + n);
         if let Some(parent) = &self.parent {
             parent.add(n);
@@ -94,12 +92,12 @@ impl Meter {
     }
 
     /// Subtracts bytes that were sent, dropped or only reserved.
-    pub(super) fn sub(&self, n: usize) {
+    pub fn sub(&self, n: usize) {
         if let Some(parent) = &self.parent {
             parent.sub(n);
         }
         let before = self.bytes.get();
-        debug_assert!(before >= n);
+        assert!(before >= n, "a meter counts what it is told to subtract");
         self.bytes.set(before - n);
         if before > self.mark.get() {
             self.wake_next();
@@ -107,9 +105,25 @@ impl Meter {
     }
 }
 
+/// See [`Meter::reserve`].
+#[derive(Debug)]
+pub struct Reserved(Rc<Meter>, usize);
+
+impl Reserved {
+    pub fn bytes(&self) -> usize {
+        self.1
+    }
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.0.sub(self.1);
+    }
+}
+
 /// Calls that wait for a condition which their connection checks in each turn.
 #[derive(Debug, Default)]
-pub(super) struct Parked(RefCell<BTreeMap<u32, Waker>>);
+pub struct Parked(RefCell<BTreeMap<u32, Waker>>);
 
 impl Parked {
     /// Ready if the condition `holds`.

@@ -1,14 +1,14 @@
-//! Scans a request before it is decoded, for the size of its response and for its route. Neither
-//! matters for a malformed request, because decoding rejects it.
+//! Scans a request before it is decoded, for its admission and for its route. Neither matters for a
+//! malformed request, because decoding rejects it.
 
-use crate::grpc::{Cost, Method};
+use crate::admission::{CallKind, Returns};
+use crate::grpc::Method;
 use crate::rpc::method::Effect;
 use crate::rpc::scan::{DEPTH_MAX, OP_TXN, TXN_COMPARE, fields};
 
 // Field numbers and wire types, from the `.proto` files.
 const RANGE_END: u64 = 2;
 const LIMIT: u64 = 3;
-const SERIALIZABLE: u64 = 7;
 const COUNT_ONLY: u64 = 9;
 const PUT_PREV_KV: u64 = 4;
 const DELETE_PREV_KV: u64 = 3;
@@ -17,43 +17,42 @@ const COMPARE_RANGE_END: u64 = 64;
 const OP_RANGE: u64 = 1;
 const TTL_KEYS: u64 = 2;
 
-pub(super) fn of(method: Method, message: &[u8]) -> Cost {
+pub(super) fn kind(method: Method, message: &[u8]) -> CallKind {
+    let is_read = is_read_only(method, message);
+    CallKind {
+        is_read,
+        write_operations: write_operations(method, message).filter(|_| !is_read),
+        returns: match method {
+            Method::KvRange | Method::LeaseLeases | Method::ElectionLeader => Returns::Found,
+            Method::KvTxn if is_read => Returns::Found,
+            _ => returns(method, message),
+        },
+    }
+}
+
+/// What a call that may run on another member returns.
+pub(super) fn returns(method: Method, message: &[u8]) -> Returns {
     match method {
-        Method::KvRange => range(message),
         Method::KvPut => put(message),
         Method::KvDeleteRange => delete(message),
         Method::KvTxn => txn(message, 0, &mut 0),
-        Method::LeaseTimeToLive if fields(message).any(|f| f.is(TTL_KEYS)) => Cost::Large,
-        Method::LeaseLeases => Cost::Large,
-        Method::ElectionLeader | Method::Usage => Cost::Value,
-        _ => Cost::Small,
+        Method::LeaseTimeToLive if fields(message).any(|f| f.is(TTL_KEYS)) => Returns::Ranges,
+        _ => Returns::Nothing,
     }
 }
 
 /// For a write that clients may send in any number, its operations beyond those of a put.
-pub(super) fn write_operations(method: Method, message: &[u8]) -> Option<usize> {
-    /// A compare and two branches cost little more than a put.
+fn write_operations(method: Method, message: &[u8]) -> Option<u32> {
+    /// A compare and two branches returned little more than a put.
     const SWAP_FIELDS: usize = 3;
     match method {
-        Method::KvTxn => Some(fields(message).count().saturating_sub(SWAP_FIELDS)),
+        Method::KvTxn => Some(fields(message).count().saturating_sub(SWAP_FIELDS) as u32),
         Method::KvPut
         | Method::KvDeleteRange
         | Method::LeaseGrant
         | Method::LeaseRevoke
         | Method::ElectionProclaim => Some(0),
         _ => None,
-    }
-}
-
-/// Whether a read-only call reads keys linearizably.
-pub(super) fn is_linearizable(method: Method, message: &[u8]) -> bool {
-    let of_range = |range| !fields(range).any(|field| field.is(SERIALIZABLE));
-    match method {
-        Method::KvRange => of_range(message),
-        Method::KvTxn => fields(message)
-            .filter(|field| field.number != TXN_COMPARE)
-            .any(|op| fields(op.bytes).any(|range| of_range(range.bytes))),
-        _ => method == Method::ElectionLeader,
     }
 }
 
@@ -93,7 +92,7 @@ fn ops_needed(message: &[u8], depth: usize) -> Option<usize> {
     Some(lengths.into_iter().max()? + nested)
 }
 
-fn range(message: &[u8]) -> Cost {
+fn range(message: &[u8]) -> Returns {
     let (mut is_one, mut limit, mut counts) = (true, 0, false);
     for field in fields(message) {
         match field.number {
@@ -104,80 +103,80 @@ fn range(message: &[u8]) -> Cost {
         }
     }
     match () {
-        () if counts => Cost::Small,
-        () if is_one || limit == 1 => Cost::Value,
-        () => Cost::Large,
+        () if counts => Returns::Nothing,
+        () if is_one || limit == 1 => Returns::Values,
+        () => Returns::Ranges,
     }
 }
 
-fn put(message: &[u8]) -> Cost {
+fn put(message: &[u8]) -> Returns {
     match fields(message).any(|f| f.is(PUT_PREV_KV)) {
-        true => Cost::Value,
-        false => Cost::Small,
+        true => Returns::Values,
+        false => Returns::Nothing,
     }
 }
 
-fn delete(message: &[u8]) -> Cost {
+fn delete(message: &[u8]) -> Returns {
     let (mut is_one, mut tells) = (true, false);
     for field in fields(message) {
         is_one &= !field.is(RANGE_END);
         tells |= field.is(DELETE_PREV_KV);
     }
     match (tells, is_one) {
-        (false, _) => Cost::Small,
-        (true, true) => Cost::Value,
-        (true, false) => Cost::Large,
+        (false, _) => Returns::Nothing,
+        (true, true) => Returns::Values,
+        (true, false) => Returns::Ranges,
     }
 }
 
 /// `values` counts the operations that return values, at all depths together.
-fn txn(message: &[u8], depth: usize, values: &mut usize) -> Cost {
+fn txn(message: &[u8], depth: usize, values: &mut usize) -> Returns {
     if depth == DEPTH_MAX {
-        return Cost::Large;
+        return Returns::Ranges;
     }
-    let mut most = Cost::Small;
+    let mut most = Returns::Nothing;
     for field in fields(message) {
-        let cost = match field.number {
+        let returned = match field.number {
             TXN_COMPARE => compare(field.bytes),
             _ => operation(field.bytes, depth, values),
         };
-        *values += usize::from(cost == Cost::Value);
-        if cost == Cost::Large || *values > VALUES_MAX {
-            return Cost::Large;
+        *values += usize::from(returned == Returns::Values);
+        if returned == Returns::Ranges || *values > VALUES_MAX {
+            return Returns::Ranges;
         }
-        if cost == Cost::Value {
-            most = cost;
+        if returned == Returns::Values {
+            most = returned;
         }
     }
     most
 }
 
-/// Maximum number of values that a transaction may return and still count as `Cost::Value`.
+/// Maximum number of values that a transaction may return and still count as `Returns::Values`.
 const VALUES_MAX: usize = 8;
 
 /// A compare over a range reads every key in it.
-fn compare(message: &[u8]) -> Cost {
+fn compare(message: &[u8]) -> Returns {
     match fields(message).any(|f| f.is(COMPARE_RANGE_END)) {
-        true => Cost::Large,
-        false => Cost::Small,
+        true => Returns::Ranges,
+        false => Returns::Nothing,
     }
 }
 
-fn operation(message: &[u8], depth: usize, values: &mut usize) -> Cost {
+fn operation(message: &[u8], depth: usize, values: &mut usize) -> Returns {
     let mut fields = fields(message);
     let Some(field) = fields.next() else {
-        return Cost::Small;
+        return Returns::Nothing;
     };
     if fields.next().is_some() {
         // No client sends this, and the decoder merges the fields into one operation.
-        return Cost::Large;
+        return Returns::Ranges;
     }
     match field.number {
         OP_RANGE => range(field.bytes),
         2 => put(field.bytes),
         3 => delete(field.bytes),
         OP_TXN => txn(field.bytes, depth + 1, values),
-        _ => Cost::Small,
+        _ => Returns::Nothing,
     }
 }
 

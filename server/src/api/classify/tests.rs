@@ -1,12 +1,13 @@
-//! Tests of response size estimates.
+//! Tests of what requests may return.
 #![allow(clippy::unwrap_used)]
 
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 
-use super::{is_plain_txn, is_read_only, of};
-use crate::grpc::{Cost, Method};
+use super::{is_plain_txn, is_read_only, returns};
+use crate::admission::Returns;
+use crate::grpc::Method;
 
 fn range(key: &str, end: &str) -> pb::RangeRequest {
     pb::RangeRequest {
@@ -16,53 +17,53 @@ fn range(key: &str, end: &str) -> pb::RangeRequest {
     }
 }
 
-fn cost_of_range(request: &pb::RangeRequest) -> Cost {
-    of(Method::KvRange, &request.encode_to_vec())
+fn returned_by_range(request: &pb::RangeRequest) -> Returns {
+    super::range(&request.encode_to_vec())
 }
 
 #[test]
-fn range_cost_depends_on_span_and_count_only() {
-    assert_eq!(cost_of_range(&range("a", "")), Cost::Value);
-    assert_eq!(cost_of_range(&range("a", "b")), Cost::Large);
-    assert_eq!(cost_of_range(&range("a", "\0")), Cost::Large);
+fn what_a_range_returns_depends_on_span_and_count_only() {
+    assert_eq!(returned_by_range(&range("a", "")), Returns::Values);
+    assert_eq!(returned_by_range(&range("a", "b")), Returns::Ranges);
+    assert_eq!(returned_by_range(&range("a", "\0")), Returns::Ranges);
     let mut first = range("a", "b");
     first.limit = 1;
-    assert_eq!(cost_of_range(&first), Cost::Value);
+    assert_eq!(returned_by_range(&first), Returns::Values);
     let mut count = range("a", "b");
     count.count_only = true;
-    assert_eq!(cost_of_range(&count), Cost::Small);
+    assert_eq!(returned_by_range(&count), Returns::Nothing);
     let mut keys = range("a", "b");
     keys.keys_only = true;
-    assert_eq!(cost_of_range(&keys), Cost::Large);
+    assert_eq!(returned_by_range(&keys), Returns::Ranges);
 }
 
 #[test]
-fn write_cost_depends_on_prev_kv() {
+fn what_a_write_returns_depends_on_prev_kv() {
     let mut put = pb::PutRequest {
         key: "a".into(),
         value: vec![1; 300].into(),
         ..Default::default()
     };
-    let cost = |put: &pb::PutRequest| of(Method::KvPut, &put.encode_to_vec());
-    assert_eq!(cost(&put), Cost::Small);
+    let returned = |put: &pb::PutRequest| returns(Method::KvPut, &put.encode_to_vec());
+    assert_eq!(returned(&put), Returns::Nothing);
     put.prev_kv = true;
-    assert_eq!(cost(&put), Cost::Value);
+    assert_eq!(returned(&put), Returns::Values);
     let mut delete = pb::DeleteRangeRequest {
         key: "a".into(),
         range_end: "b".into(),
         prev_kv: false,
     };
-    let cost = |delete: &_| {
-        of(
+    let returned = |delete: &_| {
+        returns(
             Method::KvDeleteRange,
             &pb::DeleteRangeRequest::encode_to_vec(delete),
         )
     };
-    assert_eq!(cost(&delete), Cost::Small);
+    assert_eq!(returned(&delete), Returns::Nothing);
     delete.prev_kv = true;
-    assert_eq!(cost(&delete), Cost::Large);
+    assert_eq!(returned(&delete), Returns::Ranges);
     delete.range_end = "".into();
-    assert_eq!(cost(&delete), Cost::Value);
+    assert_eq!(returned(&delete), Returns::Values);
 }
 
 fn txn(ops: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
@@ -75,34 +76,40 @@ fn txn(ops: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
     }
 }
 
-fn cost_of_txn(request: &pb::TxnRequest) -> Cost {
-    of(Method::KvTxn, &request.encode_to_vec())
+fn returned_by_txn(request: &pb::TxnRequest) -> Returns {
+    returns(Method::KvTxn, &request.encode_to_vec())
 }
 
 #[test]
-fn txn_cost_is_that_of_costliest_op() {
+fn txn_returns_as_much_as_its_largest_op() {
     let one = Request::RequestRange(range("a", ""));
     let all = Request::RequestRange(range("a", "b"));
-    assert_eq!(cost_of_txn(&txn([])), Cost::Small);
-    assert_eq!(cost_of_txn(&txn([one.clone()])), Cost::Value);
-    assert_eq!(cost_of_txn(&txn([one.clone(), all.clone()])), Cost::Large);
-    assert_eq!(cost_of_txn(&txn(vec![one.clone(); 100])), Cost::Large);
+    assert_eq!(returned_by_txn(&txn([])), Returns::Nothing);
+    assert_eq!(returned_by_txn(&txn([one.clone()])), Returns::Values);
+    assert_eq!(
+        returned_by_txn(&txn([one.clone(), all.clone()])),
+        Returns::Ranges
+    );
+    assert_eq!(
+        returned_by_txn(&txn(vec![one.clone(); 100])),
+        Returns::Ranges
+    );
     let nested = txn([Request::RequestTxn(txn([all]))]);
-    assert_eq!(cost_of_txn(&nested), Cost::Large);
+    assert_eq!(returned_by_txn(&nested), Returns::Ranges);
     let mut compares = txn([one]);
     compares.compare = vec![pb::Compare {
         key: "a".into(),
         range_end: "b".into(),
         ..Default::default()
     }];
-    assert_eq!(cost_of_txn(&compares), Cost::Large);
+    assert_eq!(returned_by_txn(&compares), Returns::Ranges);
 }
 
 #[test]
 fn undecodable_request_is_not_large() {
     for junk in [&[0xff_u8; 20][..], &[0x12, 0x7f, 1], &[0x0f], &[]] {
-        assert_ne!(of(Method::KvRange, junk), Cost::Large);
-        assert_eq!(of(Method::KvTxn, junk), Cost::Small);
+        assert_ne!(super::range(junk), Returns::Ranges);
+        assert_eq!(returns(Method::KvTxn, junk), Returns::Nothing);
     }
 }
 
@@ -113,7 +120,7 @@ fn unusual_encodings_do_not_hide_a_large_read() {
     let all = range("a", "b").encode_to_vec();
     let hidden = [&unknown_group[..], &all].concat();
     assert_eq!(pb::RangeRequest::decode(&hidden[..]), Ok(range("a", "b")));
-    assert_eq!(of(Method::KvRange, &hidden), Cost::Large);
+    assert_eq!(super::range(&hidden), Returns::Ranges);
 
     let field = |tag: u8, body: &[u8]| [&[tag, body.len() as u8][..], body].concat();
     let (unknown_field, merged_empty_range) = ([0x78, 1], [0x0a, 0]);
@@ -121,15 +128,19 @@ fn unusual_encodings_do_not_hide_a_large_read() {
         let hidden = field(0x1a, &[&field(0x0a, &all)[..], &suffix].concat());
         let plain = txn([Request::RequestRange(range("a", "b"))]);
         assert_eq!(pb::TxnRequest::decode(&hidden[..]), Ok(plain));
-        assert_eq!(of(Method::KvTxn, &hidden), Cost::Large, "{suffix:x?}");
+        assert_eq!(
+            returns(Method::KvTxn, &hidden),
+            Returns::Ranges,
+            "{suffix:x?}"
+        );
     }
 }
 
 #[test]
 fn nesting_does_not_hide_many_values() {
     let few = Request::RequestTxn(txn(vec![Request::RequestRange(range("a", "")); 4]));
-    assert_eq!(cost_of_txn(&txn([few.clone()])), Cost::Value);
-    assert_eq!(cost_of_txn(&txn(vec![few; 4])), Cost::Large);
+    assert_eq!(returned_by_txn(&txn([few.clone()])), Returns::Values);
+    assert_eq!(returned_by_txn(&txn(vec![few; 4])), Returns::Ranges);
 }
 
 #[test]

@@ -1,0 +1,111 @@
+//! Decides which requests may begin, and which wait. `docs/internals/admission.md` follows a put
+//! and a list through it, and [`limits`] has all its numbers.
+//!
+//! A request is judged by its kind and by the bytes that its message or the index shows, and never
+//! by what its connection has done before. Where connections wait, they get equal bytes.
+//!
+//! | what is admitted | by | for |
+//! |---|---|---|
+//! | an open call | `open_calls` | a core |
+//! | the bytes of a request | `requests` | a core |
+//! | a write | `write_queue`, into the `write_window` | the member |
+//! | a response | its connection's `account`, and then `responses` | a core |
+//! | heavy work | `heavy` | the member |
+
+pub mod limits;
+
+pub(crate) mod account;
+mod fair_queue;
+mod heavy;
+pub(crate) mod meter;
+pub(crate) mod open_calls;
+pub(crate) mod output;
+mod pool;
+pub(crate) mod requests;
+mod responses;
+pub(crate) mod write_queue;
+mod write_window;
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+pub use self::heavy::HeavyWork;
+pub use self::limits::Limits;
+use self::open_calls::OpenCalls;
+pub use self::requests::Requests;
+pub use self::responses::Responses;
+use self::write_queue::WriteQueue;
+pub use self::write_queue::{Cluster, CoreWrites, WriteStats};
+
+/// What a unary call is, as far as its message shows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CallKind {
+    /// Whether the call is sure to change nothing.
+    pub is_read: bool,
+    /// For a write that takes room in the window, its operations beyond those of a put.
+    pub write_operations: Option<u32>,
+    pub returns: Returns,
+}
+
+/// What a call may return.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Returns {
+    /// No keys or values. Its response counts as small, whatever its size.
+    #[default]
+    Nothing,
+    /// What the engine's search finds, and has admitted.
+    Found,
+    /// A value or a few.
+    Values,
+    /// Up to the whole store.
+    Ranges,
+}
+
+/// The part of admission that all cores of a member share.
+#[derive(Clone, Debug)]
+pub struct MemberAdmission {
+    writes: Arc<WriteQueue>,
+    heavy: HeavyWork,
+}
+
+impl MemberAdmission {
+    pub fn new(limits: &Limits) -> Self {
+        Self {
+            writes: Arc::default(),
+            heavy: HeavyWork::new(limits),
+        }
+    }
+}
+
+/// The admission of one core.
+#[derive(Debug)]
+pub struct Admission {
+    pub(crate) calls: OpenCalls,
+    pub requests: Rc<Requests>,
+    pub writes: CoreWrites,
+    pub responses: Rc<Responses>,
+    pub heavy: HeavyWork,
+}
+
+impl Admission {
+    pub fn new(limits: &Limits, member: MemberAdmission) -> Self {
+        Self {
+            calls: OpenCalls::new(limits.core_calls_max, limits.memory.clone()),
+            requests: Rc::new(Requests::new(limits)),
+            writes: CoreWrites::new(member.writes, limits),
+            responses: Rc::new(Responses::new(limits)),
+            heavy: member.heavy,
+        }
+    }
+
+    /// Counts, by name, what is held for calls. All are zero once no call is open.
+    pub fn held_for_calls(&self) -> [(&'static str, usize); 4] {
+        let writes = self.writes.stats();
+        [
+            ("permits", self.heavy.running().0),
+            ("admitted responses", self.responses.reserved()),
+            ("waiting writes", writes.waiting_bytes),
+            ("running writes", writes.running),
+        ]
+    }
+}

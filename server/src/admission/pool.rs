@@ -1,0 +1,149 @@
+//! Bytes that requests take for a while, and for which they wait in the [`FairQueue`].
+
+use std::fmt;
+use std::future::poll_fn;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Poll, Waker};
+
+use engine::request::wait::Wait;
+
+use super::fair_queue::{Entry, FairQueue, FlowId};
+
+/// What is taken of a pool.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Taken {
+    pub shares: usize,
+    pub bytes: usize,
+    pub shares_peak: usize,
+}
+
+/// Whether a share of so many bytes may be added to what is taken.
+type Rule = dyn Fn(Taken, usize) -> bool + Send + Sync;
+
+pub(super) struct Pool {
+    fits: Box<Rule>,
+    state: Mutex<State>,
+    /// The length of the queue, which is read in each turn of a connection.
+    waiting: AtomicUsize,
+}
+
+#[derive(Default)]
+struct State {
+    taken: Taken,
+    queue: FairQueue<Waker>,
+}
+
+impl State {
+    fn take(&mut self, bytes: usize) {
+        self.taken.shares += 1;
+        self.taken.bytes += bytes;
+        self.taken.shares_peak = self.taken.shares_peak.max(self.taken.shares);
+    }
+}
+
+/// Bytes of a pool, or the wait for them. Dropping it ends either.
+pub(super) struct Share {
+    pool: Arc<Pool>,
+    bytes: usize,
+    /// The share has its bytes once this is no longer in the queue.
+    entry: Option<Entry>,
+}
+
+impl Pool {
+    pub fn new(fits: impl Fn(Taken, usize) -> bool + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self {
+            fits: Box::new(fits),
+            state: Mutex::default(),
+            waiting: AtomicUsize::new(0),
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn taken(&self) -> Taken {
+        self.state().taken
+    }
+
+    pub fn waiting(&self) -> usize {
+        self.waiting.load(Relaxed)
+    }
+
+    pub fn has_waiting(&self, flow: FlowId) -> bool {
+        self.state().queue.has(flow)
+    }
+
+    /// `None` if `bytes` would have to wait.
+    pub fn try_take(self: &Arc<Self>, bytes: usize) -> Option<Share> {
+        let state = &mut *self.state();
+        (state.queue.is_empty() && (self.fits)(state.taken, bytes)).then(|| {
+            state.take(bytes);
+            self.share(bytes, None)
+        })
+    }
+
+    pub async fn take(self: &Arc<Self>, flow: FlowId, bytes: usize) -> Share {
+        let entry = {
+            let state = &mut *self.state();
+            let entry = state.queue.push(flow, bytes, Waker::noop().clone());
+            self.admit(state);
+            entry
+        };
+        let (share, _waiting) = (self.share(bytes, Some(entry)), Wait::Permit.begin());
+        poll_fn(|cx| match self.state().queue.get_mut(entry) {
+            Some(task) => {
+                task.clone_from(cx.waker());
+                Poll::Pending
+            }
+            None => Poll::Ready(()),
+        })
+        .await;
+        share
+    }
+
+    fn share(self: &Arc<Self>, bytes: usize, entry: Option<Entry>) -> Share {
+        let pool = self.clone();
+        Share { pool, bytes, entry }
+    }
+
+    /// Admits what fits by now. To be called when what the rule looks at may have changed.
+    pub fn reconsider(&self) {
+        if self.waiting() > 0 {
+            self.admit(&mut self.state());
+        }
+    }
+
+    /// It wakes under the lock, so that no task can end and leave another thread its last waker.
+    fn admit(&self, state: &mut State) {
+        while let Some((_, bytes, task)) = state.queue.pop_if(|it| (self.fits)(state.taken, it)) {
+            state.take(bytes);
+            task.wake();
+        }
+        self.waiting.store(state.queue.len(), Relaxed);
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        let state = &mut *self.pool.state();
+        if (self.entry.and_then(|entry| state.queue.remove(entry))).is_none() {
+            let taken = &mut state.taken;
+            assert!(
+                taken.shares > 0 && taken.bytes >= self.bytes,
+                "a share is returned once"
+            );
+            taken.shares -= 1;
+            taken.bytes -= self.bytes;
+        }
+        self.pool.admit(state);
+    }
+}
+
+impl fmt::Debug for Pool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}, {} waiting", self.taken(), self.waiting())
+    }
+}

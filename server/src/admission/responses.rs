@@ -1,0 +1,218 @@
+//! A core's memory for responses. A response counts in a [`Pool`] while it is read from the store,
+//! and then as *unread* until its client has taken it. No large response begins while too much is
+//! unread, and if one waits for that, stalled connections and streams lose their responses.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use engine::error::Error;
+use engine::memory::{Charge, Purpose};
+use engine::request::connection::ConnectionId;
+
+use super::Returns;
+use super::limits::{
+    CHARGE_STEP_BYTES, Limits, MEDIUM_BYTES_MAX, RETURNED_BYTES_MIN, SMALL_BYTES_MAX,
+    STALL_SCAN_INTERVAL, TINY_BYTES_MAX,
+};
+use super::pool::Pool;
+
+/// A connection that may have unread responses.
+pub(super) trait Reader {
+    /// When its client last made progress, if it has unread responses.
+    fn unread_since_ns(&self) -> Option<u64>;
+    /// Has it drop what its client has stopped reading, and returns how much that is.
+    fn give_up_stalled(&self, now_ns: u64) -> usize;
+}
+
+#[derive(Debug)]
+pub struct Responses {
+    pub(super) limits: Limits,
+    /// The medium and the large responses that are being read from the store.
+    pub(super) medium: Arc<Pool>,
+    pub(super) large: Arc<Pool>,
+    /// Only this core changes it. The rule of `large` reads it.
+    unread_bytes: Arc<AtomicUsize>,
+    /// The part of `unread_bytes` that lies within [`Limits::queued_bytes_max`] on each connection.
+    assured_bytes: Cell<usize>,
+    assured_charge: Charge,
+    is_rationing: Cell<bool>,
+    /// What the last writes have returned. It rises at once and falls slowly.
+    returned_bytes: Cell<usize>,
+    readers: RefCell<BTreeMap<ConnectionId, Weak<dyn Reader>>>,
+    scanned_at_ns: Cell<u64>,
+    given_up: Cell<u64>,
+}
+
+/// Counts a response outside any gRPC connection as unread until dropped.
+#[derive(Debug)]
+pub struct UnreadGuard(Rc<Responses>, usize);
+
+impl Drop for UnreadGuard {
+    fn drop(&mut self) {
+        self.0.set_unread(self.0.unread() - self.1);
+    }
+}
+
+impl Responses {
+    pub(super) fn new(limits: &Limits) -> Self {
+        let unread_bytes = Arc::new(AtomicUsize::new(0));
+        let (of_core, unread) = (limits.clone(), unread_bytes.clone());
+        let medium_max = limits.core_medium_bytes_max;
+        Self {
+            limits: limits.clone(),
+            medium: Pool::new(move |taken, _| taken.bytes < medium_max),
+            // One may always begin, whatever its size.
+            large: Pool::new(move |taken, _| {
+                unread.load(Relaxed) + taken.bytes <= of_core.unread_max()
+            }),
+            unread_bytes,
+            assured_bytes: Cell::new(0),
+            assured_charge: limits.memory.charge(Purpose::Allowances, 0),
+            is_rationing: Cell::new(false),
+            returned_bytes: Cell::new(0),
+            readers: RefCell::default(),
+            scanned_at_ns: Cell::new(0),
+            given_up: Cell::new(0),
+        }
+    }
+
+    pub fn unread(&self) -> usize {
+        self.unread_bytes.load(Relaxed)
+    }
+
+    fn set_unread(&self, bytes: usize) {
+        self.unread_bytes.store(bytes, Relaxed);
+        self.large.reconsider();
+    }
+
+    /// The bytes of the responses that are being read from the store, without the small ones.
+    pub fn reserved(&self) -> usize {
+        self.medium.taken().bytes + self.large.taken().bytes
+    }
+
+    /// How often a connection has lost its responses.
+    pub fn given_up(&self) -> u64 {
+        self.given_up.get()
+    }
+
+    /// Whether unread responses are over budget while other calls wait for that memory.
+    pub fn is_contended(&self) -> bool {
+        (self.large.waiting() > 0 || self.limits.memory.balance(Purpose::Wanted) > 0)
+            && self.unread() > self.limits.unread_max()
+    }
+
+    pub(super) fn is_far_over(&self, unread: usize) -> bool {
+        unread > 0 && unread > self.limits.unread_max().saturating_mul(2)
+    }
+
+    /// Whether unread responses take much of the memory that is left. What a connection may
+    /// otherwise always queue does not apply then, since clients choose how many there are.
+    pub(super) fn is_rationing(&self) -> bool {
+        self.is_rationing.get()
+    }
+
+    /// Whether unread responses take more memory than they leave.
+    pub(super) fn is_short(&self) -> bool {
+        self.assured_exceeds(2)
+    }
+
+    /// Refuses even a connection's only response while memory [is short](Self::is_short).
+    pub(super) fn check_room(&self, bytes: usize) -> Result<(), Error> {
+        if bytes > TINY_BYTES_MAX && self.is_short() {
+            let refusal = Error::NoMemoryFor("more unread responses");
+            return Err(self.limits.memory.refuse(refusal));
+        }
+        Ok(())
+    }
+
+    /// Whether the connections of all cores together have more assured bytes unread than so many
+    /// `halves` of the memory that is left. As many connections alone never do.
+    fn assured_exceeds(&self, halves: u64) -> bool {
+        let memory = &self.limits.memory;
+        let used = memory.balance(Purpose::Allowances);
+        used > halves * self.limits.queued_bytes_max as u64 && used > halves * memory.room() / 2
+    }
+
+    /// What one connection may queue of one class beyond the assured bytes, while the core has
+    /// plenty of room. Otherwise 0.
+    pub(super) fn plenty_bytes(&self) -> usize {
+        let most = self.limits.unread_max();
+        usize::from(self.unread() <= most / 2) * (most / 8)
+    }
+
+    /// What to set aside for a call whose response is known only once it has been executed.
+    pub(super) fn promise_bytes(&self, returns: Returns) -> usize {
+        match returns {
+            Returns::Nothing | Returns::Found => 0,
+            Returns::Values => self.returned_bytes.get().max(RETURNED_BYTES_MIN),
+            Returns::Ranges => self.returned_bytes.get().max(SMALL_BYTES_MAX),
+        }
+    }
+
+    pub(super) fn note_returned(&self, bytes: usize) {
+        let lower = self.returned_bytes.get() / 8 * 7;
+        self.returned_bytes
+            .set(lower.max(bytes.min(MEDIUM_BYTES_MAX)));
+    }
+
+    /// Counts an HTTP/1 response of `bytes` as unread until the guard is dropped.
+    pub fn track_unread(self: &Rc<Self>, bytes: usize) -> UnreadGuard {
+        self.set_unread(self.unread() + bytes);
+        UnreadGuard(self.clone(), bytes)
+    }
+
+    pub(super) fn add(&self, connection: ConnectionId, reader: Weak<dyn Reader>) {
+        self.readers.borrow_mut().insert(connection, reader);
+    }
+
+    pub(super) fn remove(&self, connection: ConnectionId) {
+        self.readers.borrow_mut().remove(&connection);
+    }
+
+    /// Changes a connection's unread responses from `before` to `after` bytes.
+    pub(super) fn count_unread(&self, before: usize, after: usize) {
+        assert!(before <= self.unread(), "the core counts each connection");
+        self.set_unread(self.unread() - before + after);
+        let most = self.limits.queued_bytes_max;
+        let assured = self.assured_bytes.get() - before.min(most) + after.min(most);
+        if self.assured_bytes.replace(assured) / CHARGE_STEP_BYTES != assured / CHARGE_STEP_BYTES {
+            self.assured_charge
+                .set((assured - assured % CHARGE_STEP_BYTES) as u64);
+        }
+    }
+
+    /// Evicts the responses of stalled clients if others need the memory, or if the core is far
+    /// over its budget.
+    pub(crate) fn evict_stalled(&self, now_ns: u64) {
+        let unread = self.unread();
+        let is_rationing = unread > 0 && self.assured_exceeds(1);
+        self.is_rationing.set(is_rationing);
+        let is_due = now_ns.saturating_sub(self.scanned_at_ns.get())
+            >= runtime::seam::ns(STALL_SCAN_INTERVAL);
+        if !(is_due && (is_rationing || self.is_contended() || self.is_far_over(unread))) {
+            return;
+        }
+        self.scanned_at_ns.set(now_ns);
+        let mut readers = Vec::from_iter(self.readers.borrow().values().filter_map(Weak::upgrade));
+        readers.retain(|it| it.unread_since_ns().is_some());
+        readers.sort_by_key(|it| it.unread_since_ns());
+        // Free a quarter of the budget, so that this does not run again for every response.
+        let kept = usize::from(!is_rationing) * (self.limits.unread_max() / 4 * 3);
+        let mut over = unread.saturating_sub(kept);
+        for reader in readers {
+            if over > 0
+                && let stalled @ 1.. = reader.give_up_stalled(now_ns)
+            {
+                over = over.saturating_sub(stalled);
+                self.given_up.update(|count| count + 1);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

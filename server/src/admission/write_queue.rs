@@ -1,0 +1,414 @@
+//! Where a member's writes wait before they take a revision, or are forwarded. Whatever has a
+//! revision delays all later ones, so only a [`WriteWindow`] of them runs, on all cores together.
+//!
+//! A small write, or one whose connection has little in flight, need not wait at all: it may
+//! *overdraw* the window. That takes no lock, so a light load meets none.
+//!
+//! Under overload, nearly all writes would begin just before their deadlines, and be done in vain.
+//! So one that is *late* at its turn lets the others pass. It is not refused, since the latency
+//! that makes it late may be that of a stall which has just ended.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use engine::error::Error;
+use engine::node::resources::in_flight::{Load, LoadReservation};
+use engine::request::connection::ConnectionId;
+
+use super::fair_queue::{Entry, FairQueue};
+use super::limits::{Limits, OVERDRAFT_BYTES, OVERDRAFT_CONNECTIONS, OVERDRAFT_WRITES, WRITES_MIN};
+use super::write_window::WriteWindow;
+
+/// One connection's writes. Their sizes are weights, as in [`Limits::write_weight`].
+#[derive(Debug)]
+pub(crate) struct ConnectionWrites {
+    connection: ConnectionId,
+    running_bytes: Cell<usize>,
+    waiting_bytes: Cell<usize>,
+}
+
+impl ConnectionWrites {
+    pub fn new(connection: ConnectionId) -> Self {
+        Self {
+            connection,
+            running_bytes: Cell::new(0),
+            waiting_bytes: Cell::new(0),
+        }
+    }
+
+    pub fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes.get()
+    }
+}
+
+/// What the window needs to know of the cluster.
+pub trait Cluster {
+    /// What a write takes from this member if it meets no queue.
+    fn base_latency_ns(&self) -> u64 {
+        0
+    }
+
+    /// Rises whenever another member takes over the writes.
+    fn leader_changes(&self) -> u64 {
+        0
+    }
+}
+
+/// For metrics.
+pub struct WriteStats {
+    /// The member's window, and the number of writes in it.
+    pub window_bytes: usize,
+    pub running: usize,
+    /// The writes of this core that wait, and how long all of them have waited.
+    pub waiting_bytes: usize,
+    pub waited_ns: u64,
+}
+
+/// One core's way into the member's queue.
+#[derive(Debug)]
+pub struct CoreWrites {
+    member: Arc<WriteQueue>,
+    /// The memory of the writes that wait.
+    waiting: Rc<Load>,
+    waiting_bytes: Cell<usize>,
+    waited_ns: Cell<u64>,
+}
+
+impl CoreWrites {
+    pub(super) fn new(member: Arc<WriteQueue>, limits: &Limits) -> Self {
+        Self {
+            member,
+            waiting: Load::within(limits.core_waiting_writes_max, limits.memory.clone()),
+            waiting_bytes: Cell::new(0),
+            waited_ns: Cell::new(0),
+        }
+    }
+
+    /// Admits a write of the weight `bytes`, or queues it.
+    pub(crate) fn enter<'a>(
+        &'a self,
+        own: &'a ConnectionWrites,
+        bytes: usize,
+        (now_ns, deadline_ns): (u64, Option<u64>),
+        cluster: &impl Cluster,
+    ) -> Ticket<'a> {
+        let mut wanted = OVERDRAFT_WRITES * bytes;
+        if own.waiting_bytes() == 0 {
+            wanted = wanted.min(OVERDRAFT_CONNECTIONS * (own.running_bytes.get() + bytes));
+        }
+        let stage = if self.member.overdrawn_bytes.load(Relaxed) + wanted <= OVERDRAFT_BYTES {
+            self.member.overdrawn_bytes.fetch_add(bytes, Relaxed);
+            Stage::Overdrawing
+        } else {
+            let times = (now_ns, deadline_ns.unwrap_or(u64::MAX));
+            (self.member.state()).enter(own.connection, bytes, times, cluster)
+        };
+        let ticket = Ticket {
+            core: self,
+            own,
+            bytes,
+            since_ns: now_ns,
+            stage,
+        };
+        ticket.count(usize::wrapping_add);
+        ticket
+    }
+
+    /// Counts the memory of a queued write whose request has `bytes`.
+    ///
+    /// # Errors
+    /// Too much waits.
+    pub(crate) fn hold(&self, bytes: usize) -> Result<Option<LoadReservation>, Error> {
+        self.waiting.hold(Some(bytes))
+    }
+
+    /// When a write in the member's window last succeeded.
+    pub(crate) fn succeeded_at_ns(&self) -> u64 {
+        self.member.state().succeeded_at_ns
+    }
+
+    pub fn stats(&self) -> WriteStats {
+        let state = self.member.state();
+        WriteStats {
+            window_bytes: state.window.bytes(),
+            running: state.running,
+            waiting_bytes: self.waiting_bytes.get(),
+            waited_ns: self.waited_ns.get(),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// With its deadline. The write is admitted once it is neither in the queue nor among the late.
+    Queued(Entry, u64),
+    Running,
+    /// Running outside the window.
+    Overdrawing,
+    Ended,
+}
+
+/// A write's place in the queue, and then in the window.
+pub(crate) struct Ticket<'a> {
+    core: &'a CoreWrites,
+    own: &'a ConnectionWrites,
+    bytes: usize,
+    /// When the write was queued, or began.
+    since_ns: u64,
+    stage: Stage,
+}
+
+impl Ticket<'_> {
+    pub fn is_queued(&self) -> bool {
+        matches!(self.stage, Stage::Queued(..))
+    }
+
+    /// Adds the write to the sums for its stage, or takes it out of them.
+    fn count(&self, change: fn(usize, usize) -> usize) {
+        let update = |sum: &Cell<usize>| sum.update(|all| change(all, self.bytes));
+        if self.is_queued() {
+            update(&self.own.waiting_bytes);
+            update(&self.core.waiting_bytes);
+        } else {
+            update(&self.own.running_bytes);
+        }
+    }
+
+    /// Ready once the write may begin.
+    pub fn poll_begin(&mut self, now_ns: u64, cx: &Context<'_>) -> Poll<()> {
+        let Stage::Queued(entry, deadline_ns) = self.stage else {
+            return Poll::Ready(());
+        };
+        let mut state = self.core.member.state();
+        let State { queue, late, .. } = &mut *state;
+        let late = late.get_mut(&(deadline_ns, entry)).map(|(_, write)| write);
+        if let Some(write) = queue.get_mut(entry).or(late) {
+            write.task.clone_from(cx.waker());
+            return Poll::Pending;
+        }
+        drop(state);
+        (self.core.waited_ns).update(|all| all + (now_ns - self.since_ns));
+        self.count(usize::wrapping_sub);
+        (self.stage, self.since_ns) = (Stage::Running, now_ns);
+        self.count(usize::wrapping_add);
+        Poll::Ready(())
+    }
+
+    /// A write whose ticket is dropped without this counts as abandoned.
+    pub fn end(mut self, has_succeeded: bool, now_ns: u64, cluster: &impl Cluster) {
+        if self.stage != Stage::Running {
+            return;
+        }
+        self.stage = Stage::Ended;
+        let state = &mut *self.core.member.state();
+        state.follow(now_ns, cluster);
+        // One that ends within its first turn has needed neither a disk nor a link.
+        if has_succeeded && now_ns > self.since_ns {
+            state.succeeded_at_ns = state.now_ns;
+            (state.window).note(self.since_ns, now_ns, || cluster.base_latency_ns());
+            state.forget_abandoned(self.since_ns);
+        }
+        state.release(self.bytes);
+        state.admit_waiting();
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.count(usize::wrapping_sub);
+        match self.stage {
+            Stage::Ended => {}
+            Stage::Overdrawing => {
+                (self.core.member.overdrawn_bytes).fetch_sub(self.bytes, Relaxed);
+            }
+            Stage::Queued(entry, deadline_ns) => {
+                (self.core.member.state()).withdraw(entry, deadline_ns, self.bytes);
+            }
+            Stage::Running => self.core.member.state().abandon(self.bytes, self.since_ns),
+        }
+    }
+}
+
+/// A write that has not been admitted.
+#[derive(Debug)]
+struct Waiting {
+    task: Waker,
+    /// When the write was queued, by the clock and by the window's rounds.
+    since_ns: u64,
+    since_round: u64,
+    deadline_ns: u64,
+}
+
+impl Waiting {
+    /// The time that the write must have left to be worth beginning. Its client may give up before
+    /// the deadline that is known here, the more so the longer the queues are. So it also needs a
+    /// quarter of its wait, counted at the present speed, which leaves out stalls. With over half
+    /// of its time left, it goes ahead whatever others have taken.
+    fn needed_ns(&self, window: &WriteWindow, now_ns: u64) -> u64 {
+        let (latency_ns, rounds) = (window.latency_ns(), window.rounds() - self.since_round);
+        (2 * latency_ns + rounds.saturating_mul(latency_ns) / 4).min(now_ns - self.since_ns)
+    }
+}
+
+/// One for a member. It wakes tasks under its lock, so that none can end and leave another thread
+/// its last waker.
+#[derive(Debug, Default)]
+pub(super) struct WriteQueue {
+    state: Mutex<State>,
+    overdrawn_bytes: AtomicUsize,
+}
+
+impl WriteQueue {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[derive(Debug, Default)]
+struct State {
+    window: WriteWindow,
+    /// The number of writes in the window.
+    running: usize,
+    /// Their bytes, and those of `abandoned`.
+    used_bytes: usize,
+    /// The starts and sizes of writes whose callers have left. Those go on, so they take up the
+    /// window until a later write has succeeded, or there is another leader.
+    abandoned: VecDeque<(u64, usize)>,
+    queue: FairQueue<Waiting>,
+    /// The writes that were late at their turns, by deadline, each with its bytes.
+    late: BTreeMap<(u64, Entry), (usize, Waiting)>,
+    leader_changes: u64,
+    /// The latest time at which a write has entered or ended, on any core.
+    now_ns: u64,
+    succeeded_at_ns: u64,
+}
+
+impl State {
+    /// A write that was abandoned under an earlier leader is committed or void by now.
+    fn follow(&mut self, now_ns: u64, cluster: &impl Cluster) {
+        self.now_ns = self.now_ns.max(now_ns);
+        let leader_changes = cluster.leader_changes();
+        if std::mem::replace(&mut self.leader_changes, leader_changes) != leader_changes {
+            self.forget_abandoned(u64::MAX);
+            self.admit_waiting();
+        }
+    }
+
+    fn enter(
+        &mut self,
+        connection: ConnectionId,
+        bytes: usize,
+        (now_ns, deadline_ns): (u64, u64),
+        cluster: &impl Cluster,
+    ) -> Stage {
+        self.follow(now_ns, cluster);
+        if self.used_bytes == 0 {
+            self.window.note_empty(cluster.base_latency_ns());
+        }
+        if self.queue.is_empty() && self.has_room() {
+            self.admit(bytes);
+            return Stage::Running;
+        }
+        self.window.note_full();
+        let write = Waiting {
+            task: Waker::noop().clone(),
+            since_ns: now_ns,
+            since_round: self.window.rounds(),
+            deadline_ns,
+        };
+        Stage::Queued(
+            self.queue.push(connection.into(), bytes, write),
+            deadline_ns,
+        )
+    }
+
+    fn has_room(&self) -> bool {
+        let least = if self.abandoned.is_empty() {
+            WRITES_MIN
+        } else {
+            1
+        };
+        self.used_bytes < self.window.bytes() || self.running < least
+    }
+
+    fn admit(&mut self, bytes: usize) {
+        assert!(self.has_room(), "no write passes a full window");
+        self.running += 1;
+        self.used_bytes += bytes;
+    }
+
+    fn admit_waiting(&mut self) {
+        while !(self.queue.is_empty() && self.late.is_empty()) && self.has_room() {
+            // Room that no other write wants goes to the late one with the best chance.
+            let (bytes, write) = (self.take_recovered())
+                .or_else(|| self.take_in_turn())
+                .or_else(|| Some(self.late.pop_last()?.1))
+                .expect("a write waits");
+            self.window.note_full();
+            self.admit(bytes);
+            write.task.wake();
+        }
+    }
+
+    /// The most urgent of the late writes that have enough time again, since the latency has
+    /// fallen. The last of them stands for all in how much that is.
+    fn take_recovered(&mut self) -> Option<(usize, Waiting)> {
+        let (_, (_, last)) = self.late.last_key_value()?;
+        let end_ns = self.now_ns + last.needed_ns(&self.window, self.now_ns);
+        let key = *self.late.range((end_ns, Entry::LEAST)..).next()?.0;
+        self.late.remove(&key)
+    }
+
+    /// The next write of the queue that is not late. Those before it are set aside.
+    fn take_in_turn(&mut self) -> Option<(usize, Waiting)> {
+        loop {
+            let (entry, bytes, write) = self.queue.pop_if(|_| true)?;
+            if self.now_ns + write.needed_ns(&self.window, self.now_ns) <= write.deadline_ns {
+                return Some((bytes, write));
+            }
+            self.late.insert((write.deadline_ns, entry), (bytes, write));
+        }
+    }
+
+    /// Takes a write out of the queue, or out of the window if it has been admitted meanwhile.
+    fn withdraw(&mut self, entry: Entry, deadline_ns: u64, bytes: usize) {
+        if self.queue.remove(entry).is_none() && self.late.remove(&(deadline_ns, entry)).is_none() {
+            self.release(bytes);
+            self.admit_waiting();
+        }
+    }
+
+    fn release(&mut self, bytes: usize) {
+        assert!(
+            self.running > 0 && self.used_bytes >= bytes,
+            "a write leaves the window once"
+        );
+        self.running -= 1;
+        self.used_bytes -= bytes;
+    }
+
+    fn abandon(&mut self, bytes: usize, began_ns: u64) {
+        self.release(bytes);
+        // More would change nothing, and the list would grow for as long as none succeeds.
+        if self.used_bytes <= 2 * self.window.bytes().max(bytes) {
+            self.used_bytes += bytes;
+            self.abandoned.push_back((began_ns, bytes));
+        }
+        self.admit_waiting();
+    }
+
+    /// Frees the room of the abandoned writes that began by `began_ns`.
+    fn forget_abandoned(&mut self, began_ns: u64) {
+        while let Some((_, bytes)) = self.abandoned.pop_front_if(|it| it.0 <= began_ns) {
+            self.used_bytes -= bytes;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
