@@ -121,10 +121,13 @@ fn round_trips_progress_while_timers_fire() {
         .and_then(|n| n.parse().ok());
     let trips: u64 = trips.unwrap_or(50_000);
     on_cores(2, move |core, outbox, mut inbox| async move {
-        for period_us in [50, 130, 1000] {
+        let has_fired = std::rc::Rc::new([const { std::cell::Cell::new(false) }; 3]);
+        for (timer, period_us) in [50, 130, 1000].into_iter().enumerate() {
+            let has_fired = has_fired.clone();
             spawn_scheduled(async move {
                 loop {
                     Sleep::new(Duration::from_micros(period_us)).await;
+                    has_fired[timer].set(true);
                 }
             });
         }
@@ -144,6 +147,10 @@ fn round_trips_progress_while_timers_fire() {
                 outbox.send(other, note);
             }
         }
+        assert!(
+            has_fired.iter().all(|it| it.get()),
+            "mail has starved a timer"
+        );
         // Flush the last replies, which the other core may need to reach its count.
         yield_now().await;
     });

@@ -118,19 +118,27 @@ fn http_1_0_stream_is_not_chunked() {
     });
 }
 
-/// Never answers.
-#[derive(Debug)]
-struct Mute;
+/// Never answers. Counts the calls that have begun, and each open one holds a clone of the count.
+#[derive(Debug, Default)]
+struct Mute(std::rc::Rc<std::cell::Cell<usize>>);
+
+impl Mute {
+    async fn wait<T>(&self) -> T {
+        let begun = self.0.clone();
+        begun.update(|count| count + 1);
+        pending().await
+    }
+}
 
 impl crate::admission::Cluster for Mute {}
 
 impl Service for Mute {
     async fn unary(&self, _: Method, _: Bytes, _: &Metadata) -> Result<Reply, Status> {
-        pending().await
+        self.wait().await
     }
 
     async fn stream(&self, _: Method, _: Inbound, _: Outbound, _: &Metadata) -> Result<(), Status> {
-        pending().await
+        self.wait().await
     }
 }
 
@@ -138,7 +146,7 @@ impl Service for Mute {
 fn disconnect_after_pipelined_data_cancels_call() {
     run(async {
         for path in ["lock/lock", "watch"] {
-            let server = Server::of(Mute, Limits::default());
+            let server = Server::of(Mute::default(), Limits::default());
             let (mut io, ended) = server.connect();
             let head = format!("POST /v3/{path} HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n");
             io.write_all(format!("{head}\r\n{{}}").as_bytes())
@@ -147,31 +155,21 @@ fn disconnect_after_pipelined_data_cancels_call() {
             io.write_all(&vec![b'x'; 100 << 10]).await.unwrap();
             drop(io);
             let _ = ended.await.unwrap();
+            let begun = &server.node.service.0;
+            assert_eq!(
+                (begun.get(), std::rc::Rc::strong_count(begun)),
+                (1, 1),
+                "{path}"
+            );
         }
     });
-}
-
-/// Never responds.
-#[derive(Debug)]
-struct Silent;
-
-impl crate::admission::Cluster for Silent {}
-
-impl Service for Silent {
-    async fn unary(&self, _: Method, _: Bytes, _: &Metadata) -> Result<Reply, Status> {
-        pending().await
-    }
-
-    async fn stream(&self, _: Method, _: Inbound, _: Outbound, _: &Metadata) -> Result<(), Status> {
-        pending().await
-    }
 }
 
 /// An incomplete message ties up the core's shared budget.
 #[test]
 fn incomplete_large_message_times_out() {
     run(async {
-        let server = Server::of(Silent, Limits::default());
+        let server = Server::of(Mute::default(), Limits::default());
         let (mut io, ended) = server.connect();
         let head = "POST /v3/watch HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n";
         let begun = format!("{head}2\r\n{{}}\r\n100000\r\n{{\"create_request\":{{\"key\":\"");
