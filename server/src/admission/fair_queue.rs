@@ -3,7 +3,7 @@
 //!
 //! Only a connection's first request has a place among the others, and it gets that place when it
 //! becomes the first. So a connection pays neither for what it had long ago, nor for what it
-//! withdraws.
+//! withdraws. It does pay for its last burst, even if that has left it with no request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +49,7 @@ impl Entry {
 pub(super) struct FairQueue<T> {
     /// Each request with its bytes.
     requests: BTreeMap<Entry, (usize, T)>,
-    /// Exactly the flows that have a request.
+    /// The flows that have a request, and those that still owe for a burst.
     flows: BTreeMap<FlowId, Flow>,
     /// The rank, [`Flow::due_bytes`] and connection of each flow. The first is served next.
     order: BTreeSet<(u32, u64, ConnectionId)>,
@@ -60,7 +60,7 @@ pub(super) struct FairQueue<T> {
 
 #[derive(Clone, Copy, Debug)]
 struct Flow {
-    /// The virtual time at which its first request is due.
+    /// The virtual time at which its first request is due, or at which it has paid.
     due_bytes: u64,
     /// What the flow has taken beyond that request without losing its place.
     burst_bytes: usize,
@@ -88,17 +88,21 @@ impl<T> FairQueue<T> {
     }
 
     pub fn has(&self, flow: FlowId) -> bool {
-        self.flows.contains_key(&flow)
+        self.first_of(flow).is_some()
     }
 
     pub fn push(&mut self, flow: FlowId, bytes: usize, request: T) -> Entry {
         self.last_number += 1;
         let number = self.last_number;
+        if !self.has(flow) {
+            let paid_bytes = self.leave(flow).map_or(0, |it| it.due_bytes);
+            self.line_up(
+                flow,
+                paid_bytes.saturating_sub(self.served_bytes) as usize + bytes,
+            );
+        }
         self.requests
             .insert(Entry { flow, number }, (bytes, request));
-        if !self.has(flow) {
-            self.line_up(flow, bytes);
-        }
         Entry { flow, number }
     }
 
@@ -110,7 +114,7 @@ impl<T> FairQueue<T> {
     /// Withdraws a request. `None` if it has had its turn.
     pub fn remove(&mut self, entry: Entry) -> Option<T> {
         let (_, request) = self.requests.remove(&entry)?;
-        if self.first_of(entry.flow).is_none() {
+        if !self.has(entry.flow) {
             self.leave(entry.flow);
         }
         Some(request)
@@ -118,9 +122,14 @@ impl<T> FairQueue<T> {
 
     /// Takes the request whose turn it is, with its bytes, if those fit.
     pub fn pop_if(&mut self, fits: impl FnOnce(usize) -> bool) -> Option<(Entry, usize, T)> {
-        let &(rank, due_bytes, connection) = self.order.first()?;
-        let flow = FlowId { rank, connection };
-        let (entry, bytes) = self.first_of(flow).expect("a flow has a request");
+        let (flow, due_bytes, (entry, bytes)) = loop {
+            let &(rank, due_bytes, connection) = self.order.first()?;
+            let flow = FlowId { rank, connection };
+            match self.first_of(flow) {
+                Some(first) => break (flow, due_bytes, first),
+                None => self.leave(flow),
+            };
+        };
         let (_, request) = fits(bytes).then(|| self.requests.remove(&entry))??;
         self.served_bytes = self.served_bytes.max(due_bytes);
         let burst_bytes = self.flows[&flow].burst_bytes;
@@ -134,8 +143,15 @@ impl<T> FairQueue<T> {
             }
             owed_bytes => {
                 self.leave(flow);
-                owed_bytes.inspect(|owed_bytes| self.line_up(flow, *owed_bytes));
+                let owed_bytes = owed_bytes.unwrap_or(burst_bytes);
+                if owed_bytes > 0 || self.has(flow) {
+                    self.line_up(flow, owed_bytes);
+                }
             }
+        }
+        if self.is_empty() {
+            self.flows.clear();
+            self.order.clear();
         }
         Some((entry, bytes, request))
     }
@@ -160,10 +176,13 @@ impl<T> FairQueue<T> {
         assert_eq!(self.order.len(), self.flows.len(), "a flow has one place");
     }
 
-    fn leave(&mut self, flow: FlowId) {
-        let Flow { due_bytes, .. } = self.flows.remove(&flow).expect("the flow is lined up");
-        let had_place = self.order.remove(&(flow.rank, due_bytes, flow.connection));
+    fn leave(&mut self, flow: FlowId) -> Option<Flow> {
+        let left = self.flows.remove(&flow)?;
+        let had_place = self
+            .order
+            .remove(&(flow.rank, left.due_bytes, flow.connection));
         assert!(had_place, "a flow has one place");
+        Some(left)
     }
 }
 
@@ -213,6 +232,22 @@ mod tests {
         }
         queue.push(flow(0), 500, 0);
         assert_eq!(pop(&mut queue), 0);
+    }
+
+    #[test]
+    fn long_backlog_gets_as_much_as_one_that_each_burst_empties() {
+        let (mut queue, mut served) = (FairQueue::default(), [0; 11]);
+        for _ in 0..11_000 {
+            queue.push(flow(0), 3000, 0);
+            for at in 1..11 {
+                if !queue.has(flow(at)) {
+                    (0..20).for_each(|_| _ = queue.push(flow(at), 3000, at));
+                }
+            }
+            served[pop(&mut queue)] += 1;
+        }
+        let is_equal = |count: &i32| (900..1100).contains(count);
+        assert!(served.iter().all(is_equal), "{served:?}");
     }
 
     #[test]
