@@ -23,6 +23,9 @@ const KEPT_LOG_BYTES: u64 = 64 << 20;
 
 const FLOOD_PUTS: usize = 200;
 
+/// A little more than the window of a member whose peers and disk are quick.
+const NEAR_WINDOW_BYTES: usize = 1_400_000;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Disturbance {
     StalledDisk(Whose),
@@ -66,7 +69,8 @@ impl Cluster {
         ];
         let voters = self.voters_from_leader()?.len();
         if voters >= 2 {
-            disturbances.push(self.fate.borrow_mut().pick(&[SlowLinks, NarrowLinks]));
+            // These come first, since the others leave windows too wide for a queue to fill them.
+            disturbances.insert(0, self.fate.borrow_mut().pick(&[SlowLinks, NarrowLinks]));
         }
         if voters >= 3 {
             disturbances.extend([SilentLeader, KilledLeader]);
@@ -115,9 +119,16 @@ impl Cluster {
 
         let (began, office) = (now(), Office::new(self));
         let round_trip = self.net.round_trip.get();
+        let windows_before = Vec::from_iter(voters.iter().map(|it| window_bytes(it)));
         self.begin(upset.disturbance, &voters)?;
         if !matches!(upset.disturbance, Flood(_)) {
             office.watch_until(began + upset.lasts)?;
+        }
+        let has_grown = |(member, before): (&&Member, &usize)| {
+            (*before..window_bytes(member)).contains(&NEAR_WINDOW_BYTES)
+        };
+        if upset.disturbance == NarrowLinks && voters.iter().zip(&windows_before).any(has_grown) {
+            return Err("a queue on the links has widened a window of writes".to_owned());
         }
         self.resume_hosts();
         self.start_all();
@@ -181,6 +192,11 @@ impl Cluster {
         voters.sort_by_key(|it| it.id != leader.id);
         Ok(voters)
     }
+}
+
+fn window_bytes(member: &Member) -> usize {
+    let server = member.servers.borrow().first().cloned();
+    server.map_or(0, |it| it.clients.admission.writes.stats().window_bytes)
 }
 
 /// Notes when a leader takes office.

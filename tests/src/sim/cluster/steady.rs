@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use engine::env::memory::{OpKind, Transfer};
 use engine::error::Error;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use server::rpc::Method;
 use testkit::client::pb;
 
@@ -117,16 +117,30 @@ pub(super) fn prepare(cluster: &Cluster, members: &[&Member]) -> Result<(), Stri
     prepared.map_err(|error| format!("the keys of the lists were not written: {error}"))
 }
 
-/// Sends so many `puts` at once on a new connection, and waits for their ends.
+/// Sends so many `puts` at once on a new connection, and waits for their ends. A put that another
+/// core's client sends meanwhile must pass a good part of them.
 pub(super) fn flood(cluster: &Cluster, member: &Member, puts: usize) -> Result<(), String> {
     let session = connect(cluster, member);
+    let other = cluster
+        .connect(member, member.core_count() - 1)
+        .expect("it serves");
     let flood = spawn_in(OUTSIDE, async move {
-        join_all((0..puts).map(|number| put(&session, "s/", number, 30))).await;
+        let all = join_all((0..puts).map(|number| put(&session, "s/", number, 30)));
+        let lone = async {
+            // By the end of this one, the flood has arrived.
+            put(&other, "s/", 0, 30).await?;
+            put(&other, "s/", 0, 30).await
+        };
+        join(all, lone).await
     });
-    cluster.drive("a flood", flood)
+    let (all, lone) = cluster.drive("a flood", flood)?;
+    let is_before = |it: &&i64| lone.as_ref().is_ok_and(|lone| *it < lone);
+    match all.iter().flatten().filter(is_before).count() {
+        before if before < puts => Ok(()),
+        _ => Err("a lone put has waited for a whole flood".to_owned()),
+    }
 }
 
-/// All connections share core 0, and so its window.
 fn connect(cluster: &Cluster, member: &Member) -> Session {
     cluster.connect(member, 0).expect("it serves")
 }
