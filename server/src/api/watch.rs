@@ -95,8 +95,9 @@ impl Feed for Permitted<'_> {
     }
 
     async fn prepare(&self, response: &Response) {
+        // No other response may wait here, even for a turn: it would not count as unread yet.
         if let Some(_only) = self.api.event_encoder.try_lock() {
-            wire::encode_ahead(response).await;
+            turn::scope(activity_of(response), wire::encode_ahead(response)).await;
         }
     }
 
@@ -134,6 +135,15 @@ impl Api {
             outbound.send_now(wire::watch(header, response))
         };
         carry(&feed, inbound, &outbound, send).await
+    }
+}
+
+/// What encoding and sending a `large` response counts as.
+fn activity_of(large: &Response) -> Activity {
+    // Only a watcher that is behind gets several revisions in one response.
+    match large.has_revisions() {
+        true => Activity::Events,
+        false => Activity::Request,
     }
 }
 
@@ -187,14 +197,10 @@ async fn carry(
                 let began = Instant::now();
                 // Only the last can be large.
                 let large = responses.last().filter(|it| it.wire_bytes() > STEP_BYTES);
-                let activity = match large.is_some_and(Response::has_revisions) {
-                    // Only a watcher that is behind gets several revisions in one response.
-                    true => Activity::Events,
-                    false => Activity::Request,
-                };
                 if let Some(large) = large {
-                    Box::pin(turn::scope(activity, feed.prepare(large))).await;
+                    Box::pin(feed.prepare(large)).await;
                 }
+                let activity = large.map_or(Activity::Request, activity_of);
                 turn::enter(activity, || responses.iter().try_for_each(&send))?;
                 feed.sent(&responses, began.elapsed());
                 if responses.len() > 1 {
