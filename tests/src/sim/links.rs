@@ -57,6 +57,9 @@ impl Links {
         let member = self.net.member(own)?;
         let cores = self.net.running(own)?;
         let at = usize::from(self.core.0) % cores.len();
+        // This stands for the pings of a real connection, from which a follower has its distance.
+        let (context, round_trip) = (cores[at].context(), self.net.round_trip.get());
+        (context.distances).note_round_trip(peer, round_trip, context.clock.now_ns());
         let hello = hello::to(&cores[at], peer, 0);
         let connection = Connection::new(&hello, 0, own == self.from, Arc::default());
         let mut calls = (member.servers.borrow()[at].forwarded)(peer, connection.outbox.clone());
