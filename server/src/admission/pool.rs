@@ -47,7 +47,7 @@ impl State {
 pub(super) struct Share {
     pool: Arc<Pool>,
     bytes: usize,
-    /// The share has its bytes once this is no longer in the queue.
+    /// The share waits while this entry is in the queue, and has its bytes otherwise.
     entry: Option<Entry>,
 }
 
