@@ -151,6 +151,19 @@ impl PageCache {
         self.room().saturating_sub(self.limit() / FREE_PARTS)
     }
 
+    /// What it can give up and still keep `current_bytes` of values. That is unlimited if it cannot
+    /// keep them anyway.
+    pub(crate) fn spare_beside(&self, current_bytes: u64) -> usize {
+        let limit = self.limit();
+        match limit.checked_sub(current_bytes as usize) {
+            // Pages hold some history too, and are rounded up.
+            Some(rest) => rest
+                .saturating_sub(current_bytes as usize / 2)
+                .max(limit / FREE_PARTS / 2),
+            None => usize::MAX,
+        }
+    }
+
     /// Is signaled while it has no [ample room](Self::ample_room), or has segments to give back.
     pub(crate) fn crowded(&self) -> Rc<Notify> {
         self.crowded.clone()

@@ -75,6 +75,7 @@ impl Scan {
 
     /// The same for a pass in the order of revisions, which jumps about within each run. It fills
     /// the cache while that has room. If memory is short, it loads only the first of `slots`.
+    /// `current_bytes` are those of the shard's current values.
     ///
     /// # Errors
     /// As [`Scan::load`].
@@ -82,13 +83,14 @@ impl Scan {
         &mut self,
         pages: &Pages,
         slots: &[PageSlot],
+        current_bytes: u64,
     ) -> Result<(), PageError> {
         let ids = Vec::from_iter(slots.iter().map(|slot| slot.page));
         Warmer(&pages.inner).load_around(&ids).await;
         if slots.iter().all(|slot| is_cached(pages, slot)) {
             return self.load(pages, slots).await;
         }
-        let window = self.reserve(pages);
+        let window = self.reserve(pages, current_bytes);
         let slots = Vec::from_iter(first_slots(slots.iter().copied(), window.max(PAGE_BYTES)));
         let most = self.granted_bytes - window;
         self.ahead.read(pages, &slots, most).await;
@@ -100,11 +102,11 @@ impl Scan {
 
     /// Follows the shard's share of the memory, as far as that is free. A pass does not wait for
     /// memory, since with less it only reads more often. Returns the window's part.
-    fn reserve(&mut self, pages: &Pages) -> usize {
-        let (kept, all) = (
-            Runs(pages).kept_bytes(),
-            pages.stats().allocated_bytes as usize,
-        );
+    fn reserve(&mut self, pages: &Pages, current_bytes: u64) -> usize {
+        // The cache pays for what is reserved, and must not pay with current values that it holds.
+        let spare = pages.inner.cache.borrow().spare_beside(current_bytes);
+        let kept = Runs(pages).kept_bytes().min(spare.max(PAGE_RUN_BYTES));
+        let all = pages.stats().allocated_bytes as usize;
         let window = (kept / WINDOW_PARTS).min(all);
         let wanted = kept.min(all) + window;
         self.granted_bytes = self.granted_bytes.min(wanted);

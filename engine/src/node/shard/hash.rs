@@ -34,7 +34,9 @@ pub(crate) async fn records(shard: &ShardData, ask: HashParams) -> Result<Vec<Ha
             }
             Step::Missing => {
                 pace().await;
-                scan.load_by_revision(&pages, &missing).await?;
+                let current_bytes = shard.store.borrow().index.stats().current_bytes;
+                scan.load_by_revision(&pages, &missing, current_bytes)
+                    .await?;
             }
         }
         pace().await;

@@ -9,10 +9,10 @@ use crate::memory::tests::{MIB, small};
 
 /// Reads a run of 4 MiB, in a member of 256 MiB whose other shards have `cached_bytes`. Returns the
 /// most bytes that were read ahead of the values, and the bytes that were reserved at first.
-fn scan_beside(cached_bytes: u64) -> (u64, u64) {
+fn scan_beside(cached_bytes: u64, current_bytes: u64) -> (u64, u64) {
     let ((ledger, allocated), disk) = (small(), disk());
     let options = PageOptions {
-        cache_bytes: 0,
+        cache_bytes: 64 << 10,
         memory: ShardShare::new(ledger.clone(), 1),
         ..options()
     };
@@ -27,7 +27,7 @@ fn scan_beside(cached_bytes: u64) -> (u64, u64) {
     disk.take_transfers();
     let (mut scan, mut read, mut ahead, mut reserved) = (Scan::default(), 0, 0, None);
     for (done, slot) in slots.iter().enumerate() {
-        let loaded = disk.run(scan.load_by_revision(&pages, &[*slot]));
+        let loaded = disk.run(scan.load_by_revision(&pages, &[*slot], current_bytes));
         loaded.unwrap().unwrap();
         assert_eq!(scan.peek(slot).unwrap().len(), 4000);
         let transfers = disk.take_transfers();
@@ -39,16 +39,17 @@ fn scan_beside(cached_bytes: u64) -> (u64, u64) {
         ahead = read
             .saturating_sub((done * 4 * BLOCK_BYTES) as u64)
             .max(ahead);
-        reserved.get_or_insert(ledger.balance(Purpose::Reserved));
+        // The first values may be cached.
+        reserved = reserved.or(Some(ledger.balance(Purpose::Reserved)).filter(|it| *it > 0));
     }
     drop(scan);
     assert_eq!(ledger.balance(Purpose::Reserved), 0);
-    (ahead, reserved.unwrap())
+    (ahead, reserved.unwrap_or(0))
 }
 
 #[test]
 fn scan_reserves_what_it_reads_ahead() {
-    let (ahead, reserved) = scan_beside(0);
+    let (ahead, reserved) = scan_beside(0, 4 * MIB);
     assert!(
         ahead > 2 * MIB && reserved >= ahead,
         "{reserved} for {ahead}"
@@ -56,7 +57,16 @@ fn scan_reserves_what_it_reads_ahead() {
 }
 
 #[test]
+fn scan_leaves_a_cache_the_memory_for_its_current_values() {
+    let (_, reserved) = scan_beside(0, 60 << 10);
+    assert!(
+        (1..=2 * PAGE_RUN_BYTES as u64).contains(&reserved),
+        "{reserved} bytes"
+    );
+}
+
+#[test]
 fn scan_reads_nothing_ahead_into_memory_that_a_cache_still_has() {
-    let (ahead, _) = scan_beside(220 * MIB);
+    let (ahead, _) = scan_beside(220 * MIB, 4 * MIB);
     assert!(ahead < PAGE_RUN_BYTES as u64, "{ahead} bytes");
 }

@@ -121,10 +121,12 @@ impl Dumps {
                 &mut fetch,
                 &mut missing,
             )?;
-            match batch {
-                Some(batch) => return Ok(batch),
-                None => scan.load_by_revision(&pages, &missing).await?,
+            if let Some(batch) = batch {
+                return Ok(batch);
             }
+            let current_bytes = self.data.store.borrow().index.stats().current_bytes;
+            scan.load_by_revision(&pages, &missing, current_bytes)
+                .await?;
         }
     }
 }
