@@ -67,7 +67,7 @@ pub use runs::Runs;
 pub use scan::Scan;
 pub use seal::Source;
 pub use trim::Trimmer;
-pub use warm::warm;
+pub use warm::{warm, warm_rewritten};
 
 /// One version of a key with its value, as passed to sealing and read back for rewriting.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use super::read::Reader;
 use super::{Access, Inner, Pages};
 use crate::env::turn::pace;
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES};
-use crate::mvcc::version::PageId;
+use crate::mvcc::version::{PageId, PageSlot};
 
 const EXTENT_BYTES: usize = 1 << 20;
 const EXTENT_BLOCKS: u32 = (EXTENT_BYTES / BLOCK_BYTES) as u32;
@@ -25,6 +25,13 @@ pub async fn warm(pages: &Pages, mut pause: impl AsyncFnMut()) {
             pause().await;
         }
     }
+}
+
+/// Loads those pages of `slots` that a rewrite has found no room for, as far as there is room now.
+pub async fn warm_rewritten(pages: &Pages, slots: &[PageSlot]) {
+    let mut ids = Vec::from_iter(slots.iter().map(|slot| slot.page));
+    ids.dedup();
+    Warmer(&pages.inner).load_around(&ids).await;
 }
 
 pub(super) struct Warmer<'a>(pub &'a Inner);

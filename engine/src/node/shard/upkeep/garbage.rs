@@ -13,6 +13,7 @@ use crate::ids::Revision;
 use crate::limits::{PAGE_BYTES, STEP_KEYS, WRITE_BYTES};
 use crate::mvcc::pages::{
     FileWork, PageError, Pass, Passes, Runs, SealRecord, Survey, Trimmer, moving_bytes,
+    warm_rewritten,
 };
 use crate::mvcc::version::Key;
 use crate::mvcc::{PageId, PageSlot, Value};
@@ -195,7 +196,7 @@ impl Collector<'_> {
         let _only = self.0.sealing.lock().await;
         records.sort_unstable_by_key(|it| it.revision);
         let slots = self.0.pages().seal(records.clone()).await?;
-        self.relocate(records, slots).await;
+        self.relocate(records, &slots).await;
         Ok(())
     }
 
@@ -218,15 +219,19 @@ impl Collector<'_> {
                 pace().await;
             }
         }
-        let _only = self.0.sealing.lock().await;
+        let sealing = self.0.sealing.lock().await;
         let slots = self.0.pages().seal_run(&mut records).await?;
-        self.relocate(records, slots).await;
+        self.relocate(records, &slots).await;
+        drop(sealing);
+        // The cache may have had no room for the run until its old pages were gone.
+        cache::make_room(self.0, bytes as usize).await;
+        warm_rewritten(&self.0.pages(), &slots).await;
         counts::add(&self.0.context.counts.sorted_bytes, bytes);
         Ok(bytes)
     }
 
-    async fn relocate(&self, records: Vec<SealRecord>, slots: Vec<PageSlot>) {
-        for (record, slot) in records.into_iter().zip(slots) {
+    async fn relocate(&self, records: Vec<SealRecord>, slots: &[PageSlot]) {
+        for (record, &slot) in records.into_iter().zip(slots) {
             pace().await;
             let store = &mut *self.0.store.borrow_mut();
             store
