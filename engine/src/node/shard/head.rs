@@ -145,13 +145,13 @@ impl Head {
         }
     }
 
-    /// Ready once a batch exists. Yields true if it is the only one and so can still grow.
-    pub fn poll_begun(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+    /// Ready once a batch exists.
+    pub fn poll_begun(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.batches.is_empty() {
             self.proposer = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        Poll::Ready(self.batches.len() == 1)
+        Poll::Ready(())
     }
 
     /// The first revision of the next batch, if that can still grow and has one.

@@ -43,15 +43,7 @@ impl Proposer {
     pub async fn run(self: Rc<Self>) {
         let mut was_large = false;
         loop {
-            // The clients of a large batch are about to write again, so wait and share one log
-            // write among them. A single client is never delayed.
-            if was_large
-                && !self.data.context.batch_delay.is_zero()
-                && poll_fn(|cx| self.head.borrow_mut().poll_begun(cx)).await
-            {
-                sleep(self.data.context.batch_delay).await;
-            }
-            self.wait_for_round().await;
+            self.wait_for_round(was_large).await;
             let mut batch = match poll_fn(|cx| self.head.borrow_mut().poll_batch(cx)).await {
                 Batch::Encoded(batch) => batch,
                 first @ Batch::Deletes(..) => self.encode_deletes(first),
@@ -83,9 +75,15 @@ impl Proposer {
         batch
     }
 
-    async fn wait_for_round(&self) {
+    /// If the last batch `was_large`, its clients are about to write again. On a slow disk the next
+    /// one waits for them, so that they share one sync. A single client is never delayed.
+    async fn wait_for_round(&self, was_large: bool) {
         poll_fn(|cx| self.head.borrow_mut().poll_begun(cx)).await;
         let context = &self.data.context;
+        let delay_end_ns = match was_large && !context.batch_delay.is_zero() {
+            true => context.clock.now_ns() + context.batch_delay.as_nanos() as u64,
+            false => 0,
+        };
         let (order, rounds) = (&context.order, &context.writes.rounds);
         while let Some(first) = { self.head.borrow().growing() }.filter(|_| order.is_open())
             && let unsettled = (order.settled(), order.last())
@@ -93,7 +91,7 @@ impl Proposer {
                 first,
                 unsettled,
                 (context.shards, context.distances.to_quorum()),
-                context.clock.now_ns(),
+                (context.clock.now_ns(), delay_end_ns),
             )
         {
             match hold.until {

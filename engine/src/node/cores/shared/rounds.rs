@@ -41,16 +41,16 @@ pub(crate) struct Hold {
 
 impl Rounds {
     /// `None` if a batch that begins with revision `first` is to be proposed now. `round_trip` is
-    /// that to the nearest quorum.
+    /// that to the nearest quorum. The batch begins no round before `delay_end_ns`.
     pub(crate) fn hold(
         &self,
         first: i64,
         (settled, last): (i64, i64),
         (shards, round_trip): (u16, Duration),
-        now_ns: u64,
+        (now_ns, delay_end_ns): (u64, u64),
     ) -> Option<Hold> {
         let mut round = self.round.lock().unwrap_or_else(PoisonError::into_inner);
-        if first <= round.last || shards == 1 {
+        if first <= round.last && shards > 1 {
             return None;
         }
         let until = Some(round.last).filter(|last| *last > settled);
@@ -61,8 +61,10 @@ impl Rounds {
                 .due_ns
                 .min(now_ns + if is_ample { 0 } else { linger_ns });
         }
-        if now_ns < round.due_ns && last - settled >= BUSY_REVISIONS {
-            let time = Duration::from_nanos(round.due_ns - now_ns);
+        let is_busy = shards > 1 && last - settled >= BUSY_REVISIONS;
+        let end_ns = delay_end_ns.max(u64::from(is_busy) * round.due_ns);
+        if now_ns < end_ns {
+            let time = Duration::from_nanos(end_ns - now_ns);
             return Some(Hold { time, until });
         }
         *round = Round {
@@ -89,37 +91,52 @@ mod tests {
     #[test]
     fn far_members_hold_a_write_for_a_fifth_of_their_round_trip() {
         let (rounds, far) = (Rounds::default(), (16, Duration::from_millis(5)));
-        assert_eq!(rounds.hold(2, (1, 20), far, 0), None);
-        assert_eq!(rounds.hold(21, (1, 30), far, 0), held(1_000_000, Some(20)));
+        assert_eq!(rounds.hold(2, (1, 20), far, (0, 0)), None);
+        assert_eq!(
+            rounds.hold(21, (1, 30), far, (0, 0)),
+            held(1_000_000, Some(20))
+        );
     }
 
     #[test]
     fn few_clients_are_never_held() {
         let rounds = Rounds::default();
         for last in 10..20 {
-            assert_eq!(rounds.hold(last, (last - 7, last), NEAR, 0), None);
+            assert_eq!(rounds.hold(last, (last - 7, last), NEAR, (0, 0)), None);
         }
     }
 
     #[test]
     fn busy_shards_go_together_soon_after_the_last_round_has_settled() {
         let rounds = Rounds::default();
-        assert_eq!(rounds.hold(2, (1, 20), NEAR, 0), None);
-        assert_eq!(rounds.hold(20, (1, 30), NEAR, 0), None);
+        assert_eq!(rounds.hold(2, (1, 20), NEAR, (0, 0)), None);
+        assert_eq!(rounds.hold(20, (1, 30), NEAR, (0, 0)), None);
         assert_eq!(
-            rounds.hold(21, (1, 30), NEAR, 0),
+            rounds.hold(21, (1, 30), NEAR, (0, 0)),
             held(ROUND_NS_MAX, Some(20))
         );
-        assert_eq!(rounds.hold(21, (20, 30), NEAR, 400), held(100, None));
-        assert_eq!(rounds.hold(31, (20, 40), NEAR, 480), held(20, None));
-        assert_eq!(rounds.hold(21, (20, 50), NEAR, 500), None);
-        assert_eq!(rounds.hold(31, (20, 51), NEAR, 501), None);
+        assert_eq!(rounds.hold(21, (20, 30), NEAR, (400, 0)), held(100, None));
+        assert_eq!(rounds.hold(31, (20, 40), NEAR, (480, 0)), held(20, None));
+        assert_eq!(rounds.hold(21, (20, 50), NEAR, (500, 0)), None);
+        assert_eq!(rounds.hold(31, (20, 51), NEAR, (501, 0)), None);
+    }
+
+    #[test]
+    fn delay_of_a_slow_disk_runs_beside_the_wait_for_the_round() {
+        let rounds = Rounds::default();
+        assert_eq!(rounds.hold(2, (1, 20), NEAR, (0, 0)), None);
+        assert_eq!(
+            rounds.hold(21, (20, 30), NEAR, (400, 1400)),
+            held(1000, None)
+        );
+        assert_eq!(rounds.hold(21, (20, 40), NEAR, (1400, 1400)), None);
+        assert_eq!(rounds.hold(31, (20, 40), NEAR, (1400, 1500)), None);
     }
 
     #[test]
     fn round_that_does_not_settle_holds_the_next_only_briefly() {
         let rounds = Rounds::default();
-        assert_eq!(rounds.hold(2, (1, 20), NEAR, 0), None);
-        assert_eq!(rounds.hold(21, (1, 30), NEAR, ROUND_NS_MAX), None);
+        assert_eq!(rounds.hold(2, (1, 20), NEAR, (0, 0)), None);
+        assert_eq!(rounds.hold(21, (1, 30), NEAR, (ROUND_NS_MAX, 0)), None);
     }
 }
