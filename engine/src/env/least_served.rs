@@ -13,6 +13,15 @@ use super::turn::SLICE_NS;
 /// How far a task's service may lie behind the fair service.
 const CREDIT_NS: u64 = SLICE_NS;
 
+/// The service of a task whose last turn has [stepped back](super::turn::step_back).
+const STEPPED_BACK: u64 = u64::MAX;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TurnCost {
+    pub(super) charged_ns: u64,
+    pub(super) steps_back: bool,
+}
+
 /// Ready tasks. Whoever runs them keeps the service of those that are not ready.
 pub struct LeastServed<T> {
     ready: BinaryHeap<Ready<T>>,
@@ -53,7 +62,10 @@ impl<T> LeastServed<T> {
     /// Returns the service with which the task waits. That of a new task is 0 before.
     #[inline]
     pub fn push(&mut self, service_ns: u64, task: T) -> u64 {
-        let service_ns = service_ns.max(self.fair_service_ns - CREDIT_NS);
+        let service_ns = match service_ns {
+            STEPPED_BACK => self.fair_service_ns + CREDIT_NS,
+            _ => service_ns.max(self.fair_service_ns - CREDIT_NS),
+        };
         self.arrivals += 1;
         self.ready.push(Ready {
             service_ns,
@@ -72,13 +84,18 @@ impl<T> LeastServed<T> {
         Some((next.service_ns, next.task))
     }
 
-    /// Notes a turn of a task that is not in the queue. The caller adds the time to its service.
+    /// Notes a turn of a task that is not in the queue. Adds it to the task's `service_ns`.
     #[inline]
-    pub fn note_turn(&mut self, took_ns: u64) {
+    pub fn note_turn(&mut self, service_ns: &mut u64, turn: TurnCost) {
+        *service_ns = match turn.steps_back {
+            true => STEPPED_BACK,
+            // A task that ran without queueing may still have that mark, which this clears.
+            false => service_ns.wrapping_add(turn.charged_ns),
+        };
         // The service of a fresh task does not raise the fair service, so an endless supply of
         // those would starve the others.
         if std::mem::take(&mut self.was_fresh) {
-            self.fair_service_ns += took_ns / (self.ready.len() as u64 + 1);
+            self.fair_service_ns += turn.charged_ns / (self.ready.len() as u64 + 1);
         }
     }
 }
@@ -112,9 +129,28 @@ mod tests {
 
     /// Runs the next task for `took_ns`, and returns it with its new service.
     fn run(queue: &mut LeastServed<u32>, took_ns: impl Fn(u32) -> u64) -> (u64, u32) {
-        let (service_ns, task) = queue.pop().unwrap();
-        queue.note_turn(took_ns(task));
-        (service_ns + took_ns(task), task)
+        let (mut service_ns, task) = queue.pop().unwrap();
+        let turn = TurnCost {
+            charged_ns: took_ns(task),
+            steps_back: task > 1000,
+        };
+        queue.note_turn(&mut service_ns, turn);
+        (service_ns, task)
+    }
+
+    #[test]
+    fn small_task_passes_those_that_step_back_even_if_it_has_had_more_time() {
+        let (mut queue, mut services_ns) = (LeastServed::default(), [0; 1101]);
+        for round in 0..100 {
+            for task in (1001..=1100).chain([0]) {
+                queue.push(services_ns[task as usize], task);
+            }
+            for turn in 0..=100 {
+                let (service_ns, task) = run(&mut queue, |it| SLICE_NS / (5 + u64::from(it)));
+                services_ns[task as usize] = service_ns;
+                assert!(round == 0 || (task == 0) == (turn == 0));
+            }
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 use std::cell::Cell;
 
 use super::activity::{Activity, ByClass, Class};
+use super::least_served::TurnCost;
 use super::turn::{self, SLICE_NS, TurnClock};
 
 /// The most shares of a class.
@@ -21,7 +22,7 @@ const CREDIT_NS: u64 = 8 * SLICE_NS;
 
 /// No turn is charged more. The thread may have been suspended in it, and its class would then pay
 /// with a pause several times as long.
-pub const CHARGE_MAX_NS: u64 = 16 * SLICE_NS;
+const CHARGE_MAX_NS: u64 = 16 * SLICE_NS;
 
 /// A turn of this length is reported.
 pub const LONG_TURN_NS: u64 = 100_000_000;
@@ -53,6 +54,7 @@ pub struct Scheduler {
     /// The highest of those at which a class was chosen. One that has been idle begins here.
     floor_ns: Cell<u64>,
     urgent_until_ns: Cell<u64>,
+    last_turn: Cell<TurnCost>,
     run_ns: ByClass<Cell<u64>>,
     wait_ns: ByClass<Cell<u64>>,
     long_turns: Cell<Option<LongTurns>>,
@@ -66,6 +68,7 @@ impl Scheduler {
             virtual_ns: Default::default(),
             floor_ns: Cell::new(CREDIT_NS),
             urgent_until_ns: Cell::new(0),
+            last_turn: Cell::default(),
             run_ns: Default::default(),
             wait_ns: Default::default(),
             long_turns: Cell::new(None),
@@ -114,13 +117,23 @@ impl Scheduler {
         if remarks.is_urgent {
             self.urgent_until_ns.set(self.now_ns() + URGENT_NS);
         }
-        let weighted_ns = took_ns.min(CHARGE_MAX_NS) * FULL_SHARES / self.shares(class);
+        let (charged_ns, steps_back) = (took_ns.min(CHARGE_MAX_NS), remarks.steps_back);
+        self.last_turn.set(TurnCost {
+            charged_ns,
+            steps_back,
+        });
+        let weighted_ns = charged_ns * FULL_SHARES / self.shares(class);
         self.virtual_ns[class as usize].update(|ns| ns + weighted_ns);
         self.run_ns[class as usize].update(|ns| ns + took_ns);
         if took_ns >= LONG_TURN_NS {
             self.note_long_turn(took_ns, activity, call);
         }
         output
+    }
+
+    #[inline]
+    pub fn last_turn(&self) -> TurnCost {
+        self.last_turn.get()
     }
 
     #[inline]

@@ -18,11 +18,13 @@ pub(super) struct Remarks {
     /// One of its futures has yielded because the slice is used up.
     has_yielded: bool,
     pub is_urgent: bool,
+    pub steps_back: bool,
 }
 
 const NO_REMARKS: Remarks = Remarks {
     has_yielded: false,
     is_urgent: false,
+    steps_back: false,
 };
 
 /// The clock that times turns, in nanoseconds.
@@ -143,6 +145,12 @@ pub fn wake_in_bulk_turn(cx: &Context<'_>) {
 /// Says that this core's upkeep has fallen behind, or that somebody waits for it.
 pub fn hurry() {
     remark(|it| it.is_urgent = true);
+}
+
+/// Says that this turn works for a write that has had to queue, and so gains nothing by haste. For
+/// its next turn, the task lines up behind the short tasks that have no such writes.
+pub fn step_back() {
+    remark(|it| it.steps_back = true);
 }
 
 /// Names the RPC that runs now, in case it holds the core too long.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use engine::env::activity::{Activity, ByClass, Class};
 use engine::env::least_served::LeastServed;
-use engine::env::scheduler::{CHARGE_MAX_NS, Scheduler};
+use engine::env::scheduler::Scheduler;
 use engine::env::turn::SLICE_NS;
 
 pub(super) type Runnable = async_task::Runnable<Label>;
@@ -151,10 +151,10 @@ impl RunQueues {
         self.scheduler.note_wait(class, began_ns - since_ns.get());
         for _ in 0..count {
             let task = self.pop(class).expect("only a round takes tasks");
-            let (label, turn_began_ns) = (*task.metadata(), self.scheduler.now_ns());
+            let label = *task.metadata();
             self.scheduler.run(class, label.activity, || task.run());
             if class == Class::Short {
-                self.charge(label, self.scheduler.now_ns() - turn_began_ns);
+                self.charge(label);
             }
             if self.scheduler.now_ns() - began_ns >= SLICE_NS {
                 break;
@@ -167,10 +167,9 @@ impl RunQueues {
     }
 
     /// Ends the turn of a short task.
-    fn charge(&self, label: Label, took_ns: u64) {
-        let took_ns = took_ns.min(CHARGE_MAX_NS);
-        self.services_ns.borrow_mut()[label.key] += took_ns;
-        self.short.borrow_mut().note_turn(took_ns);
+    fn charge(&self, label: Label) {
+        let turn = self.scheduler.last_turn();
+        (self.short.borrow_mut()).note_turn(&mut self.services_ns.borrow_mut()[label.key], turn);
         if let Some(task) = self.unfinished.take() {
             self.push(task);
         }

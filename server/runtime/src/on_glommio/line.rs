@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::task::Waker;
 
-use engine::env::least_served::LeastServed;
+use engine::env::least_served::{LeastServed, TurnCost};
 
 #[derive(Default)]
 pub(super) struct Line(RefCell<LeastServed<Weak<Place>>>);
@@ -37,8 +37,8 @@ impl Line {
         place
     }
 
-    pub fn note_turn(&self, took_ns: u64) {
-        self.0.borrow_mut().note_turn(took_ns);
+    pub fn note_turn(&self, service_ns: &mut u64, turn: TurnCost) {
+        self.0.borrow_mut().note_turn(service_ns, turn);
     }
 
     pub fn call_next(&self) {

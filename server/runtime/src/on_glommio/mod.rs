@@ -156,8 +156,7 @@ impl State {
         let took_ns = (self.scheduler.now_ns() - began_ns).min(CYCLE_NS);
         self.spent_ns[class as usize].update(|ns| ns + took_ns);
         if class == Class::Short {
-            task.service_ns += took_ns;
-            line.note_turn(took_ns);
+            line.note_turn(&mut task.service_ns, self.scheduler.last_turn());
         }
         self.call_next(class);
         polled
