@@ -43,9 +43,9 @@ pub struct Args {
     /// Number of rounds, each on fresh servers
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Another build of Stoa to compare with
+    /// Another build of Stoa to compare with; may be repeated
     #[arg(long)]
-    before: Option<PathBuf>,
+    before: Vec<PathBuf>,
     /// Leaves etcd out
     #[arg(long)]
     no_etcd: bool,
@@ -80,12 +80,12 @@ struct Cell {
 
 pub fn run(args: &Args) -> Result<(), Failure> {
     let mut servers: Vec<Server> = vec![("stoa".to_owned(), Kind::StoaByDefault, None)];
-    if args.before.is_some() {
-        servers.push((
-            "before".to_owned(),
-            Kind::StoaByDefault,
-            args.before.clone(),
-        ));
+    for program in &args.before {
+        let name = match args.before.len() {
+            1 => "before".to_owned(),
+            _ => program.display().to_string(),
+        };
+        servers.push((name, Kind::StoaByDefault, Some(program.clone())));
     }
     if !args.no_etcd {
         let [_, (name, kind)] = crate::fail_over::sides()?;
