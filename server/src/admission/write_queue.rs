@@ -24,6 +24,9 @@ use super::fair_queue::{Entry, FairQueue};
 use super::limits::{Limits, OVERDRAFT_BYTES, OVERDRAFT_CONNECTIONS, OVERDRAFT_WRITES, WRITES_MIN};
 use super::write_window::WriteWindow;
 
+/// From the opening of a call to its deadline.
+type Deadline = std::ops::Range<u64>;
+
 /// One connection's writes. Their sizes are weights, as in [`Limits::write_weight`].
 #[derive(Debug)]
 pub(crate) struct ConnectionWrites {
@@ -94,7 +97,7 @@ impl CoreWrites {
         &'a self,
         own: &'a ConnectionWrites,
         bytes: usize,
-        (now_ns, deadline_ns): (u64, Option<u64>),
+        (now_ns, deadline): (u64, Option<Deadline>),
         cluster: &impl Cluster,
     ) -> Ticket<'a> {
         let mut wanted = OVERDRAFT_WRITES * bytes;
@@ -105,7 +108,7 @@ impl CoreWrites {
             self.member.overdrawn_bytes.fetch_add(bytes, Relaxed);
             Stage::Overdrawing
         } else {
-            let times = (now_ns, deadline_ns.unwrap_or(u64::MAX));
+            let times = (now_ns, deadline.unwrap_or(now_ns..u64::MAX));
             (self.member.state()).enter(own.connection, bytes, times, cluster)
         };
         let ticket = Ticket {
@@ -238,8 +241,9 @@ impl Drop for Ticket<'_> {
 #[derive(Debug)]
 struct Waiting {
     task: Waker,
-    /// When the write was queued, by the clock and by the window's rounds.
-    since_ns: u64,
+    /// When its call was opened. Flow control may have kept its message in the client since.
+    opened_ns: u64,
+    /// The window round in which it was queued.
     since_round: u64,
     deadline_ns: u64,
 }
@@ -251,7 +255,8 @@ impl Waiting {
     /// of its time left, it goes ahead whatever others have taken.
     fn needed_ns(&self, window: &WriteWindow, now_ns: u64) -> u64 {
         let (latency_ns, rounds) = (window.latency_ns(), window.rounds() - self.since_round);
-        (2 * latency_ns + rounds.saturating_mul(latency_ns) / 4).min(now_ns - self.since_ns)
+        (2 * latency_ns + rounds.saturating_mul(latency_ns) / 4)
+            .min(now_ns.saturating_sub(self.opened_ns))
     }
 }
 
@@ -303,7 +308,7 @@ impl State {
         &mut self,
         connection: ConnectionId,
         bytes: usize,
-        (now_ns, deadline_ns): (u64, u64),
+        (now_ns, deadline): (u64, Deadline),
         cluster: &impl Cluster,
     ) -> Stage {
         self.follow(now_ns, cluster);
@@ -317,13 +322,13 @@ impl State {
         self.window.note_full();
         let write = Waiting {
             task: Waker::noop().clone(),
-            since_ns: now_ns,
+            opened_ns: deadline.start,
             since_round: self.window.rounds(),
-            deadline_ns,
+            deadline_ns: deadline.end,
         };
         Stage::Queued(
             self.queue.push(connection.into(), bytes, write),
-            deadline_ns,
+            deadline.end,
         )
     }
 

@@ -40,6 +40,8 @@ pub struct Metadata {
     pub gzip: bool,
     /// The call's deadline, in the node's monotonic nanoseconds.
     pub deadline_ns: Option<u64>,
+    /// How long before that its headers came. It is narrow, because each call's future holds it.
+    pub timeout_ms: u32,
     /// The client's address. `None` for Unix sockets and forwarded calls.
     pub from: Option<SocketAddr>,
     /// The name in the client certificate, if it serves as the user name.
@@ -120,6 +122,7 @@ impl Metadata {
                         Refusal::new(400, Code::Internal, text)
                     })?;
                     meta.deadline_ns = Some(now_ns.saturating_add(limit));
+                    meta.timeout_ms = u32::try_from(limit / 1_000_000).unwrap_or(u32::MAX);
                 }
                 b"grpc-encoding" if value == b"gzip" => meta.gzip = true,
                 b"grpc-encoding" if value != b"identity" && !value.is_empty() => {

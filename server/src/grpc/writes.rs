@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::task::{Poll, ready};
 
 use bytes::Bytes;
+use engine::env::turn;
 use engine::request::wait::Wait;
 use futures::future::{Either, select};
 use runtime::seam::{Time, ns};
@@ -31,7 +32,9 @@ impl<'a, S: Service, T: Time> Write<'a, S, T> {
         let base_latency_ns = || node.service.base_latency_ns();
         let bytes =
             (node.limits).write_weight(self.message.len(), operations as usize, base_latency_ns);
-        let times = (context.deadlines.now(), self.meta.deadline_ns);
+        let allowed_ns = u64::from(self.meta.timeout_ms) * 1_000_000;
+        let deadline = (self.meta.deadline_ns).map(|end_ns| end_ns - allowed_ns..end_ns);
+        let times = (context.deadlines.now(), deadline);
         (node.admission.writes).enter(&context.writes, bytes, times, &node.service)
     }
 
@@ -44,6 +47,7 @@ impl<'a, S: Service, T: Time> Write<'a, S, T> {
         let (mut since_ns, mut stall) = (deadlines.now(), after(deadlines.now()));
         let mut write = pin!(self.wait_and_run(ticket));
         poll_fn(|cx| {
+            turn::step_back();
             if let Poll::Ready(answer) = write.as_mut().poll(cx) {
                 return Poll::Ready(answer);
             }

@@ -197,7 +197,7 @@ fn offer(per_s: u64, lag_ms: u64, works: impl Fn(u64) -> bool) -> (Vec<u64>, usi
         while sent < ms * per_s / 1000 {
             sent += 1;
             let Client(core, own) = &clients[sent as usize % clients.len()];
-            let times = (now, Some(now + 5000 * MS));
+            let times = (now, Some(now..now + 5000 * MS));
             waiting.push((ms, core.enter(own, 33_000, times, &NEAR)));
         }
         let is_over = |began_ms: u64| began_ms + 5000 <= ms + lag_ms;
