@@ -1,222 +1,174 @@
 //! One connection's responses. A response is admitted once, for the bytes that the engine's search
-//! has found, and waits only for others of its class:
-//!
-//! | class | begins while | and then takes a share of |
-//! |---|---|---|
-//! | small | the connection has few small ones queued, as it does unless it reads nothing | |
-//! | medium | it has few medium ones queued, or the core has plenty of room | the medium pool |
-//! | large | it has under half of the core's budget | what is not unread of that budget |
-//! | returned | as medium, for what a write returns | |
-//!
-//! What a write returns is known only after it has been executed, perhaps on another member. So it
-//! is *promised* as much as the last ones have returned. While unread responses use up the memory,
-//! a connection's calls also wait until it has none.
+//! has found, and waits only for others of its [`Class`].
 
-use std::cell::Cell;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::rc::{Rc, Weak};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker};
 
 use engine::error::Error;
 use engine::limits::READ_ALLOWANCE_BYTES;
 use engine::request::budget::{Admitted, Budget, Demand};
-use engine::request::connection::ConnectionId;
 use engine::request::wait::Wait;
 use futures::future::LocalBoxFuture;
 
 use super::fair_queue::FlowId;
 use super::heavy::HeavyWork;
-use super::limits::{
-    MEDIUM_BYTES_MAX, PROGRESS_BYTES, SMALL_BYTES_MAX, TINY_BYTES_MAX, has_stalled,
-};
-use super::meter::{Meter, Parked, Reserved};
-use super::output::Output;
+use super::limits::{MEDIUM_BYTES_MAX, SMALL_BYTES_MAX, TINY_BYTES_MAX};
+use super::meter::{Meter, Reserved};
 use super::pool::{Pool, Share};
 use super::requests::Held;
-use super::responses::{Reader, Responses};
+use super::responses::Responses;
+use super::unread::Unread;
 use super::{Admission, Returns};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Class {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Class {
     Small,
     Medium,
+    /// Also the parts of streamed lists.
     Large,
+    /// What a write has returned, if that is not small.
+    Returned,
+    /// What is set aside for running writes, whose responses are known only afterwards.
+    Promised,
+    /// The messages of streams other than lists.
+    Streamed,
+}
+
+/// What a call waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Need {
+    /// Nothing is read for a client that takes none of it.
+    Window,
+    Room(Class),
+    Promise,
+    /// A stream waits for others of its class only while the core is far over its budget.
+    Stream(Class),
 }
 
 #[derive(Debug)]
 pub(crate) struct Account {
-    connection: ConnectionId,
-    output: Weak<dyn Output>,
     held: Rc<Held>,
+    unread: Rc<Unread>,
     core: Rc<Responses>,
     heavy: HeavyWork,
     /// By [`Class`], the responses that are queued or admitted.
-    meters: [Rc<Meter>; 3],
-    /// What writes have returned, and what the running ones are promised.
-    returned: Rc<Meter>,
-    promised: Rc<Meter>,
-    /// The queued messages of streams other than lists.
-    pub streamed: Rc<Meter>,
-    /// Calls that wait for the client to open its window, and those that wait for their ration.
-    windowless: Parked,
-    rationed: Parked,
-    /// Streams that wait because the core is far over its budget.
-    pub throttled: Parked,
-    /// The unread bytes that the core knows of.
-    unread: Cell<usize>,
-    /// When the client last made progress, and [`Output::written`] then.
-    progress: Cell<(u64, usize)>,
-    /// How often it has lost responses. Connections that have lost fewer go first.
-    losses: Cell<u32>,
-    is_given_up: Cell<bool>,
-}
-
-impl Drop for Account {
-    fn drop(&mut self) {
-        self.core.remove(self.connection);
-        self.core.count_unread(self.unread.get(), 0);
-    }
+    meters: [Rc<Meter>; 6],
+    waiting: RefCell<BTreeMap<(Need, u32), Waker>>,
 }
 
 impl Account {
-    pub fn new(admission: &Admission, held: &Rc<Held>, output: Weak<dyn Output>) -> Rc<Self> {
-        let (core, connection) = (&admission.responses, held.connection);
-        let assured = || Meter::new(core.limits.queued_bytes_max, None);
-        let account = Rc::new(Self {
-            connection,
-            output,
+    pub fn new(admission: &Admission, held: &Rc<Held>, unread: &Rc<Unread>) -> Rc<Self> {
+        Rc::new(Self {
             held: held.clone(),
-            core: core.clone(),
+            unread: unread.clone(),
+            core: admission.responses.clone(),
             heavy: admission.heavy.clone(),
-            meters: [
-                assured(),
-                assured(),
-                Meter::new(core.limits.connection_large_max(), None),
-            ],
-            returned: assured(),
-            promised: assured(),
-            streamed: assured(),
-            windowless: Parked::default(),
-            rationed: Parked::default(),
-            throttled: Parked::default(),
-            unread: Cell::new(0),
-            progress: Cell::default(),
-            losses: Cell::new(0),
-            is_given_up: Cell::new(false),
-        });
-        core.add(connection, Rc::downgrade(&account) as Weak<dyn Reader>);
-        account
-    }
-
-    /// The default once the connection has closed, which heavy work may outlast.
-    fn output<T: Default>(&self, look: impl FnOnce(&dyn Output) -> T) -> T {
-        self.output
-            .upgrade()
-            .map_or_else(T::default, |it| look(&*it))
+            meters: Default::default(),
+            waiting: RefCell::default(),
+        })
     }
 
     /// A response that exceeds its stream's window is not small, since it may stay queued while the
     /// client reads others.
     fn class_of(&self, call: u32, bytes: usize) -> Class {
         match bytes {
-            ..=SMALL_BYTES_MAX if bytes <= self.output(|it| it.window(call)) => Class::Small,
+            ..=SMALL_BYTES_MAX if bytes <= self.unread.output(|it| it.window(call)) => Class::Small,
             ..=MEDIUM_BYTES_MAX => Class::Medium,
             _ => Class::Large,
         }
     }
 
-    fn meter(&self, class: Class) -> &Rc<Meter> {
+    pub fn meter(&self, class: Class) -> &Rc<Meter> {
         &self.meters[class as usize]
-    }
-
-    /// The meter of the streamed lists, whose parts count as large responses.
-    pub fn lists(&self) -> &Rc<Meter> {
-        self.meter(Class::Large)
     }
 
     fn pool(&self, class: Class) -> Option<&Arc<Pool>> {
         [None, Some(&self.core.medium), Some(&self.core.large)][class as usize]
     }
 
-    /// Whether the client has to read what is queued before it gets more.
-    pub fn is_rationed(&self) -> bool {
-        self.core.is_rationing() && self.output(|it| it.unread()) > TINY_BYTES_MAX
-    }
-
-    /// Whether the core is far over its budget, with what this connection has queued in this turn.
-    pub fn is_throttling(&self) -> bool {
-        let now = self.output(|it| it.unread());
-        (self.core).is_far_over(self.core.unread() - self.unread.get() + now)
+    fn has_room(&self, class: Class) -> bool {
+        let (bytes, limits) = (self.meter(class).bytes(), &self.core.limits);
+        match class {
+            Class::Large => bytes <= limits.connection_large_max(),
+            _ if bytes <= limits.queued_bytes_max => true,
+            Class::Medium | Class::Returned => bytes <= self.core.plenty_bytes(),
+            Class::Small | Class::Promised | Class::Streamed => false,
+        }
     }
 
     /// Whether a stream may add a large message that could as well be sent in parts.
     pub fn has_plenty(&self) -> bool {
-        self.streamed.bytes() < self.core.plenty_bytes()
+        self.meter(Class::Streamed).bytes() < self.core.plenty_bytes()
     }
 
-    /// Nothing is read for a client that takes none of it.
-    fn has_window(&self, call: u32) -> bool {
-        self.output(|it| it.window(call) > 0)
-    }
-
-    /// Waits until each of `meters` has room, and the connection its ration. A call that
-    /// `needs_window` waits for that too. `request_bytes` count as buffered meanwhile.
-    async fn wait(
-        &self,
-        call: u32,
-        meters: &[&Rc<Meter>],
-        needs_window: bool,
-        request_bytes: usize,
-    ) -> Result<(), Error> {
-        let (_waiting, _waiter) = (Wait::Client.begin(), Waiter(self, meters, call));
-        let poll = |cx: &mut Context<'_>| {
-            ready!(
-                self.windowless
-                    .poll(call, !needs_window || self.has_window(call), cx)
-            );
-            ready!(self.rationed.poll(call, !self.is_rationed(), cx));
-            let has_room = meters
-                .iter()
-                .all(|it| it.poll_room(call.into(), cx).is_ready());
-            if has_room {
-                Poll::Ready(())
-            } else {
-                Poll::Pending
-            }
-        };
-        self.held.keep_while(request_bytes, poll_fn(poll)).await
-    }
-
-    /// The meters that must have room before a unary call begins.
-    fn meters_before(&self, returns: Returns) -> [&Rc<Meter>; 3] {
-        let small = self.meter(Class::Small);
-        match returns {
-            Returns::Nothing | Returns::Found => [small; 3],
-            Returns::Values | Returns::Ranges => [small, &self.returned, &self.promised],
+    pub fn is_met(&self, need: Need, call: u32) -> bool {
+        match need {
+            Need::Window => self.unread.output(|it| it.window(call) > 0),
+            _ if self.unread.is_rationed() => false,
+            Need::Room(class) => self.has_room(class),
+            Need::Promise => [Class::Small, Class::Returned, Class::Promised]
+                .into_iter()
+                .all(|class| self.has_room(class)),
+            Need::Stream(class) => self.has_room(class) || !self.unread.is_far_over(),
         }
     }
 
-    pub fn may_begin(&self, returns: Returns) -> bool {
-        self.meters_before(returns).iter().all(|it| it.has_room()) && !self.is_rationed()
+    /// Each call that goes on wakes the next with the same need. A call that gives up its wait must
+    /// be [forgotten](Self::forget).
+    pub fn poll(&self, need: Need, call: u32, cx: &Context<'_>) -> Poll<()> {
+        if !self.is_met(need, call) {
+            (self.waiting.borrow_mut()).insert((need, call), cx.waker().clone());
+            return Poll::Pending;
+        }
+        self.forget(need, call);
+        self.wake_first(need);
+        Poll::Ready(())
+    }
+
+    pub fn forget(&self, need: Need, call: u32) {
+        self.waiting.borrow_mut().remove(&(need, call));
+    }
+
+    fn wake_first(&self, need: Need) {
+        let waiting = &mut *self.waiting.borrow_mut();
+        if let Some((&(_, call), _)) = waiting.range((need, 0)..=(need, u32::MAX)).next()
+            && self.is_met(need, call)
+        {
+            waiting.remove(&(need, call)).expect("it waits").wake();
+        }
+    }
+
+    /// Wakes the calls that may go on. To be called in each turn.
+    pub fn wake_waiting(&self) {
+        let first = |from| Some(self.waiting.borrow().range((from, Unbounded)).next()?.0.0);
+        let next = |need: &Need| first(Excluded((*need, u32::MAX)));
+        std::iter::successors(first(Unbounded), next).for_each(|need| self.wake_first(need));
+    }
+
+    /// Whether a call may wait for something that only other connections can change.
+    pub fn waits_for_others(&self) -> bool {
+        !self.waiting.borrow().is_empty()
+            || self.meter(Class::Large).bytes() > 0 && self.core.large.waiting() > 0
     }
 
     /// # Errors
-    /// The connection's buffered requests were evicted meanwhile.
-    pub async fn wait_to_begin(
-        &self,
-        call: u32,
-        returns: Returns,
-        request_bytes: usize,
-    ) -> Result<(), Error> {
-        self.wait(call, &self.meters_before(returns), false, request_bytes)
-            .await
+    /// The connection's buffered requests were evicted meanwhile, with this call's `request_bytes`.
+    pub async fn wait(&self, need: Need, call: u32, request_bytes: usize) -> Result<(), Error> {
+        let _waiting = Wait::Client.begin();
+        let _waiter = scopeguard::guard((), |()| self.forget(need, call));
+        let room = poll_fn(|cx| self.poll(need, call, cx));
+        self.held.keep_while(request_bytes, room).await
     }
 
     /// Sets aside what a unary call that is about to begin `returns`.
     pub fn promise(&self, returns: Returns) -> Option<Reserved> {
         let bytes = self.core.promise_bytes(returns);
-        (bytes > 0).then(|| self.promised.reserve(bytes))
+        (bytes > 0).then(|| self.meter(Class::Promised).reserve(bytes))
     }
 
     /// The meter in which a unary call's response of `bytes` counts while it is queued.
@@ -231,141 +183,51 @@ impl Account {
         promise: Option<Reserved>,
         bytes: usize,
     ) -> Result<&Rc<Meter>, Error> {
-        let class = match returns {
-            Returns::Nothing => Class::Small,
-            _ => self.class_of(call, bytes),
-        };
-        let Some(promise) = promise else {
-            // Dropping a larger one would let the engine read the next while the allocator still
-            // holds the pages.
-            if bytes <= SMALL_BYTES_MAX {
-                self.core.check_room(bytes)?;
-            }
-            return Ok(self.meter(class));
-        };
-        self.core.note_returned(bytes);
-        self.core.check_room(bytes)?;
-        if class == Class::Small {
-            return Ok(self.meter(class));
+        promise.as_ref().inspect(|_| self.core.note_returned(bytes));
+        // Dropping a larger read would let the engine read the next while the allocator still holds
+        // the pages.
+        if promise.is_some() || bytes <= SMALL_BYTES_MAX {
+            self.core.check_room(bytes)?;
         }
-        if bytes > promise.bytes() && !self.returned.has_room() && self.is_throttling() {
-            return Err(Error::NoMemoryFor("more unread responses"));
-        }
-        Ok(&self.returned)
+        let is_over = || !self.has_room(Class::Returned) && self.unread.is_far_over();
+        Ok(self.meter(match promise {
+            _ if returns == Returns::Nothing => Class::Small,
+            None => self.class_of(call, bytes),
+            Some(_) if self.class_of(call, bytes) == Class::Small => Class::Small,
+            Some(promise) if bytes <= promise.bytes() || !is_over() => Class::Returned,
+            Some(_) => return Err(Error::NoMemoryFor("more unread responses")),
+        }))
     }
 
     /// Admits the next part of a streamed list. Hold the result until the part is queued.
-    ///
-    /// # Errors
-    /// As for [`Account::wait_to_begin`].
     pub async fn admit_part(&self, call: u32, bytes: usize) -> Result<Admitted, Error> {
         // The stream's own limit stands for its window.
         let class = match bytes {
             ..=SMALL_BYTES_MAX => Class::Small,
             _ => Class::Large,
         };
-        self.wait(call, &[self.meter(class)], false, 0).await?;
+        self.wait(Need::Room(class), call, 0).await?;
         Ok(Box::new(self.take(class, bytes).await))
     }
 
-    /// Counts a response for which the connection has room, and waits for the core's.
+    /// Counts a response for which the connection has room, and waits for the core's. Connections
+    /// that have lost fewer responses go first.
     async fn take(&self, class: Class, bytes: usize) -> (Reserved, Option<Share>) {
         let reserved = self.meter(class).reserve(bytes);
-        let flow = FlowId {
-            rank: self.losses.get(),
-            connection: self.connection,
-        };
+        let (rank, connection) = (self.unread.losses(), self.held.connection);
+        let flow = FlowId { rank, connection };
         match self.pool(class) {
             Some(pool) => (reserved, Some(pool.take(flow, bytes).await)),
             None => (reserved, None),
         }
     }
-
-    /// Tells the core what is unread now.
-    pub fn note_unread(&self, now_ns: u64) {
-        let (unread, written) = self.output(|it| (it.unread(), it.written()));
-        let before = self.unread.replace(unread);
-        let moved = written.wrapping_sub(self.progress.get().1);
-        if before == 0 || unread == 0 || moved >= PROGRESS_BYTES {
-            self.progress.set((now_ns, written));
-        }
-        self.core.count_unread(before, unread);
-    }
-
-    /// Wakes the calls that may go on. To be called in each turn.
-    pub fn unpark(&self) {
-        let assured = self.core.limits.queued_bytes_max;
-        for meter in [self.meter(Class::Medium), &self.returned] {
-            if meter.bytes() > 0 {
-                meter.set_mark(assured.max(self.core.plenty_bytes()));
-            }
-        }
-        if !self.windowless.is_empty() && self.output(|it| it.is_open()) {
-            self.windowless.wake_all();
-        }
-        if !self.rationed.is_empty() && !self.is_rationed() {
-            self.rationed.wake_all();
-        }
-        let has_room = || self.streamed.has_room() && self.lists().has_room();
-        if !self.throttled.is_empty()
-            && (has_room() || !self.is_throttling())
-            && !self.is_rationed()
-        {
-            self.throttled.wake_all();
-        }
-    }
-
-    /// Whether a call waits for something that only other connections can change.
-    pub fn waits_for_others(&self) -> bool {
-        let is_full = |meter: &Rc<Meter>| !meter.has_room();
-        !(self.throttled.is_empty() && self.rationed.is_empty())
-            || self.lists().bytes() > 0 && self.core.large.waiting() > 0
-            || is_full(self.meter(Class::Medium))
-            || is_full(&self.returned)
-    }
-
-    /// Whether the client has taken next to nothing for a long time.
-    pub fn is_stalled(&self, now_ns: u64) -> bool {
-        has_stalled(self.progress.get().0, now_ns)
-    }
-
-    /// Whether the connection is to drop its stalled responses now.
-    pub fn take_given_up(&self) -> bool {
-        self.is_given_up.take()
-    }
-
-    /// Whether the connection has been told to drop responses, and has not done so yet.
-    pub fn is_given_up(&self) -> bool {
-        self.is_given_up.get()
-    }
-}
-
-impl Reader for Account {
-    fn unread_since_ns(&self) -> Option<u64> {
-        (self.unread.get() > 0).then(|| self.progress.get().0)
-    }
-
-    fn give_up_stalled(&self, now_ns: u64) -> usize {
-        let stalled = match self.is_stalled(now_ns) {
-            true => self.unread.get(),
-            false => self.output(|it| it.stalled_streams(now_ns)),
-        };
-        if stalled > 0 {
-            self.losses.update(|losses| losses.saturating_add(1));
-            self.is_given_up.set(true);
-            self.output(|it| it.touch());
-        }
-        stalled
-    }
 }
 
 impl Budget for Account {
     fn try_allowance(&self, call: u32) -> bool {
-        let small = self.meter(Class::Small);
-        let has_room = self.class_of(call, READ_ALLOWANCE_BYTES + TINY_BYTES_MAX) == Class::Small
-            && small.has_room()
-            && !self.is_rationed();
-        small.add(usize::from(has_room) * READ_ALLOWANCE_BYTES);
+        let class = self.class_of(call, READ_ALLOWANCE_BYTES + TINY_BYTES_MAX);
+        let has_room = class == Class::Small && self.is_met(Need::Room(class), call);
+        (self.meter(class)).add(usize::from(has_room) * READ_ALLOWANCE_BYTES);
         has_room
     }
 
@@ -375,12 +237,9 @@ impl Budget for Account {
 
     fn try_admit(self: Rc<Self>, call: u32, bytes: usize) -> Option<Admitted> {
         let class = self.class_of(call, bytes + TINY_BYTES_MAX);
-        let has_room = self.meter(class).has_room()
-            && (class == Class::Small || self.has_window(call))
-            && !self.is_rationed()
-            && !self.core.is_short();
+        let has_room = self.is_met(Need::Window, call) && self.is_met(Need::Room(class), call);
         let share = match self.pool(class) {
-            _ if !has_room => return None,
+            _ if !has_room || self.core.is_short() => return None,
             Some(pool) => Some(pool.try_take(bytes)?),
             None => None,
         };
@@ -394,35 +253,25 @@ impl Budget for Account {
         request_bytes: usize,
     ) -> LocalBoxFuture<'static, Result<Admitted, Error>> {
         Box::pin(async move {
-            let bytes = demand.response_bytes;
+            let (bytes, is_found) = (demand.response_bytes, demand != Demand::ALLOWANCE);
             let class = self.class_of(call, bytes + TINY_BYTES_MAX);
-            let needs_window = class != Class::Small && demand != Demand::ALLOWANCE;
-            (self.wait(call, &[self.meter(class)], needs_window, request_bytes)).await?;
-            if class == Class::Medium && needs_window {
+            if is_found {
+                self.wait(Need::Window, call, request_bytes).await?;
+            }
+            self.wait(Need::Room(class), call, request_bytes).await?;
+            if is_found && class == Class::Medium {
                 self.core.check_room(bytes)?;
             }
             let shares = async {
                 let response = self.take(class, bytes).await;
                 let permit = match demand.permit {
-                    Some(cost) => Some(self.heavy.permit(self.connection, cost).await?),
+                    Some(cost) => Some(self.heavy.permit(self.held.connection, cost).await?),
                     None => None,
                 };
                 Ok(Box::new((response, permit)) as Admitted)
             };
             self.held.keep_while(request_bytes, shares).await?
         })
-    }
-}
-
-/// Deregisters a waiting call when it is dropped. A stale waker would swallow the next wake-up.
-struct Waiter<'a>(&'a Account, &'a [&'a Rc<Meter>], u32);
-
-impl Drop for Waiter<'_> {
-    fn drop(&mut self) {
-        let Self(account, meters, call) = *self;
-        meters.iter().for_each(|meter| meter.forget(call.into()));
-        account.windowless.forget(call);
-        account.rationed.forget(call);
     }
 }
 

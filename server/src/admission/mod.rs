@@ -19,10 +19,10 @@ mod fair_queue;
 mod heavy;
 pub(crate) mod meter;
 pub(crate) mod open_calls;
-pub(crate) mod output;
 mod pool;
 pub(crate) mod requests;
 mod responses;
+pub(crate) mod unread;
 pub(crate) mod write_queue;
 mod write_window;
 
@@ -59,6 +59,20 @@ pub enum Returns {
     Values,
     /// Up to the whole store.
     Ranges,
+}
+
+/// What admission needs to know of a connection's output.
+pub(crate) trait Output {
+    /// What the client lets a call's stream send now.
+    fn window(&self, call: u32) -> usize;
+    /// The bytes that the socket has not taken.
+    fn unread(&self) -> usize;
+    /// The wrapping total of the bytes that the socket has taken.
+    fn written(&self) -> usize;
+    /// The queued bytes of the streams that the client has stopped reading.
+    fn stalled_streams(&self, now_ns: u64) -> usize;
+    /// Makes sure that the connection takes a turn.
+    fn touch(&self);
 }
 
 /// The part of admission that all cores of a member share.

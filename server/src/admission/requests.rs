@@ -3,8 +3,7 @@
 //! still has too much, the connection that holds the most loses its requests.
 
 use std::cell::{Cell, RefCell};
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
@@ -13,31 +12,24 @@ use std::task::Poll;
 use engine::error::Error;
 use engine::request::connection::ConnectionId;
 
+use super::Output;
 use super::limits::{Limits, SMALL_BYTES_MAX};
-use super::output::Output;
 
 #[derive(Debug)]
 pub struct Requests {
     limits: Limits,
+    /// The connections that held requests after their last turns, by their bytes. One is evicted by
+    /// removing it.
+    holders: RefCell<BTreeMap<(usize, ConnectionId), Weak<dyn Output>>>,
     bytes: Cell<usize>,
-    /// The part of `bytes` whose connections are about to drop it.
-    evicting_bytes: Cell<usize>,
-    /// What has been added to `bytes` since the last scan of all connections.
-    added_bytes: Cell<usize>,
-    connections: RefCell<BTreeMap<ConnectionId, Weak<Held>>>,
-    /// Each connection with its [`Held::rank`], if that is not 0. Small requests cost nothing here.
-    ranking: RefCell<BTreeSet<(usize, ConnectionId)>>,
 }
 
 impl Requests {
     pub(super) fn new(limits: &Limits) -> Self {
         Self {
             limits: limits.clone(),
+            holders: RefCell::default(),
             bytes: Cell::new(0),
-            evicting_bytes: Cell::new(0),
-            added_bytes: Cell::new(0),
-            connections: RefCell::default(),
-            ranking: RefCell::default(),
         }
     }
 
@@ -46,51 +38,30 @@ impl Requests {
         self.bytes.get()
     }
 
-    fn kept_bytes(&self) -> usize {
-        self.bytes.get().saturating_sub(self.evicting_bytes.get())
+    fn add(&self, holder: (usize, ConnectionId), output: Weak<dyn Output>) {
+        self.bytes.update(|all| all + holder.0);
+        let before = self.holders.borrow_mut().insert(holder, output);
+        assert!(before.is_none(), "a connection counts once");
     }
 
-    /// Whether `asking` must be refused more, because the core is over budget and no other
-    /// connection holds more. Otherwise, when over budget, evicts the largest holder, or many
-    /// holders if all are small.
-    fn is_refused(&self, asking: &Held) -> bool {
-        if self.kept_bytes() <= self.limits.partial_max() {
-            return false;
-        }
-        let ranking = self.ranking.borrow();
-        let largest = ranking.iter().rev().find(|it| it.1 != asking.connection);
-        let largest = largest.and_then(|it| self.connections.borrow().get(&it.1)?.upgrade());
-        drop(ranking);
-        match largest {
-            Some(other) if other.bytes() > asking.bytes() => {
-                other.evict();
-                false
-            }
-            None if asking.bytes() < SMALL_BYTES_MAX => !self.evict_many(asking.connection),
-            _ => true,
-        }
+    fn remove(&self, holder: (usize, ConnectionId)) -> Option<Weak<dyn Output>> {
+        let output = self.holders.borrow_mut().remove(&holder)?;
+        self.bytes.update(|all| all - holder.0);
+        Some(output)
     }
 
-    /// Evicts connections other than `spared`, largest first, until a quarter of the budget is
-    /// free. Returns whether it found any.
-    fn evict_many(&self, spared: ConnectionId) -> bool {
-        let most = self.limits.partial_max();
-        // A successful scan frees a quarter of the budget. If less than that has arrived since, the
-        // last scan could not free it, and rescanning on every frame would be wasted work.
-        if self.added_bytes.get() < most / 4 {
-            return false;
+    /// Evicts the largest holders until the core is within its limit. Fails if `asking` is itself
+    /// the largest, unless it holds little.
+    fn make_room(&self, asking: (usize, ConnectionId)) -> bool {
+        while self.bytes() > self.limits.partial_max() {
+            let largest = (self.holders.borrow().keys().copied()).rfind(|it| *it != asking);
+            let largest = largest.filter(|it| it.0 > asking.0 || asking.0 < SMALL_BYTES_MAX);
+            let Some(output) = largest.and_then(|it| self.remove(it)) else {
+                return false;
+            };
+            output.upgrade().inspect(|it| it.touch());
         }
-        self.added_bytes.set(0);
-        let mut others =
-            Vec::from_iter(self.connections.borrow().values().filter_map(Weak::upgrade));
-        others
-            .retain(|it| it.connection != spared && it.evicting_bytes.get() == 0 && it.bytes() > 0);
-        others.sort_by_key(|it| Reverse(it.bytes()));
-        let needed = others
-            .iter()
-            .take_while(|_| self.kept_bytes() > most / 4 * 3);
-        needed.for_each(|other| other.evict());
-        !others.is_empty()
+        true
     }
 }
 
@@ -101,91 +72,69 @@ pub(crate) struct Held {
     core: Rc<Requests>,
     output: Weak<dyn Output>,
     bytes: Cell<usize>,
-    /// `bytes` in units of [`SMALL_BYTES_MAX`], or 0 while the connection is about to drop them.
-    rank: Cell<usize>,
-    evicting_bytes: Cell<usize>,
+    /// The bytes with which it was last made one of the core's holders.
+    counted_bytes: Cell<usize>,
     /// How often the connection has dropped its requests.
     evictions: Cell<u64>,
 }
 
 impl Held {
-    pub fn new(
-        core: &Rc<Requests>,
-        connection: ConnectionId,
-        output: Weak<dyn Output>,
-    ) -> Rc<Self> {
-        let held = Rc::new(Self {
-            connection,
+    pub fn new(core: &Rc<Requests>, id: ConnectionId, output: Weak<dyn Output>) -> Rc<Self> {
+        Rc::new(Self {
+            connection: id,
             core: core.clone(),
             output,
             bytes: Cell::new(0),
-            rank: Cell::new(0),
-            evicting_bytes: Cell::new(0),
+            counted_bytes: Cell::new(0),
             evictions: Cell::new(0),
-        });
-        (core.connections.borrow_mut()).insert(connection, Rc::downgrade(&held));
-        held
+        })
     }
 
     pub fn limits(&self) -> &Limits {
         &self.core.limits
     }
 
-    pub fn bytes(&self) -> usize {
-        self.bytes.get()
-    }
-
     /// Changes one call's part from `before` to `after` bytes.
     pub fn change(&self, before: usize, after: usize) {
-        if before == after {
-            return;
-        }
-        assert!(before <= self.bytes(), "the connection counts each call");
+        assert!(before <= self.bytes.get(), "each call is counted");
         self.bytes.update(|bytes| bytes - before + after);
-        self.core.bytes.update(|bytes| bytes - before + after);
-        let added = after.saturating_sub(before);
-        self.core
-            .added_bytes
-            .update(|all| all.saturating_add(added));
-        self.update_rank();
     }
 
-    fn update_rank(&self) {
-        let rank = usize::from(self.evicting_bytes.get() == 0) * self.bytes() / SMALL_BYTES_MAX;
-        let before = self.rank.replace(rank);
-        if rank != before {
-            let mut ranking = self.core.ranking.borrow_mut();
-            ranking.remove(&(before, self.connection));
-            ranking.extend((rank > 0).then_some((rank, self.connection)));
+    fn holder(&self) -> (usize, ConnectionId) {
+        (self.counted_bytes.get(), self.connection)
+    }
+
+    fn is_evicted(&self) -> bool {
+        self.counted_bytes.get() > 0 && !self.core.holders.borrow().contains_key(&self.holder())
+    }
+
+    /// Tells the core what is held now. To be called after each turn.
+    pub fn count(&self) {
+        if self.bytes != self.counted_bytes && !self.is_evicted() {
+            self.core.remove(self.holder());
+            self.counted_bytes.set(self.bytes.get());
+            if self.bytes.get() > 0 {
+                self.core.add(self.holder(), self.output.clone());
+            }
         }
     }
 
     /// Whether a call that buffers more must be refused. May evict other connections instead.
     pub fn is_refused(&self) -> bool {
-        self.core.is_refused(self)
-    }
-
-    /// Has the connection drop its requests in its next turn.
-    fn evict(&self) {
-        assert_eq!(
-            self.evicting_bytes.replace(self.bytes()),
-            0,
-            "a connection is evicted once"
-        );
-        self.core.evicting_bytes.update(|all| all + self.bytes());
-        self.update_rank();
-        self.output.upgrade().inspect(|it| it.touch());
+        self.core.bytes() + self.bytes.get() > self.limits().partial_max() && {
+            self.count();
+            !self.core.make_room(self.holder())
+        }
     }
 
     /// Whether the connection is to drop its requests now, and to wake all its calls.
     pub fn take_eviction(&self) -> bool {
-        let bytes = self.evicting_bytes.take();
-        if bytes > 0 {
-            self.core.evicting_bytes.update(|all| all - bytes);
+        let is_evicted = self.is_evicted();
+        if is_evicted {
+            self.counted_bytes.set(0);
             self.evictions.update(|count| count + 1);
-            self.update_rank();
         }
-        bytes > 0
+        is_evicted
     }
 
     /// Counts a request of `bytes` until `wait` has ended.
@@ -197,14 +146,9 @@ impl Held {
         bytes: usize,
         wait: impl Future<Output = T>,
     ) -> Result<T, Error> {
-        struct Kept<'a>(&'a Held, usize);
-        impl Drop for Kept<'_> {
-            fn drop(&mut self) {
-                self.0.change(self.1, 0);
-            }
-        }
         self.change(0, bytes);
-        let (_kept, before, mut wait) = (Kept(self, bytes), self.evictions.get(), pin!(wait));
+        let _kept = scopeguard::guard((), |()| self.change(bytes, 0));
+        let (before, mut wait) = (self.evictions.get(), pin!(wait));
         poll_fn(|cx| match bytes == 0 || self.evictions.get() == before {
             true => wait.as_mut().poll(cx).map(Ok),
             false => Poll::Ready(Err(Error::TooManyRequests)),
@@ -215,9 +159,7 @@ impl Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.take_eviction();
-        self.change(self.bytes(), 0);
-        self.core.connections.borrow_mut().remove(&self.connection);
+        self.core.remove(self.holder());
     }
 }
 

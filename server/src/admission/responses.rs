@@ -15,18 +15,11 @@ use engine::request::connection::ConnectionId;
 
 use super::Returns;
 use super::limits::{
-    CHARGE_STEP_BYTES, Limits, MEDIUM_BYTES_MAX, RETURNED_BYTES_MIN, SMALL_BYTES_MAX,
-    STALL_SCAN_INTERVAL, TINY_BYTES_MAX,
+    CHARGE_STEP_BYTES, Limits, MEDIUM_BYTES_MAX, RETURNED_BYTES_MIN, STALL_SCAN_INTERVAL,
+    TINY_BYTES_MAX,
 };
 use super::pool::Pool;
-
-/// A connection that may have unread responses.
-pub(super) trait Reader {
-    /// When its client last made progress, if it has unread responses.
-    fn unread_since_ns(&self) -> Option<u64>;
-    /// Has it drop what its client has stopped reading, and returns how much that is.
-    fn give_up_stalled(&self, now_ns: u64) -> usize;
-}
+use super::unread::Unread;
 
 #[derive(Debug)]
 pub struct Responses {
@@ -42,7 +35,7 @@ pub struct Responses {
     is_rationing: Cell<bool>,
     /// What the last writes have returned. It rises at once and falls slowly.
     returned_bytes: Cell<usize>,
-    readers: RefCell<BTreeMap<ConnectionId, Weak<dyn Reader>>>,
+    readers: RefCell<BTreeMap<ConnectionId, Weak<Unread>>>,
     scanned_at_ns: Cell<u64>,
     given_up: Cell<u64>,
 }
@@ -149,7 +142,7 @@ impl Responses {
         match returns {
             Returns::Nothing | Returns::Found => 0,
             Returns::Values => self.returned_bytes.get().max(RETURNED_BYTES_MIN),
-            Returns::Ranges => self.returned_bytes.get().max(SMALL_BYTES_MAX),
+            Returns::Ranges => self.returned_bytes.get().max(4 * RETURNED_BYTES_MIN),
         }
     }
 
@@ -165,7 +158,7 @@ impl Responses {
         UnreadGuard(self.clone(), bytes)
     }
 
-    pub(super) fn add(&self, connection: ConnectionId, reader: Weak<dyn Reader>) {
+    pub(super) fn add(&self, connection: ConnectionId, reader: Weak<Unread>) {
         self.readers.borrow_mut().insert(connection, reader);
     }
 
@@ -198,8 +191,8 @@ impl Responses {
         }
         self.scanned_at_ns.set(now_ns);
         let mut readers = Vec::from_iter(self.readers.borrow().values().filter_map(Weak::upgrade));
-        readers.retain(|it| it.unread_since_ns().is_some());
-        readers.sort_by_key(|it| it.unread_since_ns());
+        readers.retain(|it| it.since_ns().is_some());
+        readers.sort_by_key(|it| it.since_ns());
         // Free a quarter of the budget, so that this does not run again for every response.
         let kept = usize::from(!is_rationing) * (self.limits.unread_max() / 4 * 3);
         let mut over = unread.saturating_sub(kept);

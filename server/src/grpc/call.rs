@@ -27,9 +27,10 @@ use super::status::{Code, Status, UNDECODABLE};
 use super::stream::{self, Inbound, Outbound};
 use super::transport::Gone;
 use super::writes::{Write, unless_refused};
-use crate::admission::CallKind;
+use crate::admission::account::{Class, Need};
 use crate::admission::limits::SMALL_BYTES_MAX;
 use crate::admission::meter::Reserved;
+use crate::admission::{CallKind, Returns};
 
 pub(super) async fn run<S: Service, T: Time>(context: Rc<Context<S, T>>, id: u32, head: Head) {
     let (method, mut meta) = match head {
@@ -179,7 +180,7 @@ async fn unary<S: Service, T: Time>(
             });
             if bytes > SMALL_BYTES_MAX {
                 // The next response of this turn must see it.
-                link.account.note_unread(context.deadlines.now());
+                link.reading.count(context.deadlines.now());
             }
             node.counters.method(method).sent.inc();
             (Code::Ok, bytes)
@@ -220,8 +221,12 @@ async fn answer<S: Service, T: Time>(
     request.message = stream::only(|cx| link.poll_message(id, cx)).await?;
     request.kind = service.classify(method, &request.message);
     let Request { message, kind } = &*request;
-    if !link.account.may_begin(kind.returns) {
-        let room = || link.account.wait_to_begin(id, kind.returns, message.len());
+    let need = match kind.returns {
+        Returns::Nothing | Returns::Found => Need::Room(Class::Small),
+        Returns::Values | Returns::Ranges => Need::Promise,
+    };
+    if !link.account.is_met(need, id) {
+        let room = || link.account.wait(need, id, message.len());
         boxed(|| unless_refused(service, meta, room().err_into())).await?;
     }
     let promise = link.account.promise(kind.returns);
@@ -266,8 +271,8 @@ async fn streaming<S: Service, T: Time>(
     let node = &context.node;
     context.link.turn.begun();
     let class = match method {
-        Method::KvRangeStream => context.link.account.lists(),
-        _ => &context.link.account.streamed,
+        Method::KvRangeStream => Class::Large,
+        _ => Class::Streamed,
     };
     let outbound = Outbound::new(context.link.clone(), id, class);
     let inbound = Inbound::new(context.link.clone(), id);

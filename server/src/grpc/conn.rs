@@ -23,8 +23,8 @@ use super::receiving::{Head, Incoming, Receiving, set_waker};
 use super::service::Service;
 use super::transport::Transport;
 use super::{call, large_requests};
+use crate::admission::Output;
 use crate::admission::limits::{Limits, STALLED_WRITE_TIMEOUT};
-use crate::admission::output::Output;
 use crate::admission::write_queue::ConnectionWrites;
 use crate::net::drain::{Drain, Watch};
 use crate::net::linger::{Rest, linger};
@@ -182,7 +182,7 @@ where
             false => self.poll_read(now, cx),
         };
         // The client may have opened its window.
-        link.account.unpark();
+        link.account.wake_waiting();
         link.turn.opened(self.opened.len());
         for (id, head) in self.opened.drain(..) {
             self.calls.push((self.begin)(id, head));
@@ -213,7 +213,7 @@ where
                     return Poll::Ready(Ok(()));
                 }
                 self.note_unsent(now, sent.is_pending());
-                if link.account.is_given_up() {
+                if link.reading.is_given_up.get() {
                     cx.waker().wake_by_ref();
                 }
                 self.poll_timers(now, cx)
@@ -346,11 +346,11 @@ where
         if link.intake.held.take_eviction() {
             link.evict_requests();
         }
-        if !link.account.take_given_up() || link.unread() == 0 {
+        if !link.reading.is_given_up.take() || link.unread() == 0 {
             return Ok(());
         }
         let h2 = &mut *link.h2.borrow_mut();
-        let is_stalled = link.account.is_stalled(now);
+        let is_stalled = link.reading.is_stalled(now);
         if is_stalled && h2.queued() == 0 {
             // The client is not even reading the output buffer, so close the connection.
             return Err(io::ErrorKind::TimedOut.into());
@@ -368,10 +368,11 @@ where
         if queued == 0 {
             link.send_class.note_all_sent();
         }
-        link.account.note_unread(now);
+        link.intake.held.count();
+        link.reading.count(now);
         self.context.node.admission.responses.evict_stalled(now);
         self.context.node.service.relieve_memory();
-        link.account.unpark();
+        link.account.wake_waiting();
         self.life.stalled = match self.life.stalled {
             Some((since, then)) if full && queued >= then => Some((since, then)),
             _ if full => Some((now, queued)),

@@ -16,6 +16,7 @@ use super::http_request::{Page, Pages};
 use super::metadata::Metadata;
 use super::status::{Code, Status};
 use super::stream::{Inbound, Outbound};
+use crate::admission::account::Class;
 use crate::net::http_body::{Body, Framing};
 
 const PIPE_BYTES: usize = 64 << 10;
@@ -39,7 +40,7 @@ pub(super) async fn run<S, T: Time>(context: &Context<S, T>, pages: &Pages, id: 
         }
         Err(poll_fn(|cx| link.poll_failed(id, cx)).await)
     };
-    let outbound = Outbound::new(link.clone(), id, &link.account.streamed);
+    let outbound = Outbound::new(link.clone(), id, Class::Streamed);
     let told = tell(from, &outbound, page.wants_head);
     let answered = async {
         match select(pin!(told), select(pin!(served), pin!(asked))).await {

@@ -14,6 +14,7 @@ use super::message::Reply;
 use super::status::{Code, Status};
 pub use super::transport::Gone;
 use super::transport::Transport;
+use crate::admission::account::{Class, Need};
 use crate::admission::limits::{SMALL_BYTES_MAX, STREAM_QUEUED_BYTES, TINY_BYTES_MAX};
 use crate::admission::meter::Meter;
 
@@ -94,7 +95,10 @@ struct Sending {
     link: Rc<Transport>,
     id: u32,
     state: Cell<State>,
+    class: Class,
     meter: Rc<Meter>,
+    /// The queued bytes above which the stream waits.
+    queued_bytes_max: Cell<usize>,
     has_failed: Cell<bool>,
     messages: Cell<u64>,
 }
@@ -108,10 +112,11 @@ enum State {
 }
 
 impl Outbound {
-    /// The call's queued messages count in the connection's meter `class`.
-    pub(super) fn new(link: Rc<Transport>, id: u32, class: &Rc<Meter>) -> Self {
+    pub(super) fn new(link: Rc<Transport>, id: u32, class: Class) -> Self {
         Self(Rc::new(Sending {
-            meter: Meter::new(STREAM_QUEUED_BYTES, Some(class.clone())),
+            class,
+            meter: Meter::within(link.account.meter(class)),
+            queued_bytes_max: Cell::new(STREAM_QUEUED_BYTES),
             link,
             id,
             state: Cell::new(State::Fresh),
@@ -137,14 +142,9 @@ impl Outbound {
     /// filled their class on this connection and the core is far over its budget, or rations
     /// memory.
     pub fn poll_room(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let Sending {
-            link, id, meter, ..
-        } = &*self.0;
-        ready!(meter.poll_room((*id).into(), cx));
-        let account = &link.account;
-        let is_throttled =
-            meter.is_parent_full() && account.is_throttling() || account.is_rationed();
-        account.throttled.poll(*id, !is_throttled, cx)
+        let Sending { link, id, .. } = &*self.0;
+        ready!(self.0.meter.poll_at_most(self.0.queued_bytes_max.get(), cx));
+        link.account.poll(Need::Stream(self.0.class), *id, cx)
     }
 
     /// Returns the size to which a message that can be split should be cut now, so that streams
@@ -159,9 +159,8 @@ impl Outbound {
     /// Lets the next message be read while the last one, of `bytes`, is still queued, unless unread
     /// messages take much memory.
     pub fn read_ahead_of(&self, bytes: usize) {
-        self.0
-            .meter
-            .set_mark(STREAM_QUEUED_BYTES + bytes.min(self.message_bytes_max()));
+        let ahead_bytes = bytes.min(self.message_bytes_max());
+        (self.0.queued_bytes_max).set(STREAM_QUEUED_BYTES + ahead_bytes);
     }
 
     /// Waits for the memory to read a message of `bytes` from the store. Hold the result until the
@@ -245,7 +244,7 @@ impl Outbound {
 
 impl Drop for Sending {
     fn drop(&mut self) {
-        self.link.account.throttled.forget(self.id);
+        self.link.account.forget(Need::Stream(self.class), self.id);
     }
 }
 

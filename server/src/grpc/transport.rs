@@ -19,9 +19,9 @@ use super::sending::SendClass;
 use super::status::{Code, Status};
 use crate::admission::account::Account;
 use crate::admission::meter::Meter;
-use crate::admission::output::Output;
 use crate::admission::requests::Held;
-use crate::admission::{Admission, Limits};
+use crate::admission::unread::Unread;
+use crate::admission::{Admission, Limits, Output};
 
 /// Budget for gzip compression and decompression per turn. One message may overshoot it. After
 /// that, compressed requests wait for the next turn and responses are sent uncompressed.
@@ -40,6 +40,7 @@ pub(super) struct Transport {
     pub h2: RefCell<Connection<Receiving>>,
     pub intake: Intake,
     pub account: Rc<Account>,
+    pub reading: Rc<Unread>,
     /// Byte counts that `conn` moves to the metrics each turn.
     pub received_bytes: Cell<u64>,
     pub sent_bytes: Cell<u64>,
@@ -59,10 +60,6 @@ pub(super) struct Transport {
 impl Output for Transport {
     fn window(&self, call: u32) -> usize {
         self.h2.borrow().window(call)
-    }
-
-    fn is_open(&self) -> bool {
-        self.h2.borrow().has_initial_window()
     }
 
     fn unread(&self) -> usize {
@@ -94,9 +91,11 @@ impl Transport {
     pub fn new(limits: &Limits, admission: &Admission, connection: ConnectionId) -> Rc<Self> {
         Rc::new_cyclic(|link: &Weak<Self>| {
             let held = Held::new(&admission.requests, connection, link.clone());
+            let reading = Unread::new(&admission.responses, connection, link.clone());
             Self {
                 h2: RefCell::new(Connection::new(Role::Server, limits.http2())),
-                account: Account::new(admission, &held, link.clone()),
+                account: Account::new(admission, &held, &reading),
+                reading,
                 intake: Intake {
                     held,
                     core_calls: admission.calls.clone(),

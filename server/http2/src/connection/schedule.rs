@@ -38,10 +38,6 @@ impl Default for Schedule {
 }
 
 impl Schedule {
-    pub fn initial(&self) -> i64 {
-        self.initial
-    }
-
     /// Returns a stream's send window, which can be negative after SETTINGS shrank it.
     pub fn window<S>(&self, stream: &Stream<S>) -> i64 {
         self.initial + stream.distance

@@ -350,12 +350,6 @@ impl<S> Connection<S> {
         }
     }
 
-    /// Whether the send window of a new stream allows at least one byte.
-    #[must_use]
-    pub fn has_initial_window(&self) -> bool {
-        self.sending.initial() > 0
-    }
-
     /// Returns a stream's send window. That of a closed stream is unlimited.
     #[must_use]
     pub fn window(&self, id: u32) -> usize {
