@@ -41,7 +41,7 @@ pub(super) const OWN_CALLS: usize = 100;
 pub(super) const ASSURED_CALLS: usize = 256;
 
 /// About what a waiting call takes.
-pub(super) const CALL_BYTES: u64 = 4 << 10;
+pub(super) const CALL_BYTES: usize = 4 << 10;
 
 /// Largest header list of a request, decoded.
 const HEADER_BYTES_MAX: u32 = 1 << 20;

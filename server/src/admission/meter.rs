@@ -1,16 +1,16 @@
-//! Counts response bytes from their admission until the socket has taken them, so that a client
-//! that does not read costs bounded memory.
+//! Counts the bytes of calls, writes or responses from their admission until they are gone.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// The bytes of one class of a connection, or of one stream, whose class is then the `parent`.
+/// Its bytes also count in the `parent`: those of a stream in its connection, and those of a
+/// connection in its core.
 #[derive(Debug, Default)]
 pub struct Meter {
     bytes: Cell<usize>,
     parent: Option<Rc<Meter>>,
-    /// The stream's sender, and the bytes that it waits for the meter to fall to.
+    /// A stream's sender, and the bytes that it waits for the meter to fall to.
     waiter: RefCell<Option<(usize, Waker)>>,
 }
 
@@ -22,7 +22,7 @@ impl Meter {
         })
     }
 
-    /// Counts `bytes` that are yet to be queued, until the result is dropped.
+    /// Counts `bytes` until the result is dropped.
     pub fn reserve(self: &Rc<Self>, bytes: usize) -> Reserved {
         self.add(bytes);
         Reserved(self.clone(), bytes)

@@ -6,8 +6,7 @@
 //!
 //! | what is admitted | by | for |
 //! |---|---|---|
-//! | an open call | `open_calls` | a core |
-//! | the bytes of a request | `requests` | a core |
+//! | an open call, and the bytes of its request | `requests` | a core |
 //! | a write | `write_queue`, into the `write_window` | the member |
 //! | a response | its connection's `account`, and then `responses` | a core |
 //! | heavy work | `heavy` | the member |
@@ -18,7 +17,6 @@ pub(crate) mod account;
 mod fair_queue;
 mod heavy;
 pub(crate) mod meter;
-pub(crate) mod open_calls;
 mod pool;
 pub(crate) mod requests;
 mod responses;
@@ -31,7 +29,6 @@ use std::sync::Arc;
 
 pub use self::heavy::HeavyWork;
 pub use self::limits::Limits;
-use self::open_calls::OpenCalls;
 pub use self::requests::Requests;
 pub use self::responses::Responses;
 use self::write_queue::WriteQueue;
@@ -94,7 +91,6 @@ impl MemberAdmission {
 /// The admission of one core.
 #[derive(Debug)]
 pub struct Admission {
-    pub(crate) calls: OpenCalls,
     pub requests: Rc<Requests>,
     pub writes: CoreWrites,
     pub responses: Rc<Responses>,
@@ -104,7 +100,6 @@ pub struct Admission {
 impl Admission {
     pub fn new(limits: &Limits, member: MemberAdmission) -> Self {
         Self {
-            calls: OpenCalls::new(limits.core_calls_max, limits.memory.clone()),
             requests: Rc::new(Requests::new(limits)),
             writes: CoreWrites::new(member.writes, limits),
             responses: Rc::new(Responses::new(limits)),

@@ -1,6 +1,6 @@
-//! A core's memory for requests that are incomplete, or wait for their responses' memory. Large
-//! messages come in a few at a time, and flow control keeps the others in the client. If a core
-//! still has too much, the connection that holds the most loses its requests.
+//! A core's memory for open calls, and for requests that are incomplete or wait for their
+//! responses' memory. Large messages come in a few at a time, and flow control keeps the others in
+//! the client. If a core still has too much, the connection that holds the most loses its requests.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -13,7 +13,8 @@ use engine::error::Error;
 use engine::request::connection::ConnectionId;
 
 use super::Output;
-use super::limits::{Limits, SMALL_BYTES_MAX};
+use super::limits::{ASSURED_CALLS, CALL_BYTES, Limits, OWN_CALLS, SMALL_BYTES_MAX};
+use super::meter::{Meter, Reserved};
 
 #[derive(Debug)]
 pub struct Requests {
@@ -22,6 +23,7 @@ pub struct Requests {
     /// removing it.
     holders: RefCell<BTreeMap<(usize, ConnectionId), Weak<dyn Output>>>,
     bytes: Cell<usize>,
+    calls: Rc<Meter>,
 }
 
 impl Requests {
@@ -30,6 +32,7 @@ impl Requests {
             limits: limits.clone(),
             holders: RefCell::default(),
             bytes: Cell::new(0),
+            calls: Rc::default(),
         }
     }
 
@@ -76,6 +79,7 @@ pub(crate) struct Held {
     counted_bytes: Cell<usize>,
     /// How often the connection has dropped its requests.
     evictions: Cell<u64>,
+    calls: Rc<Meter>,
 }
 
 impl Held {
@@ -87,11 +91,21 @@ impl Held {
             bytes: Cell::new(0),
             counted_bytes: Cell::new(0),
             evictions: Cell::new(0),
+            calls: Meter::within(&core.calls),
         })
     }
 
     pub fn limits(&self) -> &Limits {
         &self.core.limits
+    }
+
+    /// Counts a new call until the result is dropped. `None` if it must be refused.
+    pub fn open_call(&self) -> Option<Reserved> {
+        let [own, all] = [&self.calls, &self.core.calls].map(|it| it.bytes() / CALL_BYTES);
+        let is_full = all >= self.limits().core_calls_max && own >= OWN_CALLS;
+        let lacks_memory = || (all * CALL_BYTES) as u64 > self.limits().memory.room();
+        let is_refused = is_full || own > 0 && all >= ASSURED_CALLS && lacks_memory();
+        (!is_refused).then(|| self.calls.reserve(CALL_BYTES))
     }
 
     /// Changes one call's part from `before` to `after` bytes.

@@ -22,6 +22,7 @@ use engine::request::connection::ConnectionId;
 
 use super::fair_queue::{Entry, FairQueue};
 use super::limits::{Limits, OVERDRAFT_BYTES, OVERDRAFT_CONNECTIONS, OVERDRAFT_WRITES, WRITES_MIN};
+use super::meter::{Meter, Reserved};
 use super::write_window::WriteWindow;
 
 /// From the opening of a call to its deadline.
@@ -31,22 +32,8 @@ type Deadline = std::ops::Range<u64>;
 #[derive(Debug)]
 pub(crate) struct ConnectionWrites {
     connection: ConnectionId,
-    running_bytes: Cell<usize>,
-    waiting_bytes: Cell<usize>,
-}
-
-impl ConnectionWrites {
-    pub fn new(connection: ConnectionId) -> Self {
-        Self {
-            connection,
-            running_bytes: Cell::new(0),
-            waiting_bytes: Cell::new(0),
-        }
-    }
-
-    pub fn waiting_bytes(&self) -> usize {
-        self.waiting_bytes.get()
-    }
+    running: Rc<Meter>,
+    pub waiting: Rc<Meter>,
 }
 
 /// What the window needs to know of the cluster.
@@ -78,7 +65,7 @@ pub struct CoreWrites {
     member: Arc<WriteQueue>,
     /// The memory of the writes that wait.
     waiting: Rc<Load>,
-    waiting_bytes: Cell<usize>,
+    waiting_weights: Rc<Meter>,
     waited_ns: Cell<u64>,
 }
 
@@ -87,8 +74,16 @@ impl CoreWrites {
         Self {
             member,
             waiting: Load::within(limits.core_waiting_writes_max, limits.memory.clone()),
-            waiting_bytes: Cell::new(0),
+            waiting_weights: Rc::default(),
             waited_ns: Cell::new(0),
+        }
+    }
+
+    pub(crate) fn of_connection(&self, connection: ConnectionId) -> ConnectionWrites {
+        ConnectionWrites {
+            connection,
+            running: Rc::default(),
+            waiting: Meter::within(&self.waiting_weights),
         }
     }
 
@@ -101,8 +96,8 @@ impl CoreWrites {
         cluster: &impl Cluster,
     ) -> Ticket<'a> {
         let mut wanted = OVERDRAFT_WRITES * bytes;
-        if own.waiting_bytes() == 0 {
-            wanted = wanted.min(OVERDRAFT_CONNECTIONS * (own.running_bytes.get() + bytes));
+        if own.waiting.bytes() == 0 {
+            wanted = wanted.min(OVERDRAFT_CONNECTIONS * (own.running.bytes() + bytes));
         }
         let stage = if self.member.overdrawn_bytes.load(Relaxed) + wanted <= OVERDRAFT_BYTES {
             self.member.overdrawn_bytes.fetch_add(bytes, Relaxed);
@@ -111,15 +106,17 @@ impl CoreWrites {
             let times = (now_ns, deadline.unwrap_or(now_ns..u64::MAX));
             (self.member.state()).enter(own.connection, bytes, times, cluster)
         };
-        let ticket = Ticket {
+        let meter = match stage {
+            Stage::Queued(..) => &own.waiting,
+            _ => &own.running,
+        };
+        Ticket {
             core: self,
             own,
-            bytes,
+            weight: meter.reserve(bytes),
             since_ns: now_ns,
             stage,
-        };
-        ticket.count(usize::wrapping_add);
-        ticket
+        }
     }
 
     /// Counts the memory of a queued write whose request has `bytes`.
@@ -140,7 +137,7 @@ impl CoreWrites {
         WriteStats {
             window_bytes: state.window.bytes(),
             running: state.running,
-            waiting_bytes: self.waiting_bytes.get(),
+            waiting_bytes: self.waiting_weights.bytes(),
             waited_ns: self.waited_ns.get(),
         }
     }
@@ -160,7 +157,7 @@ enum Stage {
 pub(crate) struct Ticket<'a> {
     core: &'a CoreWrites,
     own: &'a ConnectionWrites,
-    bytes: usize,
+    weight: Reserved,
     /// When the write was queued, or began.
     since_ns: u64,
     stage: Stage,
@@ -169,17 +166,6 @@ pub(crate) struct Ticket<'a> {
 impl Ticket<'_> {
     pub fn is_queued(&self) -> bool {
         matches!(self.stage, Stage::Queued(..))
-    }
-
-    /// Adds the write to the sums for its stage, or takes it out of them.
-    fn count(&self, change: fn(usize, usize) -> usize) {
-        let update = |sum: &Cell<usize>| sum.update(|all| change(all, self.bytes));
-        if self.is_queued() {
-            update(&self.own.waiting_bytes);
-            update(&self.core.waiting_bytes);
-        } else {
-            update(&self.own.running_bytes);
-        }
     }
 
     /// Ready once the write may begin.
@@ -196,9 +182,8 @@ impl Ticket<'_> {
         }
         drop(state);
         (self.core.waited_ns).update(|all| all + (now_ns - self.since_ns));
-        self.count(usize::wrapping_sub);
+        self.weight = self.own.running.reserve(self.weight.bytes());
         (self.stage, self.since_ns) = (Stage::Running, now_ns);
-        self.count(usize::wrapping_add);
         Poll::Ready(())
     }
 
@@ -216,23 +201,19 @@ impl Ticket<'_> {
             (state.window).note(self.since_ns, now_ns, || cluster.base_latency_ns());
             state.forget_abandoned(self.since_ns);
         }
-        state.release(self.bytes);
+        state.release(self.weight.bytes());
         state.admit_waiting();
     }
 }
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        self.count(usize::wrapping_sub);
+        let (member, bytes) = (&self.core.member, self.weight.bytes());
         match self.stage {
             Stage::Ended => {}
-            Stage::Overdrawing => {
-                (self.core.member.overdrawn_bytes).fetch_sub(self.bytes, Relaxed);
-            }
-            Stage::Queued(entry, deadline_ns) => {
-                (self.core.member.state()).withdraw(entry, deadline_ns, self.bytes);
-            }
-            Stage::Running => self.core.member.state().abandon(self.bytes, self.since_ns),
+            Stage::Overdrawing => _ = member.overdrawn_bytes.fetch_sub(bytes, Relaxed),
+            Stage::Queued(entry, deadline_ns) => member.state().withdraw(entry, deadline_ns, bytes),
+            Stage::Running => member.state().abandon(bytes, self.since_ns),
         }
     }
 }
@@ -348,12 +329,11 @@ impl State {
     }
 
     fn admit_waiting(&mut self) {
-        while !(self.queue.is_empty() && self.late.is_empty()) && self.has_room() {
-            // Room that no other write wants goes to the late one with the best chance.
-            let (bytes, write) = (self.take_recovered())
+        while self.has_room()
+            && let Some((bytes, write)) = (self.take_recovered())
                 .or_else(|| self.take_in_turn())
-                .or_else(|| Some(self.late.pop_last()?.1))
-                .expect("a write waits");
+                .or_else(|| self.take_probe())
+        {
             self.window.note_full();
             self.admit(bytes);
             write.task.wake();
@@ -367,6 +347,12 @@ impl State {
         let end_ns = self.now_ns + last.needed_ns(&self.window, self.now_ns);
         let key = *self.late.range((end_ns, Entry::LEAST)..).next()?.0;
         self.late.remove(&key)
+    }
+
+    /// The late write with the best chance, if little else runs. It shows whether the latency has
+    /// fallen. A window of them would keep it up, and probably be done in vain.
+    fn take_probe(&mut self) -> Option<(usize, Waiting)> {
+        (self.running < WRITES_MIN).then(|| Some(self.late.pop_last()?.1))?
     }
 
     /// The next write of the queue that is not late. Those before it are set aside.

@@ -25,7 +25,6 @@ use super::transport::Transport;
 use super::{call, large_requests};
 use crate::admission::Output;
 use crate::admission::limits::{Limits, STALLED_WRITE_TIMEOUT};
-use crate::admission::write_queue::ConnectionWrites;
 use crate::net::drain::{Drain, Watch};
 use crate::net::linger::{Rest, linger};
 
@@ -63,10 +62,10 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
     let deadlines = Deadlines::default();
     let context = Rc::new(Context {
         connection,
+        writes: node.admission.writes.of_connection(connection),
         node,
         link,
         deadlines,
-        writes: ConnectionWrites::new(connection),
         drain,
         client,
         pages,
@@ -326,7 +325,7 @@ where
     /// Lets large messages in, and slows a connection that has many writes waiting. Without a
     /// leader those do not move, and the calls behind them must be heard in order to be refused.
     fn grant_credit(&self) {
-        let (link, waiting) = (&self.context.link, self.context.writes.waiting_bytes());
+        let (link, waiting) = (&self.context.link, self.context.writes.waiting.bytes());
         let h2 = &mut *link.h2.borrow_mut();
         large_requests::admit(&mut link.intake.large.borrow_mut(), h2, self.limits);
         let is_over = waiting > 0 && waiting > self.limits.connection_requests_max();
@@ -430,7 +429,7 @@ where
             }
             next = next.min(end);
         }
-        if self.context.link.account.waits_for_others() || self.context.writes.waiting_bytes() > 0 {
+        if self.context.link.account.waits_for_others() || self.context.writes.waiting.bytes() > 0 {
             next = next.min(now.saturating_add(ns(ROOM_EVERY)));
         }
         if let Some(deadline) = self.context.deadlines.next() {

@@ -1,7 +1,7 @@
 //! The receiving side of a connection's calls. [`Incoming`] is the HTTP/2 event handler and
 //! [`Receiving`] is its per-call state.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::task::{Context, Waker};
@@ -15,8 +15,7 @@ use super::metadata::{Metadata, Refusal};
 use super::method::Method;
 use super::status::{Code, Status};
 use crate::admission::limits::{SMALL_BYTES_MAX, has_stalled};
-use crate::admission::meter::Meter;
-use crate::admission::open_calls::{OpenCall, OpenCalls};
+use crate::admission::meter::{Meter, Reserved};
 use crate::admission::requests::Held;
 
 /// Minimum size charged for a queued message.
@@ -35,16 +34,13 @@ pub(super) enum Head {
 #[derive(Debug)]
 pub(super) struct Intake {
     pub held: Rc<Held>,
-    pub core_calls: OpenCalls,
-    /// The number of the connection's open calls.
-    pub calls: Rc<Cell<usize>>,
     /// The streams that may have an incomplete large message.
     pub large: RefCell<BTreeSet<u32>>,
 }
 
 #[derive(Debug)]
 pub(super) struct Receiving {
-    _open: OpenCall,
+    _open: Reserved,
     pub decoder: Decoder,
     /// Whether the body is passed through raw instead of being decoded as gRPC messages.
     is_page: bool,
@@ -75,7 +71,7 @@ pub(super) struct Receiving {
 }
 
 impl Receiving {
-    fn new(open: OpenCall, message_max: usize, gzip: bool, ended: bool) -> Self {
+    fn new(open: Reserved, message_max: usize, gzip: bool, ended: bool) -> Self {
         Self {
             _open: open,
             decoder: Decoder::new(message_max).with_compressed(gzip),
@@ -195,7 +191,7 @@ impl Handler for Incoming<'_> {
     type Stream = Receiving;
 
     fn opened(&mut self, id: u32, fields: Fields<'_>, end: bool) -> Result<Receiving, H2Code> {
-        let open = self.intake.core_calls.take(&self.intake.calls);
+        let open = self.intake.held.open_call();
         // REFUSED_STREAM means that nothing was executed, so the client may retry.
         let open = open.ok_or(H2Code::REFUSED_STREAM)?;
         let is_page = self.has_pages && http_request::is_page(fields);

@@ -98,8 +98,6 @@ impl Transport {
                 reading,
                 intake: Intake {
                     held,
-                    core_calls: admission.calls.clone(),
-                    calls: Rc::default(),
                     large: RefCell::default(),
                 },
                 received_bytes: Cell::new(0),

@@ -1,13 +1,35 @@
 //! A core's memory for requests, under many clients.
 #![allow(clippy::unwrap_used)]
 
-use std::future::poll_fn;
-
 use bytes::Bytes;
 use futures::future::join_all;
 
-use crate::admission::Limits;
+use super::*;
 use crate::testing::*;
+
+#[test]
+fn call_limit_spares_connections_with_few_calls() {
+    run(async {
+        let server = Server::new(Limits {
+            core_calls_max: 1000,
+            ..Limits::default()
+        });
+        let clients = [server.client().await, server.client().await];
+        let mut open = Vec::new();
+        for (client, calls) in clients.iter().zip([1000, 1000 + OWN_CALLS]) {
+            for _ in 0..1100 {
+                let mut ready = client.clone().ready().await.unwrap();
+                open.push(ready.send_request(request(RANGE, &[]), false).unwrap());
+            }
+            settle().await;
+            let counted = server.node.admission.requests.calls.bytes();
+            assert_eq!(counted / CALL_BYTES, calls);
+        }
+        drop(open);
+        settle().await;
+        assert_eq!(server.node.admission.requests.calls.bytes(), 0);
+    });
+}
 
 #[test]
 fn largest_partial_holder_is_evicted_first() {
@@ -80,7 +102,8 @@ fn many_small_partial_holders_do_not_block_others() {
         let (response, mut send) = ready.send_request(request(RANGE, &[]), false).unwrap();
         send.send_data(large, false).unwrap();
         assert_eq!(answer(response).await.unwrap().status().0, "8");
-        assert_eq!(server.node.admission.requests.bytes(), before);
+        // It may have displaced one of them while it was still small itself.
+        assert!(server.node.admission.requests.bytes() >= before - part.len() - (4 << 10));
     });
 }
 

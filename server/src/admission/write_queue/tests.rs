@@ -31,8 +31,9 @@ impl Client {
     fn many(count: usize) -> Vec<Self> {
         let member = Arc::<WriteQueue>::default();
         let new = |at| {
-            let own = ConnectionWrites::new(ConnectionId(at as u64));
-            Self(CoreWrites::new(member.clone(), &Limits::default()), own)
+            let core = CoreWrites::new(member.clone(), &Limits::default());
+            let own = core.of_connection(ConnectionId(at as u64));
+            Self(core, own)
         };
         (0..count).map(new).collect()
     }
@@ -159,7 +160,7 @@ fn abandoned_writes_keep_their_room_until_a_later_one_succeeds() {
     assert_eq!(admitted(&client.burst(MS)), 1);
     client.put(MB, 2 * MS, &NEAR).end(true, 3 * MS, &NEAR);
     assert!(admitted(&client.burst(4 * MS)) >= window);
-    assert_eq!((client.0.stats().running, client.1.waiting_bytes()), (0, 0));
+    assert_eq!((client.0.stats().running, client.1.waiting.bytes()), (0, 0));
 }
 
 #[test]
