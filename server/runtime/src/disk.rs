@@ -38,7 +38,6 @@ mod file;
 mod free_space;
 mod queue;
 pub mod syncs;
-mod unflushed;
 
 pub use free_space::{size_in_memory, used_bytes};
 

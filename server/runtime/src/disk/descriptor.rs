@@ -8,8 +8,8 @@ use std::sync::{Arc, Once};
 use engine::env::turn;
 
 use super::alignment::use_page_cache;
+use super::named;
 use super::queue::Place;
-use super::{named, unflushed};
 use crate::driver::{BlockingCall, Operation};
 use crate::errno::{self, RetryDelay};
 use crate::task::{run_blocking, with_helper};
@@ -62,11 +62,6 @@ impl Descriptor {
             Operation::Read { .. } | Operation::Write { .. } | Operation::WritePieces { .. }
         );
         let class = turn::activity().class();
-        if let Operation::Write { len, .. } = operation
-            && !class.is_background()
-        {
-            unflushed::note_log_write(len);
-        }
         let _place = if is_transfer && class.is_background() {
             Some(Box::pin(Place::wait(class)).await)
         } else {

@@ -10,15 +10,13 @@ use std::slice;
 use std::time::Instant;
 
 use bytes::Bytes;
-use engine::env::activity::Activity;
 use engine::env::disk::take_bytes;
-use engine::env::turn;
 use engine::env::{ALIGN_BYTES, DirectBuf, FileBackend, IoFuture, write_zeros};
 use futures::future::LocalBoxFuture;
 
 use super::descriptor::Descriptor;
 use super::durable::{SyncMethod, chooser};
-use super::{named, syncs, unflushed};
+use super::{named, syncs};
 use crate::driver::Operation;
 use crate::errno::{self, RetryDelay};
 
@@ -155,7 +153,7 @@ impl DirectFile {
                 flags,
             };
             // SAFETY: moving the buffer does not move its allocation.
-            let (written, returned) = unsafe { self.run_write(operation, buf) }.await;
+            let (written, returned) = unsafe { self.fd.run(operation, buf) }.await;
             buf = returned;
             let written = match written {
                 Err(e) if errno::is_transient(&e) => {
@@ -180,26 +178,6 @@ impl DirectFile {
         }
     }
 
-    /// # Safety
-    /// As for [`Descriptor::run`].
-    async unsafe fn run_write<T: Send + Unpin + 'static>(
-        &self,
-        operation: Operation,
-        hold: T,
-    ) -> (io::Result<u32>, T) {
-        let flushes = turn::activity() == Activity::Compaction
-            && Box::pin(unflushed::wait_to_rewrite()).await;
-        // SAFETY: the caller's duties are the same.
-        let (mut written, hold) = unsafe { self.fd.run(operation, hold) }.await;
-        if flushes && written.is_ok() {
-            if let Err(error) = Box::pin(self.sync_data()).await {
-                written = Err(errno::final_error(&error));
-            }
-            unflushed::note_flush();
-        }
-        (written, hold)
-    }
-
     /// Writes aligned pieces from where they are, in one operation if all goes well.
     async fn write_in_place(&self, offset: u64, pieces: Vec<Bytes>) -> io::Result<()> {
         // SAFETY: the slices are used only while `pieces`, which are held with them, own their
@@ -214,7 +192,7 @@ impl DirectFile {
             offset,
         };
         // SAFETY: moving the vectors moves neither their items nor the bytes.
-        let (written, (_, pieces)) = unsafe { self.run_write(operation, (slices, pieces)) }.await;
+        let (written, (_, pieces)) = unsafe { self.fd.run(operation, (slices, pieces)) }.await;
         match written {
             Ok(len) if len as usize == pieces.iter().map(Bytes::len).sum::<usize>() => Ok(()),
             Err(e) if !errno::is_transient(&e) => Err(self.error("writing", offset, &e)),
