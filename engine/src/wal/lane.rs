@@ -19,7 +19,7 @@ use super::{
 use crate::env::signal::Signal;
 use crate::env::{Disk, OpenMode};
 use crate::ids::LaneId;
-use crate::limits::{BLOCK_BYTES, WAL_FILL_BYTES};
+use crate::limits::BLOCK_BYTES;
 
 mod own_bypass;
 pub(super) mod pace;
@@ -134,8 +134,7 @@ impl Lane {
         let mut ready =
             segment_files::take_over(&disk, &dir, next, after.is_some(), options).await?;
         if ready.is_empty() {
-            let file =
-                segment_files::fill(&disk, &dir, next, options, 0, async || WAL_FILL_BYTES).await?;
+            let file = segment_files::fill(&disk, &dir, next, options, 0, async || ()).await?;
             ready.push_back((next, file));
             counts.filled += 1;
         }

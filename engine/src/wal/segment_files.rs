@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use super::error::IoContext;
 use super::{LaneOptions, WalError, names};
 use crate::env::{self, Disk, DiskFile, OpenMode, none_if_missing};
+use crate::limits::WAL_FILL_BYTES;
 
 pub(super) fn mode(options: LaneOptions) -> OpenMode {
     OpenMode {
@@ -26,7 +27,7 @@ pub(super) async fn fill(
     number: u64,
     options: LaneOptions,
     left_free: u64,
-    pause: impl AsyncFnMut() -> usize,
+    pause: impl AsyncFnMut(),
 ) -> Result<DiskFile, WalError> {
     let new = names::filling(dir, number);
     none_if_missing(disk.remove(&new).await).io_context("remove", &new)?;
@@ -56,7 +57,7 @@ async fn write_new(
     disk: &Disk,
     path: &str,
     options: LaneOptions,
-    mut pause: impl AsyncFnMut() -> usize,
+    mut pause: impl AsyncFnMut(),
 ) -> Result<(), WalError> {
     let opened = disk.open(path, OpenMode::CREATE).await;
     let file = opened.io_context("create", path)?;
@@ -65,7 +66,8 @@ async fn write_new(
         return file.reserve(0, bytes).await.io_context("allocate", path);
     }
     while from < bytes {
-        let to = bytes.min(from + pause().await as u64);
+        pause().await;
+        let to = bytes.min(from + WAL_FILL_BYTES as u64);
         let written = env::write_zeros(&*file, from, to);
         written.await.io_context("fill with zeros", path)?;
         from = to;

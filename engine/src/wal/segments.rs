@@ -122,7 +122,7 @@ impl Lane {
             false => (self.0.left_free.borrow())(),
         };
         let mut pacer = Pacer::new(self);
-        let pause = async || pacer.next_write().await;
+        let pause = async || pacer.pause().await;
         let filled = fill(&self.0.disk, &self.0.dir, number, options, left_free, pause).await;
         if is_urgent {
             self.0.state.borrow_mut().is_urgent = false;
