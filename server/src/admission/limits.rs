@@ -64,10 +64,10 @@ pub(super) const BURST_LATENCY_MAX_NS: u64 = 25_000_000;
 pub(super) const WRITES_MIN: usize = 2;
 
 /// What a member's writes may have in flight outside the window. A write may overdraw if what is
-/// left would hold so many like it, or so many times all that its connection has in flight.
+/// left would hold so many like it, or so many for each of its connection's open calls.
 pub(super) const OVERDRAFT_BYTES: usize = 256 << 10;
 pub(super) const OVERDRAFT_WRITES: usize = 64;
-pub(super) const OVERDRAFT_CONNECTIONS: usize = 8;
+pub(super) const OVERDRAFT_PER_CALL: usize = 8;
 
 /// What stands for the CPU time of one operation in a transaction, far away and nearby.
 const OPERATION_BYTES: std::ops::RangeInclusive<u64> = 384..=1536;

@@ -99,9 +99,13 @@ impl Held {
         &self.core.limits
     }
 
+    pub fn open_calls(&self) -> usize {
+        self.calls.bytes() / CALL_BYTES
+    }
+
     /// Counts a new call until the result is dropped. `None` if it must be refused.
     pub fn open_call(&self) -> Option<Reserved> {
-        let [own, all] = [&self.calls, &self.core.calls].map(|it| it.bytes() / CALL_BYTES);
+        let (own, all) = (self.open_calls(), self.core.calls.bytes() / CALL_BYTES);
         let is_full = all >= self.limits().core_calls_max && own >= OWN_CALLS;
         let lacks_memory = || (all * CALL_BYTES) as u64 > self.limits().memory.room();
         let is_refused = is_full || own > 0 && all >= ASSURED_CALLS && lacks_memory();

@@ -1,7 +1,7 @@
 //! Where a member's writes wait before they take a revision, or are forwarded. Whatever has a
 //! revision delays all later ones, so only a [`WriteWindow`] of them runs, on all cores together.
 //!
-//! A small write, or one whose connection has little in flight, need not wait at all: it may
+//! A small write, or one whose connection has few calls, need not wait at all: it may
 //! *overdraw* the window. That takes no lock, so a light load meets none.
 //!
 //! Under overload, nearly all writes would begin just before their deadlines, and be done in vain.
@@ -21,7 +21,7 @@ use engine::node::resources::in_flight::{Load, LoadReservation};
 use engine::request::connection::ConnectionId;
 
 use super::fair_queue::{Entry, FairQueue};
-use super::limits::{Limits, OVERDRAFT_BYTES, OVERDRAFT_CONNECTIONS, OVERDRAFT_WRITES, WRITES_MIN};
+use super::limits::{Limits, OVERDRAFT_BYTES, OVERDRAFT_PER_CALL, OVERDRAFT_WRITES, WRITES_MIN};
 use super::meter::{Meter, Reserved};
 use super::write_window::WriteWindow;
 
@@ -32,7 +32,6 @@ type Deadline = std::ops::Range<u64>;
 #[derive(Debug)]
 pub(crate) struct ConnectionWrites {
     connection: ConnectionId,
-    running: Rc<Meter>,
     pub waiting: Rc<Meter>,
 }
 
@@ -82,23 +81,19 @@ impl CoreWrites {
     pub(crate) fn of_connection(&self, connection: ConnectionId) -> ConnectionWrites {
         ConnectionWrites {
             connection,
-            running: Rc::default(),
             waiting: Meter::within(&self.waiting_weights),
         }
     }
 
-    /// Admits a write of the weight `bytes`, or queues it.
-    pub(crate) fn enter<'a>(
-        &'a self,
-        own: &'a ConnectionWrites,
-        bytes: usize,
+    /// Admits a write of the weight `bytes`, or queues it. Its connection has so many open `calls`.
+    pub(crate) fn enter(
+        &self,
+        own: &ConnectionWrites,
+        (bytes, calls): (usize, usize),
         (now_ns, deadline): (u64, Option<Deadline>),
         cluster: &impl Cluster,
-    ) -> Ticket<'a> {
-        let mut wanted = OVERDRAFT_WRITES * bytes;
-        if own.waiting.bytes() == 0 {
-            wanted = wanted.min(OVERDRAFT_CONNECTIONS * (own.running.bytes() + bytes));
-        }
+    ) -> Ticket<'_> {
+        let wanted = bytes * OVERDRAFT_WRITES.min(OVERDRAFT_PER_CALL * calls);
         let stage = if self.member.overdrawn_bytes.load(Relaxed) + wanted <= OVERDRAFT_BYTES {
             self.member.overdrawn_bytes.fetch_add(bytes, Relaxed);
             Stage::Overdrawing
@@ -106,14 +101,10 @@ impl CoreWrites {
             let times = (now_ns, deadline.unwrap_or(now_ns..u64::MAX));
             (self.member.state()).enter(own.connection, bytes, times, cluster)
         };
-        let meter = match stage {
-            Stage::Queued(..) => &own.waiting,
-            _ => &own.running,
-        };
         Ticket {
             core: self,
-            own,
-            weight: meter.reserve(bytes),
+            bytes,
+            waiting: matches!(stage, Stage::Queued(..)).then(|| own.waiting.reserve(bytes)),
             since_ns: now_ns,
             stage,
         }
@@ -156,8 +147,8 @@ enum Stage {
 /// A write's place in the queue, and then in the window.
 pub(crate) struct Ticket<'a> {
     core: &'a CoreWrites,
-    own: &'a ConnectionWrites,
-    weight: Reserved,
+    bytes: usize,
+    waiting: Option<Reserved>,
     /// When the write was queued, or began.
     since_ns: u64,
     stage: Stage,
@@ -165,7 +156,7 @@ pub(crate) struct Ticket<'a> {
 
 impl Ticket<'_> {
     pub fn is_queued(&self) -> bool {
-        matches!(self.stage, Stage::Queued(..))
+        self.waiting.is_some()
     }
 
     /// Ready once the write may begin.
@@ -182,8 +173,7 @@ impl Ticket<'_> {
         }
         drop(state);
         (self.core.waited_ns).update(|all| all + (now_ns - self.since_ns));
-        self.weight = self.own.running.reserve(self.weight.bytes());
-        (self.stage, self.since_ns) = (Stage::Running, now_ns);
+        (self.stage, self.since_ns, self.waiting) = (Stage::Running, now_ns, None);
         Poll::Ready(())
     }
 
@@ -201,14 +191,14 @@ impl Ticket<'_> {
             (state.window).note(self.since_ns, now_ns, || cluster.base_latency_ns());
             state.forget_abandoned(self.since_ns);
         }
-        state.release(self.weight.bytes());
+        state.release(self.bytes);
         state.admit_waiting();
     }
 }
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        let (member, bytes) = (&self.core.member, self.weight.bytes());
+        let (member, bytes) = (&self.core.member, self.bytes);
         match self.stage {
             Stage::Ended => {}
             Stage::Overdrawing => _ = member.overdrawn_bytes.fetch_sub(bytes, Relaxed),

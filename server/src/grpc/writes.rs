@@ -35,7 +35,8 @@ impl<'a, S: Service, T: Time> Write<'a, S, T> {
         let allowed_ns = u64::from(self.meta.timeout_ms) * 1_000_000;
         let deadline = (self.meta.deadline_ns).map(|end_ns| end_ns - allowed_ns..end_ns);
         let times = (context.deadlines.now(), deadline);
-        (node.admission.writes).enter(&context.writes, bytes, times, &node.service)
+        let size = (bytes, context.link.intake.held.open_calls());
+        (node.admission.writes).enter(&context.writes, size, times, &node.service)
     }
 
     /// Runs a write that has to wait for its turn. If no write of the member succeeds for a

@@ -39,7 +39,7 @@ impl Client {
     }
 
     fn put(&self, bytes: usize, now_ns: u64, cluster: &Model) -> Ticket<'_> {
-        self.0.enter(&self.1, bytes, (now_ns, None), cluster)
+        self.0.enter(&self.1, (bytes, 20), (now_ns, None), cluster)
     }
 
     fn burst(&self, now_ns: u64) -> Vec<Ticket<'_>> {
@@ -115,10 +115,7 @@ fn floods_at_several_members_widen_no_window() {
 fn heartbeats_on_a_busy_connection_wait_for_no_flood_of_larger_writes() {
     let clients = Client::many(101);
     let pods = |client| (0..20).map(move |_| Client::put(client, 3100, 0, &NEAR));
-    let mut floods = Vec::from_iter(clients[1..].iter().flat_map(pods));
-    // A flood's first writes cannot be told from a light load's. They end, and more follow.
-    floods.retain(|it| it.stage != Stage::Overdrawing);
-    floods.extend(clients[1..].iter().flat_map(pods));
+    let _floods = Vec::from_iter(clients[1..].iter().flat_map(pods));
     let beats = Vec::from_iter((0..200).map(|_| clients[0].put(1200, MS, &NEAR)));
     assert!((50..200).contains(&admitted(&beats)));
     // Those that have had to wait do not hold back the next.
@@ -199,7 +196,7 @@ fn offer(per_s: u64, lag_ms: u64, works: impl Fn(u64) -> bool) -> (Vec<u64>, usi
             sent += 1;
             let Client(core, own) = &clients[sent as usize % clients.len()];
             let times = (now, Some(now..now + 5000 * MS));
-            waiting.push((ms, core.enter(own, 33_000, times, &NEAR)));
+            waiting.push((ms, core.enter(own, (33_000, 20), times, &NEAR)));
         }
         let is_over = |began_ms: u64| began_ms + 5000 <= ms + lag_ms;
         if works(ms)
