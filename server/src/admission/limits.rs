@@ -49,7 +49,7 @@ const HEADER_BYTES_MAX: u32 = 1 << 20;
 // Writes.
 
 /// The least and the largest window of a member.
-pub(super) const WINDOW_BYTES_MIN: usize = 1280 << 10;
+pub(super) const WINDOW_BYTES_MIN: usize = 1 << 20;
 pub(super) const WINDOW_BYTES_MAX: usize = 64 << 20;
 
 /// What batching and a busy CPU may add to a write's latency without narrowing the window.
