@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::ops::Bound::{Excluded, Unbounded};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -23,7 +23,7 @@ use super::pool::{Pool, Share};
 use super::requests::Held;
 use super::responses::Responses;
 use super::unread::Unread;
-use super::{Admission, Returns};
+use super::{Admission, Output, Returns};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Class {
@@ -53,7 +53,7 @@ pub(crate) enum Need {
 #[derive(Debug)]
 pub(crate) struct Account {
     held: Rc<Held>,
-    unread: Rc<Unread>,
+    pub unread: Rc<Unread>,
     core: Rc<Responses>,
     heavy: HeavyWork,
     /// By [`Class`], the responses that are queued or admitted.
@@ -62,10 +62,12 @@ pub(crate) struct Account {
 }
 
 impl Account {
-    pub fn new(admission: &Admission, held: &Rc<Held>, unread: &Rc<Unread>) -> Rc<Self> {
+    pub fn new(admission: &Admission, held: &Rc<Held>, output: Weak<dyn Output>) -> Rc<Self> {
+        let unread = Rc::new(Unread::new(output));
+        admission.responses.add(held.connection, unread.clone());
         Rc::new(Self {
             held: held.clone(),
-            unread: unread.clone(),
+            unread,
             core: admission.responses.clone(),
             heavy: admission.heavy.clone(),
             meters: Default::default(),
@@ -106,15 +108,22 @@ impl Account {
         self.meter(Class::Streamed).bytes() < self.core.plenty_bytes()
     }
 
+    /// Whether the core is far over its budget, with what this connection has queued in this turn.
+    fn is_far_over(&self) -> bool {
+        let others = self.core.unread() - self.unread.counted_bytes();
+        (self.core).is_far_over(others + self.unread.output(|it| it.unread()))
+    }
+
     pub fn is_met(&self, need: Need, call: u32) -> bool {
+        let has_unread = || self.unread.output(|it| it.unread()) > TINY_BYTES_MAX;
         match need {
             Need::Window => self.unread.output(|it| it.window(call) > 0),
-            _ if self.unread.is_rationed() => false,
+            _ if self.core.is_rationing() && has_unread() => false,
             Need::Room(class) => self.has_room(class),
             Need::Promise => [Class::Small, Class::Returned, Class::Promised]
                 .into_iter()
                 .all(|class| self.has_room(class)),
-            Need::Stream(class) => self.has_room(class) || !self.unread.is_far_over(),
+            Need::Stream(class) => self.has_room(class) || !self.is_far_over(),
         }
     }
 
@@ -189,7 +198,7 @@ impl Account {
         if promise.is_some() || bytes <= SMALL_BYTES_MAX {
             self.core.check_room(bytes)?;
         }
-        let is_over = || !self.has_room(Class::Returned) && self.unread.is_far_over();
+        let is_over = || !self.has_room(Class::Returned) && self.is_far_over();
         Ok(self.meter(match promise {
             _ if returns == Returns::Nothing => Class::Small,
             None => self.class_of(call, bytes),
@@ -220,6 +229,12 @@ impl Account {
             Some(pool) => (reserved, Some(pool.take(flow, bytes).await)),
             None => (reserved, None),
         }
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.core.remove(self.held.connection);
     }
 }
 

@@ -20,7 +20,7 @@ pub(crate) mod meter;
 mod pool;
 pub(crate) mod requests;
 mod responses;
-pub(crate) mod unread;
+mod unread;
 pub(crate) mod write_queue;
 mod write_window;
 

@@ -4,7 +4,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -35,7 +35,7 @@ pub struct Responses {
     is_rationing: Cell<bool>,
     /// What the last writes have returned. It rises at once and falls slowly.
     returned_bytes: Cell<usize>,
-    readers: RefCell<BTreeMap<ConnectionId, Weak<Unread>>>,
+    readers: RefCell<BTreeMap<ConnectionId, Rc<Unread>>>,
     scanned_at_ns: Cell<u64>,
     given_up: Cell<u64>,
 }
@@ -158,16 +158,23 @@ impl Responses {
         UnreadGuard(self.clone(), bytes)
     }
 
-    pub(super) fn add(&self, connection: ConnectionId, reader: Weak<Unread>) {
+    pub(super) fn add(&self, connection: ConnectionId, reader: Rc<Unread>) {
         self.readers.borrow_mut().insert(connection, reader);
     }
 
     pub(super) fn remove(&self, connection: ConnectionId) {
-        self.readers.borrow_mut().remove(&connection);
+        let reader = self.readers.borrow_mut().remove(&connection);
+        self.change_unread(reader.expect("it was added").counted_bytes(), 0);
     }
 
-    /// Changes a connection's unread responses from `before` to `after` bytes.
-    pub(super) fn count_unread(&self, before: usize, after: usize) {
+    /// Takes what a connection has unread now.
+    pub(crate) fn count(&self, reader: &Unread, now_ns: u64) {
+        let before = reader.counted_bytes();
+        reader.recount(now_ns);
+        self.change_unread(before, reader.counted_bytes());
+    }
+
+    fn change_unread(&self, before: usize, after: usize) {
         assert!(before <= self.unread(), "the core counts each connection");
         self.set_unread(self.unread() - before + after);
         let most = self.limits.queued_bytes_max;
@@ -190,7 +197,7 @@ impl Responses {
             return;
         }
         self.scanned_at_ns.set(now_ns);
-        let mut readers = Vec::from_iter(self.readers.borrow().values().filter_map(Weak::upgrade));
+        let mut readers = Vec::from_iter(self.readers.borrow().values().cloned());
         readers.retain(|it| it.since_ns().is_some());
         readers.sort_by_key(|it| it.since_ns());
         // Free a quarter of the budget, so that this does not run again for every response.

@@ -1,19 +1,14 @@
 //! What one client has not read, and whether it has stalled.
 
 use std::cell::Cell;
-use std::rc::{Rc, Weak};
-
-use engine::request::connection::ConnectionId;
+use std::rc::Weak;
 
 use super::Output;
-use super::limits::{PROGRESS_BYTES, TINY_BYTES_MAX, has_stalled};
-use super::responses::Responses;
+use super::limits::{PROGRESS_BYTES, has_stalled};
 
 #[derive(Debug)]
 pub(crate) struct Unread {
-    connection: ConnectionId,
     output: Weak<dyn Output>,
-    core: Rc<Responses>,
     /// The unread bytes that the core knows of.
     counted_bytes: Cell<usize>,
     /// When the client last made progress, and [`Output::written`] then.
@@ -25,18 +20,14 @@ pub(crate) struct Unread {
 }
 
 impl Unread {
-    pub fn new(core: &Rc<Responses>, id: ConnectionId, output: Weak<dyn Output>) -> Rc<Self> {
-        let unread = Rc::new(Self {
-            connection: id,
+    pub fn new(output: Weak<dyn Output>) -> Self {
+        Self {
             output,
-            core: core.clone(),
             counted_bytes: Cell::new(0),
             progress: Cell::default(),
             losses: Cell::new(0),
             is_given_up: Cell::new(false),
-        });
-        core.add(id, Rc::downgrade(&unread));
-        unread
+        }
     }
 
     /// The default once the connection has closed, which heavy work may outlast.
@@ -48,26 +39,17 @@ impl Unread {
         self.losses.get()
     }
 
-    /// Whether the client has to read what is queued before it gets more.
-    pub(super) fn is_rationed(&self) -> bool {
-        self.core.is_rationing() && self.output(|it| it.unread()) > TINY_BYTES_MAX
+    pub(super) fn counted_bytes(&self) -> usize {
+        self.counted_bytes.get()
     }
 
-    /// Whether the core is far over its budget, with what this connection has queued in this turn.
-    pub(super) fn is_far_over(&self) -> bool {
-        let others = self.core.unread() - self.counted_bytes.get();
-        (self.core).is_far_over(others + self.output(|it| it.unread()))
-    }
-
-    /// Tells the core what is unread now.
-    pub fn count(&self, now_ns: u64) {
+    pub(super) fn recount(&self, now_ns: u64) {
         let (unread, written) = self.output(|it| (it.unread(), it.written()));
         let before = self.counted_bytes.replace(unread);
         let moved = written.wrapping_sub(self.progress.get().1);
         if before == 0 || unread == 0 || moved >= PROGRESS_BYTES {
             self.progress.set((now_ns, written));
         }
-        self.core.count_unread(before, unread);
     }
 
     /// When the client last made progress, if it has unread responses.
@@ -92,12 +74,5 @@ impl Unread {
             self.output(|it| it.touch());
         }
         stalled
-    }
-}
-
-impl Drop for Unread {
-    fn drop(&mut self) {
-        self.core.remove(self.connection);
-        self.core.count_unread(self.counted_bytes.get(), 0);
     }
 }

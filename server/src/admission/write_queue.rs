@@ -22,18 +22,11 @@ use engine::request::connection::ConnectionId;
 
 use super::fair_queue::{Entry, FairQueue};
 use super::limits::{Limits, OVERDRAFT_BYTES, OVERDRAFT_PER_CALL, OVERDRAFT_WRITES, WRITES_MIN};
-use super::meter::{Meter, Reserved};
+use super::meter::Meter;
 use super::write_window::WriteWindow;
 
 /// From the opening of a call to its deadline.
 type Deadline = std::ops::Range<u64>;
-
-/// One connection's writes. Their sizes are weights, as in [`Limits::write_weight`].
-#[derive(Debug)]
-pub(crate) struct ConnectionWrites {
-    connection: ConnectionId,
-    pub waiting: Rc<Meter>,
-}
 
 /// What the window needs to know of the cluster.
 pub trait Cluster {
@@ -64,7 +57,8 @@ pub struct CoreWrites {
     member: Arc<WriteQueue>,
     /// The memory of the writes that wait.
     waiting: Rc<Load>,
-    waiting_weights: Rc<Meter>,
+    /// Their weights, as in [`Limits::write_weight`].
+    pub(crate) waiting_weights: Rc<Meter>,
     waited_ns: Cell<u64>,
 }
 
@@ -78,17 +72,10 @@ impl CoreWrites {
         }
     }
 
-    pub(crate) fn of_connection(&self, connection: ConnectionId) -> ConnectionWrites {
-        ConnectionWrites {
-            connection,
-            waiting: Meter::within(&self.waiting_weights),
-        }
-    }
-
     /// Admits a write of the weight `bytes`, or queues it. Its connection has so many open `calls`.
     pub(crate) fn enter(
         &self,
-        own: &ConnectionWrites,
+        connection: ConnectionId,
         (bytes, calls): (usize, usize),
         (now_ns, deadline): (u64, Option<Deadline>),
         cluster: &impl Cluster,
@@ -99,12 +86,11 @@ impl CoreWrites {
             Stage::Overdrawing
         } else {
             let times = (now_ns, deadline.unwrap_or(now_ns..u64::MAX));
-            (self.member.state()).enter(own.connection, bytes, times, cluster)
+            (self.member.state()).enter(connection, bytes, times, cluster)
         };
         Ticket {
             core: self,
             bytes,
-            waiting: matches!(stage, Stage::Queued(..)).then(|| own.waiting.reserve(bytes)),
             since_ns: now_ns,
             stage,
         }
@@ -147,8 +133,7 @@ enum Stage {
 /// A write's place in the queue, and then in the window.
 pub(crate) struct Ticket<'a> {
     core: &'a CoreWrites,
-    bytes: usize,
-    waiting: Option<Reserved>,
+    pub bytes: usize,
     /// When the write was queued, or began.
     since_ns: u64,
     stage: Stage,
@@ -156,7 +141,7 @@ pub(crate) struct Ticket<'a> {
 
 impl Ticket<'_> {
     pub fn is_queued(&self) -> bool {
-        self.waiting.is_some()
+        matches!(self.stage, Stage::Queued(..))
     }
 
     /// Ready once the write may begin.
@@ -173,7 +158,7 @@ impl Ticket<'_> {
         }
         drop(state);
         (self.core.waited_ns).update(|all| all + (now_ns - self.since_ns));
-        (self.stage, self.since_ns, self.waiting) = (Stage::Running, now_ns, None);
+        (self.stage, self.since_ns) = (Stage::Running, now_ns);
         Poll::Ready(())
     }
 

@@ -180,7 +180,7 @@ async fn unary<S: Service, T: Time>(
             });
             if bytes > SMALL_BYTES_MAX {
                 // The next response of this turn must see it.
-                link.reading.count(context.deadlines.now());
+                (node.admission.responses).count(&link.account.unread, context.deadlines.now());
             }
             node.counters.method(method).sent.inc();
             (Code::Ok, bytes)

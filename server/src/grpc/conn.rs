@@ -25,6 +25,7 @@ use super::transport::Transport;
 use super::{call, large_requests};
 use crate::admission::Output;
 use crate::admission::limits::{Limits, STALLED_WRITE_TIMEOUT};
+use crate::admission::meter::Meter;
 use crate::net::drain::{Drain, Watch};
 use crate::net::linger::{Rest, linger};
 
@@ -62,7 +63,7 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
     let deadlines = Deadlines::default();
     let context = Rc::new(Context {
         connection,
-        writes: node.admission.writes.of_connection(connection),
+        waiting_writes: Meter::within(&node.admission.writes.waiting_weights),
         node,
         link,
         deadlines,
@@ -212,7 +213,7 @@ where
                     return Poll::Ready(Ok(()));
                 }
                 self.note_unsent(now, sent.is_pending());
-                if link.reading.is_given_up.get() {
+                if link.account.unread.is_given_up.get() {
                     cx.waker().wake_by_ref();
                 }
                 self.poll_timers(now, cx)
@@ -325,7 +326,7 @@ where
     /// Lets large messages in, and slows a connection that has many writes waiting. Without a
     /// leader those do not move, and the calls behind them must be heard in order to be refused.
     fn grant_credit(&self) {
-        let (link, waiting) = (&self.context.link, self.context.writes.waiting.bytes());
+        let (link, waiting) = (&self.context.link, self.context.waiting_writes.bytes());
         let h2 = &mut *link.h2.borrow_mut();
         large_requests::admit(&mut link.intake.large.borrow_mut(), h2, self.limits);
         let is_over = waiting > 0 && waiting > self.limits.connection_requests_max();
@@ -345,11 +346,11 @@ where
         if link.intake.held.take_eviction() {
             link.evict_requests();
         }
-        if !link.reading.is_given_up.take() || link.unread() == 0 {
+        if !link.account.unread.is_given_up.take() || link.unread() == 0 {
             return Ok(());
         }
         let h2 = &mut *link.h2.borrow_mut();
-        let is_stalled = link.reading.is_stalled(now);
+        let is_stalled = link.account.unread.is_stalled(now);
         if is_stalled && h2.queued() == 0 {
             // The client is not even reading the output buffer, so close the connection.
             return Err(io::ErrorKind::TimedOut.into());
@@ -368,8 +369,9 @@ where
             link.send_class.note_all_sent();
         }
         link.intake.held.count();
-        link.reading.count(now);
-        self.context.node.admission.responses.evict_stalled(now);
+        let responses = &self.context.node.admission.responses;
+        responses.count(&link.account.unread, now);
+        responses.evict_stalled(now);
         self.context.node.service.relieve_memory();
         link.account.wake_waiting();
         self.life.stalled = match self.life.stalled {
@@ -429,7 +431,7 @@ where
             }
             next = next.min(end);
         }
-        if self.context.link.account.waits_for_others() || self.context.writes.waiting.bytes() > 0 {
+        if self.context.link.account.waits_for_others() || self.context.waiting_writes.bytes() > 0 {
             next = next.min(now.saturating_add(ns(ROOM_EVERY)));
         }
         if let Some(deadline) = self.context.deadlines.next() {

@@ -15,7 +15,7 @@ use super::fairness::BufferedInput;
 use super::http_request::Pages;
 use super::slow_log::SlowLog;
 use super::transport::Transport;
-use crate::admission::write_queue::ConnectionWrites;
+use crate::admission::meter::Meter;
 use crate::admission::{Admission, Limits, MemberAdmission};
 use crate::metrics::Counters;
 use crate::net::drain::Drain;
@@ -69,7 +69,8 @@ pub(super) struct Context<S, T> {
     pub node: Rc<Node<S, T>>,
     pub link: Rc<Transport>,
     pub deadlines: Deadlines,
-    pub writes: ConnectionWrites,
+    /// The weights of the writes that wait for the window.
+    pub waiting_writes: Rc<Meter>,
     pub drain: Drain,
     pub client: Client,
     /// Handler for non-gRPC requests, if this listener serves them.

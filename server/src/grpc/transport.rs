@@ -20,7 +20,6 @@ use super::status::{Code, Status};
 use crate::admission::account::Account;
 use crate::admission::meter::Meter;
 use crate::admission::requests::Held;
-use crate::admission::unread::Unread;
 use crate::admission::{Admission, Limits, Output};
 
 /// Budget for gzip compression and decompression per turn. One message may overshoot it. After
@@ -40,7 +39,6 @@ pub(super) struct Transport {
     pub h2: RefCell<Connection<Receiving>>,
     pub intake: Intake,
     pub account: Rc<Account>,
-    pub reading: Rc<Unread>,
     /// Byte counts that `conn` moves to the metrics each turn.
     pub received_bytes: Cell<u64>,
     pub sent_bytes: Cell<u64>,
@@ -91,11 +89,9 @@ impl Transport {
     pub fn new(limits: &Limits, admission: &Admission, connection: ConnectionId) -> Rc<Self> {
         Rc::new_cyclic(|link: &Weak<Self>| {
             let held = Held::new(&admission.requests, connection, link.clone());
-            let reading = Unread::new(&admission.responses, connection, link.clone());
             Self {
                 h2: RefCell::new(Connection::new(Role::Server, limits.http2())),
-                account: Account::new(admission, &held, &reading),
-                reading,
+                account: Account::new(admission, &held, link.clone()),
                 intake: Intake {
                     held,
                     large: RefCell::default(),

@@ -36,7 +36,7 @@ impl<'a, S: Service, T: Time> Write<'a, S, T> {
         let deadline = (self.meta.deadline_ns).map(|end_ns| end_ns - allowed_ns..end_ns);
         let times = (context.deadlines.now(), deadline);
         let size = (bytes, context.link.intake.held.open_calls());
-        (node.admission.writes).enter(&context.writes, size, times, &node.service)
+        (node.admission.writes).enter(context.connection, size, times, &node.service)
     }
 
     /// Runs a write that has to wait for its turn. If no write of the member succeeds for a
@@ -68,6 +68,7 @@ impl<'a, S: Service, T: Time> Write<'a, S, T> {
         let (context, service) = (self.context, &self.context.node.service);
         {
             let _held = context.node.admission.writes.hold(self.message.len())?;
+            let _weight = context.waiting_writes.reserve(ticket.bytes);
             let _waiting = Wait::WriteQueue.begin();
             let turn = poll_fn(|cx| {
                 if context.link.poll_gone(self.id, cx).is_ready() {

@@ -24,7 +24,7 @@ impl Cluster for Model {
 }
 
 /// A connection on a core of its own.
-struct Client(CoreWrites, ConnectionWrites);
+struct Client(CoreWrites, ConnectionId);
 
 impl Client {
     /// So many clients of one member.
@@ -32,14 +32,13 @@ impl Client {
         let member = Arc::<WriteQueue>::default();
         let new = |at| {
             let core = CoreWrites::new(member.clone(), &Limits::default());
-            let own = core.of_connection(ConnectionId(at as u64));
-            Self(core, own)
+            Self(core, ConnectionId(at as u64))
         };
         (0..count).map(new).collect()
     }
 
     fn put(&self, bytes: usize, now_ns: u64, cluster: &Model) -> Ticket<'_> {
-        self.0.enter(&self.1, (bytes, 20), (now_ns, None), cluster)
+        self.0.enter(self.1, (bytes, 20), (now_ns, None), cluster)
     }
 
     fn burst(&self, now_ns: u64) -> Vec<Ticket<'_>> {
@@ -157,7 +156,7 @@ fn abandoned_writes_keep_their_room_until_a_later_one_succeeds() {
     assert_eq!(admitted(&client.burst(MS)), 1);
     client.put(MB, 2 * MS, &NEAR).end(true, 3 * MS, &NEAR);
     assert!(admitted(&client.burst(4 * MS)) >= window);
-    assert_eq!((client.0.stats().running, client.1.waiting.bytes()), (0, 0));
+    assert_eq!(client.0.stats().running, 0);
 }
 
 #[test]
@@ -196,7 +195,7 @@ fn offer(per_s: u64, lag_ms: u64, works: impl Fn(u64) -> bool) -> (Vec<u64>, usi
             sent += 1;
             let Client(core, own) = &clients[sent as usize % clients.len()];
             let times = (now, Some(now..now + 5000 * MS));
-            waiting.push((ms, core.enter(own, (33_000, 20), times, &NEAR)));
+            waiting.push((ms, core.enter(*own, (33_000, 20), times, &NEAR)));
         }
         let is_over = |began_ms: u64| began_ms + 5000 <= ms + lag_ms;
         if works(ms)
