@@ -17,6 +17,11 @@ impl Trimmer<'_> {
         crowded.notified().await;
     }
 
+    /// Whether `bytes` for other work would cost the cache some of its `current_bytes` of values.
+    pub fn cannot_spare(&self, bytes: usize, current_bytes: u64) -> bool {
+        self.0.inner.cache.borrow().spare_beside(current_bytes) < bytes
+    }
+
     /// Whether the next page would evict another.
     pub fn is_late(&self) -> bool {
         self.0.inner.cache.borrow().room() == 0

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use futures::lock::MutexGuard;
 
 use super::cache;
 use crate::env::turn::pace;
@@ -59,6 +60,7 @@ impl Collector<'_> {
         pages.close(work.file).await;
         drop(sealing);
         let is_damaged = work.live > 0 && {
+            let _turn = self.take_turn().await;
             self.check_rewrite_room(work.live).await?;
             pages.set_rewritten(work.file, true);
             let rewritten = self.rewrite_file(work.file, is_urgent).await;
@@ -72,6 +74,17 @@ impl Collector<'_> {
         }
         self.0.account();
         Ok(true)
+    }
+
+    /// All shards rewrite after the same compaction, and each holds a run twice. If the cache would
+    /// pay for that with current values, a core's shards take turns.
+    async fn take_turn(&self) -> Option<MutexGuard<'_, ()>> {
+        let pages = self.0.pages();
+        let current_bytes = self.0.store.borrow().index.stats().current_bytes;
+        match Trimmer(&pages).cannot_spare(4 * Runs(&pages).bytes(), current_bytes) {
+            true => Some(self.0.context.pressure.rewriting.lock().await),
+            false => None,
+        }
     }
 
     /// A file that lists would have to read at random.
