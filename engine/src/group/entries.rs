@@ -124,6 +124,11 @@ impl Entries {
         self.slot(index).is_some_and(|slot| slot.entry.is_none())
     }
 
+    /// Where the frame of the entry at `index` is, if that is known.
+    pub fn place(&self, index: u64) -> Option<FrameLocation> {
+        self.slot(index)?.place
+    }
+
     /// The entries in `range`, with blanks in the place of batches.
     pub fn outline(&self, range: &Range<u64>) -> Vec<Entry> {
         let outline = |&Slot { id, .. }: &Slot| {

@@ -30,6 +30,7 @@ mod entries;
 mod followers;
 mod inbound;
 pub mod lane_access;
+mod lockstep;
 pub mod log_store;
 pub mod machine;
 pub mod message;
@@ -54,6 +55,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use lockstep::Lockstep;
 pub use owner::Owner;
 pub use read_quorum::ReadQuorum;
 pub use stall::{Delivery, DeliveryWatch, Stall};
@@ -114,6 +116,7 @@ pub struct Start {
     pub timing: Timing,
     pub lane: Rc<dyn LaneAccess>,
     pub reader: FrameReader,
+    pub lockstep: Arc<Lockstep>,
     /// The recovered log.
     pub log: GroupLog,
     /// The last entry that the checkpoint covers.

@@ -3,12 +3,14 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use openraft::AnyError;
 use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::ConflictHint;
 
 use super::calls::Calls;
+use super::lockstep::Lockstep;
 use super::log_store::LogStore;
 use super::owner::Owner;
 use super::raft::Types;
@@ -20,6 +22,7 @@ pub(super) struct Network {
     pub owner: Rc<dyn Owner>,
     pub calls: Rc<Calls>,
     pub log: LogStore,
+    pub lockstep: Arc<Lockstep>,
     /// The term in group 0 of the leader that wanted this replica's last campaign, if any did.
     pub sponsor: Cell<Option<u64>>,
     /// For each member that has all its data, when the last heartbeat that it answered was sent.

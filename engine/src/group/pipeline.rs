@@ -16,6 +16,7 @@ use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
 use super::calls::{Call, Event};
+use super::lockstep::Stride;
 use super::log_store::LogStore;
 use super::message::{Head, LogMessage, Outcome};
 use super::network::{Network, failure};
@@ -36,6 +37,7 @@ pub(super) struct Pipeline<S> {
     to: MemberId,
     call: Call,
     network: Rc<Network>,
+    stride: Stride,
     unanswered: VecDeque<Sent>,
     unanswered_bytes: usize,
     last_number: u64,
@@ -84,10 +86,12 @@ impl Head {
 
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
     pub fn new(requests: S, to: MemberId, network: Rc<Network>) -> Self {
+        let call = network.calls.begin();
         Self {
             requests: Some(requests),
             to,
-            call: network.calls.begin(),
+            stride: Stride::new(network.lockstep.clone(), to, call.token),
+            call,
             network,
             unanswered: VecDeque::new(),
             unanswered_bytes: 0,
@@ -125,8 +129,25 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
         self.unanswered.is_empty() && !self.is_deferred && !self.is_withheld
     }
 
+    /// Whether the next entry is on the disk, and far ahead of what other groups send the member.
+    fn waits_for_other_groups(&mut self, cx: &mut Context<'_>) -> bool {
+        let entries = self.network.log.entries();
+        let next = (self.last_sent().map(|it| it.index + 1))
+            .filter(|index| entries.is_evicted(*index))
+            .and_then(|index| entries.place(index));
+        let oldest = |next| {
+            let after = self.unanswered.front().and_then(|sent| sent.head.after);
+            let unanswered = after.and_then(|it| entries.place(it.index + 1));
+            unanswered.unwrap_or(next)
+        };
+        self.stride.move_to(next.map(oldest));
+        // openraft waits for the end of a stream that it has closed.
+        let next = next.filter(|_| self.network.leads(self.to, self.term));
+        next.is_some_and(|next| self.stride.poll_near(next, cx).is_pending())
+    }
+
     fn send_requests(&mut self, cx: &mut Context<'_>) -> Option<Item> {
-        while self.has_room() {
+        while !self.waits_for_other_groups(cx) && self.has_room() {
             self.is_deferred = self.may_defer();
             if self.is_deferred {
                 break;
@@ -151,6 +172,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<S> {
             }
             let last = entries.last().map(|entry| entry.id).or(head.after);
             let bytes = entries.iter().map(Entry::batch_bytes).sum();
+            self.stride.note_sent();
             self.last_number += 1;
             self.unanswered_bytes += bytes;
             self.is_quiet &= !self.unanswered.is_empty();

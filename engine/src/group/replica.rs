@@ -65,6 +65,7 @@ impl Replica {
                 owner: owner.clone(),
                 calls: Calls::new(start.seed),
                 log: log.clone(),
+                lockstep: start.lockstep,
                 sponsor: Cell::default(),
                 answered: RefCell::default(),
                 voters_ends: RefCell::default(),

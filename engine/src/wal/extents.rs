@@ -41,6 +41,11 @@ impl Extents {
         }
     }
 
+    /// How much of the logs is kept at most, with the memory that is free now.
+    pub(crate) fn capacity_bytes(&self) -> usize {
+        (EXTENTS_MAX * EXTENT_BYTES).min(self.memory.spare_share())
+    }
+
     /// The bytes lack the frames that were written since they were read, and all if that failed.
     pub(super) async fn read(self: &Arc<Self>, file: &DiskFile, name: Name) -> Bytes {
         let extent = self.find_or_begin(file, name);
@@ -59,9 +64,7 @@ impl Extents {
         }
         let extent = Arc::new(OnceLock::new());
         all.push_back((name, extent.clone()));
-        let excess = all
-            .len()
-            .saturating_sub(EXTENTS_MAX.min(self.memory.spare_share() / EXTENT_BYTES));
+        let excess = (all.len()).saturating_sub(self.capacity_bytes() / EXTENT_BYTES);
         all.drain(..excess);
         drop(all);
         // In a task, since its first reader may leave.

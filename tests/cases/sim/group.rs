@@ -82,6 +82,7 @@ async fn open() -> (Group, Rc<Witness>) {
         }),
         unapplied_bytes_max: 1 << 20,
         cache_bytes: 4 << 20,
+        lockstep: Default::default(),
         apply_step_bytes: 1 << 20,
         seed: 1,
         owner: witness.clone(),

@@ -44,6 +44,7 @@ pub fn trio() -> [Rc<Member>; 3] {
                 payload: Payload::Members(voters(3)),
             }),
             unapplied_bytes_max: u64::MAX,
+            lockstep: Default::default(),
             apply_step_bytes: 100,
             cache_bytes: usize::MAX,
             seed: id << 32,

@@ -264,6 +264,7 @@ fn group_start(
         lane: shard.lane.access.clone(),
         reader: FrameReader::new(shard.disk.clone(), WAL_DIR)
             .sharing(shard.context.log_extents.clone()),
+        lockstep: shard.context.lockstep.clone(),
         log,
         covered: base.applied,
         members,

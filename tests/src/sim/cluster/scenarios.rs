@@ -21,6 +21,7 @@ mod behind;
 mod bounds;
 mod calm;
 mod cancelled;
+mod catching_up;
 mod checkpoints;
 mod damage;
 mod fail_over;

@@ -1,6 +1,6 @@
 //! What all cores of a node read without sending a message. Each part has one subject and lies on
-//! cache lines of its own; only `watchers`, `auth`, `deadlines`, `distances` and `writes` take
-//! locks.
+//! cache lines of its own; of those that requests use, only `watchers`, `auth`, `deadlines`,
+//! `distances` and `writes` take locks.
 
 pub mod alarms;
 pub mod data_level;
@@ -22,6 +22,7 @@ use self::status::MemberStatus;
 use self::vitals::Vitals;
 use self::watchers::Watchers;
 use crate::auth::SharedAuth;
+use crate::group::Lockstep;
 use crate::lease::Deadlines;
 use crate::limits::UNSETTLED_MAX;
 use crate::memory::Ledger;
@@ -50,6 +51,7 @@ pub struct Shared {
     pub writes: Arc<SharedWrites>,
     pub directories: Arc<Directories>,
     pub log_extents: Arc<Extents>,
+    pub lockstep: Arc<Lockstep>,
 }
 
 impl Shared {
@@ -60,11 +62,13 @@ impl Shared {
 
     /// As [`Shared::new`], with `window` as in [`Order::with_window`].
     pub fn with_window(cores: u16, quota_bytes: u64, memory: Arc<Ledger>, window: u64) -> Self {
+        let log_extents = Arc::new(Extents::new(memory.clone()));
         Self {
             order: Arc::new(Order::with_window(cores, window)),
             status: Arc::default(),
             space: Arc::new(DiskSpace::new(cores, quota_bytes)),
-            log_extents: Arc::new(Extents::new(memory.clone())),
+            lockstep: Arc::new(Lockstep::new(log_extents.clone())),
+            log_extents,
             index_memory: Arc::new(IndexMemory::new(memory.clone())),
             memory,
             alarms: Arc::default(),

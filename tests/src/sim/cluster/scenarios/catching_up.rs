@@ -1,0 +1,71 @@
+//! A member returns, and needs more of the log than its leader can keep in memory.
+
+use super::*;
+use crate::sim::network::OUTSIDE;
+use crate::sim::store::Store;
+
+const SHARDS: u16 = 8;
+const MEMORY_BYTES: u64 = 48 << 20;
+const VALUE_BYTES: usize = 16_000;
+const PUTS: usize = 4000;
+
+#[test]
+fn leader_reads_its_log_about_once_even_if_the_groups_begin_at_different_times() {
+    let cluster = without_observer(3, 0, |shape| {
+        *shape = Shape {
+            shards: Some(SHARDS),
+            lanes: 1,
+            segment_bytes: 8 << 20,
+            queue_bytes: 8 << 20,
+            checkpoint_bytes: 1 << 30,
+            seal_bytes: 256 << 10,
+            staged_bytes_max: 16 << 20,
+            ..*shape
+        };
+    });
+    cluster.kept_log_bytes.set(1 << 30);
+    for member in cluster.members() {
+        member.memory_bytes.set(Some(MEMORY_BYTES));
+    }
+    cluster.start_all();
+    // Segments of this size take long to prepare.
+    cluster.await_members().unwrap();
+    let [leader, _, absent] = cluster.elected();
+    cluster.crash(absent, false);
+    let session = cluster.connect(leader, 0).unwrap();
+    let filled = spawn_in(OUTSIDE, async move {
+        for number in 0..PUTS {
+            let put = PutRequest {
+                key: requests::key_in(number as u16 % SHARDS, SHARDS).into(),
+                value: vec![1; VALUE_BYTES].into(),
+                ..PutRequest::default()
+            };
+            session.put(&put).await.unwrap();
+        }
+    });
+    let is_filled = cluster.pass_until(Duration::from_secs(3600), || filled.take().is_some());
+    assert_eq!(is_filled, Ok(true));
+
+    // As between zones, so that a group takes several ticks for its part.
+    cluster.net.round_trip.set(Duration::from_millis(20));
+    leader.disk.borrow().take_transfers();
+    let (absent_id, appends) = (absent.id, Cell::new(0_u16));
+    cluster.drop_if(move |to, message| {
+        let Some((shard, _)) = extends(message).filter(|_| to == absent_id) else {
+            return false;
+        };
+        appends.update(|count| count + 1);
+        appends.get() < 10 * shard
+    });
+    cluster.start(absent);
+    let revision = |it: &Member| Some(cluster.net.serving(it.id)?[0].revision());
+    let has_caught_up = || revision(absent) == revision(leader);
+    let waited = cluster.pass_until(Duration::from_secs(600), has_caught_up);
+    assert_eq!(waited, Ok(true));
+
+    let transfers = leader.disk.borrow().take_transfers().into_iter();
+    let reads = transfers.filter(|it| it.kind == OpKind::Read && it.path.ends_with(".seg"));
+    let read_bytes: u64 = reads.map(|it| it.bytes.end - it.bytes.start).sum();
+    let times = read_bytes as f64 / (PUTS * VALUE_BYTES) as f64;
+    assert!((1.0..2.5).contains(&times), "{times} times");
+}
