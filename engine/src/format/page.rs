@@ -321,16 +321,15 @@ impl Page {
         }
     }
 
-    /// A copy for the cache, in which the records that `keeps` rejects have no key and no value.
-    /// `None` if that is all of them.
-    pub fn trimmed(&self, keeps: impl Fn(&Record<'_>) -> bool) -> Option<Self> {
+    /// A copy for the cache, in which the records that `keeps` rejects by their slots have no key
+    /// and no value. `None` if that is all of them.
+    pub fn trimmed(&self, mut keeps: impl FnMut(u32, &Record<'_>) -> bool) -> Option<Self> {
         let mut records = Vec::from_iter((0..self.records).filter_map(|slot| self.record(slot)));
         let mut has_changed = false;
-        for record in records
-            .iter_mut()
-            .filter(|it| !it.key.is_empty() && !keeps(it))
-        {
-            (record.key, record.value, has_changed) = (&[], &[], true);
+        for (slot, record) in (0..).zip(&mut records) {
+            if !record.key.is_empty() && !keeps(slot, record) {
+                (record.key, record.value, has_changed) = (&[], &[], true);
+            }
         }
         records.iter().find(|it| !it.key.is_empty())?;
         if !has_changed {

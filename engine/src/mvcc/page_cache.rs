@@ -69,8 +69,9 @@ pub(crate) struct PageCache {
     hits: Cell<u64>,
     /// The keys that lists have looked at, or have not needed to.
     sampled_keys: u64,
-    /// The pages that may be worth trimming.
-    outdated: BTreeSet<PageId>,
+    /// The pages that may be worth trimming, by [`Entry::due`].
+    outdated: BTreeSet<(u64, PageId)>,
+    last_due: u64,
     trimmed: Trimmed,
     crowded: Rc<Notify>,
 }
@@ -98,6 +99,33 @@ struct Entry {
     used: Cell<Access>,
     pins: u32,
     outdated_bytes: usize,
+    /// A bit for each slot that is known to be outdated.
+    outdated_slots: u128,
+    /// Whether all other slots are current, as far as [`PageCache::outdate`] has come. Trimming
+    /// then needs no search of the index.
+    is_tracked: bool,
+    /// The page's place in the order of trimming, if it may be worth that. Loaded pages have 0.
+    due: Option<u64>,
+    /// The place that the page has earned since, by losing another value.
+    last_due: u64,
+}
+
+impl Entry {
+    /// As [`Page::trimmed`]. `is_current` is asked only about a page that is not tracked yet.
+    fn trimmed(&mut self, is_current: impl Fn(&Record<'_>) -> bool) -> Option<Page> {
+        let (page, slots) = (&self.page, &mut self.outdated_slots);
+        let was_tracked = std::mem::replace(&mut self.is_tracked, page.records() <= u128::BITS);
+        // The page itself is seldom in the CPU's cache.
+        if slots.count_ones() == page.records() {
+            return None;
+        }
+        page.trimmed(|slot, record| {
+            let bit = 1_u128.unbounded_shl(slot);
+            let keeps = *slots & bit == 0 && (was_tracked || is_current(record));
+            *slots |= u128::from(!keeps) * bit;
+            keeps
+        })
+    }
 }
 
 impl PageCache {
@@ -110,6 +138,7 @@ impl PageCache {
             hits: Cell::new(0),
             sampled_keys: 0,
             outdated: BTreeSet::new(),
+            last_due: 0,
             trimmed: Trimmed::default(),
             crowded: Rc::default(),
         }
@@ -151,17 +180,16 @@ impl PageCache {
         self.room().saturating_sub(self.limit() / FREE_PARTS)
     }
 
-    /// What it can give up and still keep `current_bytes` of values. That is unlimited if it cannot
-    /// keep them anyway.
+    /// What it can give up and still keep `current_bytes` of values. That is unlimited if it is far
+    /// from keeping them: further than giving up the least could take it.
     pub(crate) fn spare_beside(&self, current_bytes: u64) -> usize {
-        let limit = self.limit();
-        match limit.checked_sub(current_bytes as usize) {
-            // Pages hold some history too, and are rounded up.
-            Some(rest) => rest
-                .saturating_sub(current_bytes as usize / 2)
-                .max(limit / FREE_PARTS / 2),
-            None => usize::MAX,
+        let (limit, current_bytes) = (self.limit(), current_bytes as usize);
+        if current_bytes > limit + limit / 4 {
+            return usize::MAX;
         }
+        // Pages hold some history too, and are rounded up.
+        let rest = limit.saturating_sub(current_bytes + current_bytes / 2);
+        rest.max(limit / FREE_PARTS / 2)
     }
 
     /// Is signaled while it has no [ample room](Self::ample_room), or has segments to give back.
@@ -297,30 +325,52 @@ impl PageCache {
         let Some(entry) = self.entries.get_mut(&slot.page) else {
             return;
         };
-        if entry.page.is_whole() || slot.value_in(&entry.page).is_some() {
-            entry.outdated_bytes += RECORD_BYTES + slot.len as usize;
-            if entry.outdated_bytes >= entry.page.image().len() / OUTDATED_PARTS {
-                self.outdated.insert(slot.page);
-            }
+        let bit = 1_u128.unbounded_shl(slot.slot);
+        let is_new = entry.outdated_slots & bit == 0
+            && (bit != 0 || entry.page.is_whole() || slot.value_in(&entry.page).is_some());
+        entry.outdated_slots |= bit;
+        entry.outdated_bytes += usize::from(is_new) * (RECORD_BYTES + slot.len as usize);
+        if entry.outdated_bytes >= entry.page.image().len() / OUTDATED_PARTS {
+            self.last_due += u64::from(is_new);
+            entry.last_due = self.last_due;
+            self.queue_for_trimming(slot.page, self.last_due);
         }
     }
 
-    /// Trims the oldest page that may be worth it. Returns whether there was one.
+    fn queue_for_trimming(&mut self, id: PageId, due: u64) {
+        let entry = self.entries.get_mut(&id).expect("it is cached");
+        if entry.due.is_none() {
+            entry.due = Some(due);
+            self.outdated.insert((due, id));
+        }
+    }
+
+    /// Trims the page whose last value was outdated longest ago, since the others may lose more and
+    /// watchers may still need theirs. Returns whether there was a page to look at.
     pub(crate) fn trim_next(&mut self, is_current: impl Fn(&Record<'_>) -> bool) -> bool {
-        let Some(id) = self.outdated.pop_first() else {
+        let Some((due, id)) = self.outdated.pop_first() else {
             return false;
         };
-        if let Entry { page, pins: 0, .. } = &self.entries[&id] {
-            let before = size(page);
-            match page.trimmed(is_current) {
-                Some(kept) if kept.image().as_ptr() == page.image().as_ptr() => return true,
-                Some(kept) => self.replace(id, &kept),
-                None => self.evict(id),
-            }
-            self.trimmed.pages += 1;
-            self.trimmed.bytes += (before - self.peek(id).map_or(0, size)) as u64;
-            self.memory.report(self.queued_bytes(), CREDIT_BYTES);
+        let entry = self.entries.get_mut(&id).expect("it is cached");
+        entry.due = None;
+        if let (1.., later) = (due, entry.last_due)
+            && later > due
+        {
+            self.queue_for_trimming(id, later);
+            return true;
         }
+        if entry.pins > 0 {
+            return true;
+        }
+        let (before, image) = (size(&entry.page), entry.page.image().as_ptr());
+        match entry.trimmed(is_current) {
+            Some(kept) if kept.image().as_ptr() == image => return true,
+            Some(kept) => self.replace(id, &kept),
+            None => self.evict(id),
+        }
+        self.trimmed.pages += 1;
+        self.trimmed.bytes += (before - self.peek(id).map_or(0, size)) as u64;
+        self.memory.report(self.queued_bytes(), CREDIT_BYTES);
         true
     }
 
@@ -350,7 +400,7 @@ impl PageCache {
     pub(crate) fn insert(&mut self, id: PageId, page: &Page, access: Access) {
         let is_doubted = self.doubts(access, page);
         if self.add(id, page, access) && is_doubted {
-            self.outdated.insert(id);
+            self.queue_for_trimming(id, 0);
         }
     }
 
@@ -364,6 +414,7 @@ impl PageCache {
     /// called for each of them.
     pub(crate) fn insert_new(&mut self, id: PageId, page: &Page) {
         self.add(id, page, Access::Once);
+        (self.entries.entry(id)).and_modify(|it| it.is_tracked = page.records() <= u128::BITS);
     }
 
     fn add(&mut self, id: PageId, page: &Page, access: Access) -> bool {
@@ -407,6 +458,10 @@ impl PageCache {
                     used: Cell::new(Access::Once),
                     pins: 0,
                     outdated_bytes: 0,
+                    outdated_slots: 0,
+                    is_tracked: false,
+                    due: None,
+                    last_due: 0,
                 };
                 self.bytes += size(page);
                 self.entries.insert(id, entry);
@@ -420,10 +475,11 @@ impl PageCache {
             // A queued page counts toward the limit, and grows if it was trimmed.
             self.evict_for((Access::Once, size(page).saturating_sub(size(&entry.page))));
         }
-        if self.peek_whole(id).is_none() && self.doubts(Access::Once, page) {
-            self.outdated.insert(id);
-        }
+        let is_doubted = self.peek_whole(id).is_none() && self.doubts(Access::Once, page);
         self.keep_whole(id, page);
+        if is_doubted {
+            self.queue_for_trimming(id, 0);
+        }
         self.entries.get_mut(&id).expect("it is cached").pins += 1;
     }
 
@@ -462,13 +518,14 @@ impl PageCache {
         let Some(Entry {
             page,
             queue: access,
+            due,
             ..
         }) = self.entries.remove(&id)
         else {
             return;
         };
         self.bytes -= size(&page);
-        self.outdated.remove(&id);
+        due.inspect(|due| _ = self.outdated.remove(&(*due, id)));
         let Some(queue) = access.map(|it| &mut self.queues[it as usize]) else {
             return;
         };

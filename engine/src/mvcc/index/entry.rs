@@ -94,8 +94,9 @@ impl Entry {
     #[inline(always)]
     pub fn versions_upto(&self, upto: i64) -> &[Packed] {
         let versions = self.versions();
-        match versions.last() {
-            Some(last) if last.main() <= upto => versions,
+        match versions {
+            [.., last] if last.main() <= upto => versions,
+            [.., before, _] if before.main() <= upto => &versions[..versions.len() - 1],
             _ => &versions[..versions.partition_point(|it| it.main() <= upto)],
         }
     }

@@ -194,7 +194,49 @@ fn trimmed_page_has_its_current_values_until_the_whole_one_is_loaded() {
     );
     cache.insert(id(0), &whole, Access::List);
     assert_eq!((found(&cache), cache.bytes()), ([true; 3], BLOCK_BYTES));
+    cache.outdate(&slots[1]);
     assert!(cache.trim_next(|_| false) && cache.bytes() == 0);
+}
+
+#[test]
+fn new_page_is_trimmed_without_the_index_and_pages_are_trimmed_in_the_order_of_their_changes() {
+    let mut cache = PageCache::new(10 * BLOCK_BYTES, ShardShare::unlimited());
+    let slot = |page, slot| PageSlot {
+        page: id(page),
+        slot,
+        len: 1000,
+    };
+    let has = |cache: &PageCache, page| {
+        let is_cached = |it: PageSlot| it.value_in(cache.peek(it.page)?).map(drop);
+        [0, 1, 2].map(|at| is_cached(slot(page, at)).is_some())
+    };
+    let trim = |cache: &mut PageCache| cache.trim_next(|_| unreachable!("a search"));
+    for page in [0, 1] {
+        cache.insert_new(id(page), &page_of(&[[1; 4], [2; 4], [3; 4]]));
+    }
+    for (page, at) in [(0, 0), (1, 2), (1, 0), (0, 1)] {
+        cache.outdate(&slot(page, at));
+    }
+    while cache.trimmed().pages == 0 {
+        assert!(trim(&mut cache));
+    }
+    assert_eq!(has(&cache, 0), [true; 3]);
+    assert_eq!(has(&cache, 1), [false, true, false]);
+    // A compaction names the same values again.
+    cache.outdate(&slot(1, 2));
+    assert!(trim(&mut cache) && !trim(&mut cache));
+    cache.outdate(&slot(1, 1));
+    assert!(trim(&mut cache) && cache.peek(id(1)).is_none());
+}
+
+#[test]
+fn cache_that_has_given_up_what_it_can_spare_can_spare_no_more_for_that() {
+    let (mut limit, current) = (100 * BLOCK_BYTES, 99 * BLOCK_BYTES as u64);
+    for _ in 0..3 {
+        let spare = PageCache::new(limit, ShardShare::unlimited()).spare_beside(current);
+        assert!(spare < limit / 10, "{spare} of {limit}");
+        limit -= spare;
+    }
 }
 
 const MIB: usize = 1 << 20;

@@ -9,6 +9,10 @@ use crate::limits::STEP_KEYS;
 use crate::mvcc::Index;
 use crate::mvcc::version::{PageId, PageSlot};
 
+/// A step follows more changes than its pages usually have values, so all of a page's outdated
+/// values are soon known by the time that it is trimmed.
+const STEP_PAGES: usize = 4;
+
 pub struct Trimmer<'a>(pub &'a Pages);
 
 impl Trimmer<'_> {
@@ -58,14 +62,12 @@ impl Trimmer<'_> {
             let current = index.at(record.key, settled.max(record.main));
             current.is_some_and(|it| it.revision == Revision::new(record.main, record.sub))
         };
-        if cache.trim_next(is_current) {
-            return true;
-        }
         let from = next.get();
         for (by, slot) in index.superseded(from, settled).take(STEP_KEYS) {
             next.set(Revision::new(by.main, by.sub + 1));
             slot.inspect(|slot| cache.outdate(slot));
         }
-        next.get() > from
+        let pages = (0..STEP_PAGES).take_while(|_| cache.trim_next(is_current));
+        pages.count() > 0 || next.get() > from
     }
 }
