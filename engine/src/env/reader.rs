@@ -6,13 +6,9 @@ use std::pin::pin;
 
 use super::turn;
 
-/// One range on all cores, or else all work of one activity.
+/// One range on all cores, by a random number, or else all work of one activity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reader {
-    Activity(u8),
-    /// With a random number.
-    Range(u64),
-}
+pub struct Reader(pub u64);
 
 thread_local! {
     static CURRENT: Cell<Option<Reader>> = const { Cell::new(None) };
@@ -21,9 +17,7 @@ thread_local! {
 impl Reader {
     /// The reader of the work that is being polled.
     pub fn current() -> Self {
-        CURRENT
-            .get()
-            .unwrap_or(Self::Activity(turn::activity() as u8))
+        CURRENT.get().unwrap_or(Self(turn::activity() as u64))
     }
 
     /// Makes this the reader of the disk operations of `work`.

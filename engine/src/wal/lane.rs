@@ -8,7 +8,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::own_bypass::OwnBypass;
-use self::pace::Timer;
 use self::stall::Stalls;
 use super::batch::{Segment, State};
 use super::error::IoContext;
@@ -87,8 +86,8 @@ pub(super) struct Inner {
     /// Returns the disk space, in bytes, that creating a spare segment must leave free.
     pub(super) left_free: RefCell<Rc<dyn Fn() -> u64>>,
     pub(super) stalls: Stalls,
-    /// Without one, spare segments are filled at full speed.
-    pub(super) timer: Cell<Option<Timer>>,
+    /// Whether the filling of spare segments pauses for frames.
+    pub(super) is_paced: Cell<bool>,
     pub(super) room: RefCell<Arc<Room>>,
     /// Whether other cores use the lane.
     has_bypass: Cell<bool>,
@@ -154,7 +153,7 @@ impl Lane {
             counts: Cell::new(counts),
             left_free: RefCell::new(Rc::new(|| 0)),
             stalls: Stalls::default(),
-            timer: Cell::new(None),
+            is_paced: Cell::new(false),
             room: RefCell::default(),
             has_bypass: Cell::new(false),
         }));
@@ -383,7 +382,7 @@ impl Lane {
 
     /// Gives frames priority over the filling of spare segments from now on.
     pub fn pace_fills(&self) {
-        self.0.timer.set(Some(Timer::of_executor()));
+        self.0.is_paced.set(true);
     }
 
     pub fn bypass(&self) -> OwnBypass<'_> {

@@ -4,7 +4,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::{LocalBoxFuture, select};
+use futures::future::select;
 
 use super::Lane;
 use crate::env::task::{now_ns, sleep};
@@ -16,22 +16,9 @@ const PAUSE_TIMES: u32 = 16;
 /// A pause also ends when the lane releases a segment, or begins one and will soon need another.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-#[derive(Clone, Copy)]
-pub(in crate::wal) struct Timer {
-    now_ns: fn() -> u64,
-    sleep: fn(Duration) -> LocalBoxFuture<'static, ()>,
-}
-
-impl Timer {
-    pub(super) fn of_executor() -> Self {
-        Self { now_ns, sleep }
-    }
-}
-
 /// Paces the writes of one fill.
 pub(in crate::wal) struct Pacer<'a> {
     lane: &'a Lane,
-    timer: Option<Timer>,
     /// When the previous write began.
     began_ns: Option<u64>,
     /// The lane's next LSN before the previous pause.
@@ -42,7 +29,6 @@ impl<'a> Pacer<'a> {
     pub fn new(lane: &'a Lane) -> Self {
         Self {
             lane,
-            timer: lane.0.timer.get(),
             began_ns: None,
             next: lane.next(),
         }
@@ -50,15 +36,17 @@ impl<'a> Pacer<'a> {
 
     /// Waits until the next write of zeros is due.
     pub async fn pause(&mut self) {
-        let Some(timer) = self.timer else { return };
+        if !self.lane.0.is_paced.get() {
+            return;
+        }
         let is_busy = std::mem::replace(&mut self.next, self.lane.next()) != self.next;
         if let Some(began_ns) = self.began_ns.filter(|_| is_busy && self.can_be_slow()) {
-            let took = Duration::from_nanos((timer.now_ns)() - began_ns);
-            let pause = (timer.sleep)((took * PAUSE_TIMES).min(PAUSE_MAX));
+            let took = Duration::from_nanos(now_ns() - began_ns);
+            let pause = sleep((took * PAUSE_TIMES).min(PAUSE_MAX));
             let hurry = (self.lane.0.upkeep).until(|| (!self.can_be_slow()).then_some(()));
             select(pause, pin!(hurry)).await;
         }
-        self.began_ns = Some((timer.now_ns)());
+        self.began_ns = Some(now_ns());
     }
 
     /// Whether nothing waits for the fill, or soon will.
@@ -71,7 +59,7 @@ impl<'a> Pacer<'a> {
 
 #[cfg(test)]
 mod tests {
-    use std::future::pending;
+    use futures::FutureExt;
 
     use super::*;
     use crate::env::memory::MemoryDisk;
@@ -81,11 +69,7 @@ mod tests {
     fn fill_pauses_beside_frames_unless_they_will_soon_need_it() {
         let disk = MemoryDisk::new(1);
         let (lane, _) = disk.run(open(&disk, small(256))).unwrap().unwrap();
-        let sleep = |_| Box::pin(pending()) as _;
-        lane.0.timer.set(Some(Timer {
-            now_ns: || 0,
-            sleep,
-        }));
+        lane.0.is_paced.set(true);
         let mut pacer = Pacer::new(&lane);
         let mut pauses_after = |index, bytes| {
             if bytes > 0 {
@@ -96,5 +80,24 @@ mod tests {
         assert!(!pauses_after(0, 0) && !pauses_after(0, 0), "it is idle");
         assert!(pauses_after(1, 1000));
         assert!(!pauses_after(2, 300_000), "it soon needs the spare");
+    }
+
+    /// No time passes here, so a pause ends only if the lane ends it.
+    #[test]
+    fn no_frame_waits_for_a_spare_that_is_filled_slowly() {
+        let disk = MemoryDisk::new(1);
+        let (lane, _) = disk.run(open(&disk, small(1024))).unwrap().unwrap();
+        lane.0.is_paced.set(true);
+        let (mut running, mut spares) = (pin!(lane.run()), Vec::new());
+        for index in 1..=300 {
+            lane.append(head(index), &[&[0; 40_000]], None).unwrap();
+            while running.as_mut().now_or_never().is_none() && lane.durable().0 < index {
+                assert!(disk.step(), "frame {index} waits for a pause");
+            }
+            spares.push(lane.stats().ready);
+        }
+        // A segment has room for a hundred frames.
+        assert!(spares.windows(20).any(|it| it == [1; 20]), "{spares:?}");
+        assert!(!spares.windows(60).any(|it| it == [1; 60]), "{spares:?}");
     }
 }

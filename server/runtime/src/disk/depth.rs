@@ -26,19 +26,16 @@ impl Depth {
     pub fn get(&self) -> u64 {
         let target_ns = self.alone_ns * 3 / 2 + DELAY_NS;
         let least = if self.lone_run >= TRIAL_EVERY { 2 } else { 1 };
-        target_ns
-            .checked_div(self.each_ns)
-            .unwrap_or(2)
-            .clamp(least, DEPTH_MAX)
+        let depth = target_ns.checked_div(self.each_ns).unwrap_or(2);
+        depth.clamp(least, DEPTH_MAX)
     }
 
     /// Takes the latency of an operation that began as the last of `depth`.
     pub fn note(&mut self, depth: u64, took_ns: u64) {
         self.lone_run = if depth == 1 { self.lone_run + 1 } else { 0 };
-        let mean = if depth == 1 {
-            &mut self.alone_ns
-        } else {
-            &mut self.each_ns
+        let mean = match depth {
+            1 => &mut self.alone_ns,
+            _ => &mut self.each_ns,
         };
         *mean = match *mean {
             0 => took_ns / depth,

@@ -12,21 +12,13 @@ use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// How one write becomes durable.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum SyncMethod {
     /// The write carries `RWF_DSYNC`.
+    #[default]
     Dsync,
     /// A plain write, then a sync of the file.
     WriteSync,
-}
-
-impl SyncMethod {
-    fn other(self) -> Self {
-        match self {
-            Self::Dsync => Self::WriteSync,
-            Self::WriteSync => Self::Dsync,
-        }
-    }
 }
 
 /// Writes per measurement window.
@@ -46,7 +38,7 @@ pub(super) fn chooser() -> MutexGuard<'static, Chooser> {
 }
 
 /// Selection state for a disk.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Chooser {
     way: SyncMethod,
     /// Write latencies of the current window or trial, in microseconds.
@@ -55,32 +47,19 @@ pub(super) struct Chooser {
     mean: u64,
     /// Whether a trial of the other method is in progress.
     trying: bool,
-    /// Windows until the next trial.
+    /// The windows after this one until the next trial.
     left: u32,
-    /// Windows between the last trial and the next one.
-    pause: u32,
-}
-
-impl Default for Chooser {
-    fn default() -> Self {
-        Self {
-            way: SyncMethod::Dsync,
-            times: Vec::with_capacity(WINDOW),
-            mean: 0,
-            trying: false,
-            left: 1,
-            pause: 1,
-        }
-    }
+    /// The trials in a row that the other method has lost.
+    losses: u32,
 }
 
 impl Chooser {
     /// The method to use for the next write.
     pub(super) fn way(&self) -> SyncMethod {
-        if self.trying {
-            self.way.other()
-        } else {
-            self.way
+        match (self.way, self.trying) {
+            (way, false) => way,
+            (SyncMethod::Dsync, true) => SyncMethod::WriteSync,
+            (SyncMethod::WriteSync, true) => SyncMethod::Dsync,
         }
     }
 
@@ -116,28 +95,23 @@ impl Chooser {
         // Latency doubled, so the host or disk may have changed. Start a trial after two more
         // windows, since any method would beat this one if it was only a hiccup.
         if self.mean > 0 && mean > 2 * self.mean {
-            self.left = self.left.min(3);
+            self.left = self.left.min(2);
         }
-        self.mean = mean;
-        self.left -= 1;
-        self.trying = self.left == 0;
+        (self.mean, self.trying) = (mean, self.left == 0);
+        self.left = self.left.saturating_sub(1);
     }
 
     fn judge(&mut self, tried: u64) {
-        self.trying = false;
         let is_quicker = match self.way {
             // Write-then-sync takes three wake-ups instead of one, so it must win by a margin.
             SyncMethod::Dsync => 2 * tried < self.mean,
             SyncMethod::WriteSync => tried < self.mean + self.mean / 2,
         };
         if is_quicker {
-            self.way = self.way.other();
-            self.mean = tried;
-            self.pause = 1;
-        } else {
-            self.pause = (2 * self.pause).min(PAUSE_MAX);
+            (self.way, self.mean) = (self.way(), tried);
         }
-        self.left = self.pause;
+        self.losses = u32::from(!is_quicker) * (self.losses + 1).min(PAUSE_MAX.ilog2());
+        (self.trying, self.left) = (false, (1 << self.losses) - 1);
     }
 }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use engine::env::activity::Class;
@@ -65,17 +65,18 @@ impl Queue {
         self.admitted_at_ns = now_ns();
     }
 
-    /// Admits the next one if there is room, and returns its task.
-    fn admit_next(&mut self) -> Option<Waker> {
-        if self.admitted >= self.depth.get() {
-            return None;
+    /// It wakes under the lock, so that no task can end and leave another thread its last waker.
+    fn admit_waiting(&mut self) {
+        while self.admitted < self.depth.get() {
+            if !self.waiting[1 - self.last_line].waiting.is_empty() {
+                self.last_line = 1 - self.last_line;
+            }
+            let Some(task) = self.waiting[self.last_line].pop() else {
+                return;
+            };
+            self.admit();
+            task.wake();
         }
-        if !self.waiting[1 - self.last_line].waiting.is_empty() {
-            self.last_line = 1 - self.last_line;
-        }
-        let task = self.waiting[self.last_line].pop()?;
-        self.admit();
-        Some(task)
     }
 }
 
@@ -90,11 +91,9 @@ pub(super) struct Place {
 impl Place {
     /// Waits until an operation of a background class may begin.
     pub async fn wait(class: Class) -> Self {
-        let (mut place, is_admitted) = Self::enter(class);
-        if !is_admitted {
-            while within(STALLED, place.admission()).await.is_none() {
-                place.pass_if_stalled();
-            }
+        let mut place = Self::enter(usize::from(class == Class::Upkeep));
+        while (within(STALLED, poll_fn(|cx| place.poll_admitted(cx))).await).is_none() {
+            place.pass_if_stalled();
         }
         let queue = &mut *queue();
         queue.running += 1;
@@ -102,39 +101,22 @@ impl Place {
         place
     }
 
-    fn enter(class: Class) -> (Self, bool) {
+    fn enter(line: usize) -> Self {
         let queue = &mut *queue();
         queue.last_number += 1;
-        let line = usize::from(class == Class::Upkeep);
-        let key = (Reader::current(), queue.last_number);
-        let is_admitted = queue.admitted < queue.depth.get();
-        if is_admitted {
-            queue.admit();
-        } else {
-            queue.waiting[line]
-                .waiting
-                .insert(key, Waker::noop().clone());
-        }
-        (
-            Self {
-                line,
-                key,
-                begun: None,
-            },
-            is_admitted,
-        )
+        let (key, begun) = ((Reader::current(), queue.last_number), None);
+        (queue.waiting[line].waiting).insert(key, Waker::noop().clone());
+        queue.admit_waiting();
+        Self { line, key, begun }
     }
 
-    fn admission(&self) -> impl Future<Output = ()> {
-        poll_fn(
-            |cx| match queue().waiting[self.line].waiting.get_mut(&self.key) {
-                Some(task) => {
-                    task.clone_from(cx.waker());
-                    Poll::Pending
-                }
-                None => Poll::Ready(()),
-            },
-        )
+    fn poll_admitted(&self, cx: &Context<'_>) -> Poll<()> {
+        let line = &mut queue().waiting[self.line];
+        let Some(task) = line.waiting.get_mut(&self.key) else {
+            return Poll::Ready(());
+        };
+        task.clone_from(cx.waker());
+        Poll::Pending
     }
 
     fn pass_if_stalled(&self) {
@@ -159,10 +141,7 @@ impl Drop for Place {
             let took_ns = (now_ns() - began_ns).min(STALLED.as_nanos() as u64 / 4);
             queue.depth.note(depth, took_ns);
         }
-        // Under the lock, no waiting task can end and leave this thread its last waker.
-        while let Some(task) = queue.admit_next() {
-            task.wake();
-        }
+        queue.admit_waiting();
     }
 }
 
@@ -174,7 +153,7 @@ mod tests {
     fn small_range_waits_for_one_read_of_each_list() {
         let mut line = Line::default();
         let add = |line: &mut Line, reader, number| {
-            let key = (Reader::Range(reader), number);
+            let key = (Reader(reader), number);
             line.waiting.insert(key, Waker::noop().clone());
         };
         for number in 0..6 * 32 {
@@ -184,7 +163,7 @@ mod tests {
         for small in [1, 5, 11] {
             add(&mut line, small, 1000);
             let mut waited = 0;
-            while line.pop().is_some() && line.served != Some(Reader::Range(small)) {
+            while line.pop().is_some() && line.served != Some(Reader(small)) {
                 waited += 1;
             }
             assert!(waited <= 6, "{waited} reads");

@@ -387,7 +387,7 @@ impl RangeRead<'_> {
             // What came with the picks is not divided by turn.
             encoded.clear();
         }
-        let reader = Reader::Range(context.entropy.next_u64());
+        let reader = Reader(context.entropy.next_u64());
         let ask = async |(core, turns): (CoreId, Vec<Vec<Place>>)| {
             let turn = |places| Turn {
                 places,

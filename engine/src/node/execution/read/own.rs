@@ -110,8 +110,7 @@ pub(crate) async fn encode(shards: &Shards, ask: &EncodePairs) -> Result<Vec<Run
         } else {
             turn::activity()
         };
-        let reader =
-            (ask.reader).unwrap_or_else(|| Reader::Range(shards.context.entropy.next_u64()));
+        let reader = (ask.reader).unwrap_or_else(|| Reader(shards.context.entropy.next_u64()));
         Box::pin(turn::scope(activity, reader.scope(encoder.fill(ask)))).await?;
     }
     Ok(encoder.finish())
