@@ -5,7 +5,6 @@
 use std::cell::Cell;
 
 use super::activity::{Activity, ByClass, Class};
-use super::least_served::TurnCost;
 use super::turn::{self, SLICE_NS, TurnClock};
 
 /// The most shares of a class.
@@ -54,7 +53,6 @@ pub struct Scheduler {
     /// The highest of those at which a class was chosen. One that has been idle begins here.
     floor_ns: Cell<u64>,
     urgent_until_ns: Cell<u64>,
-    last_turn: Cell<TurnCost>,
     run_ns: ByClass<Cell<u64>>,
     wait_ns: ByClass<Cell<u64>>,
     long_turns: Cell<Option<LongTurns>>,
@@ -68,7 +66,6 @@ impl Scheduler {
             virtual_ns: Default::default(),
             floor_ns: Cell::new(CREDIT_NS),
             urgent_until_ns: Cell::new(0),
-            last_turn: Cell::default(),
             run_ns: Default::default(),
             wait_ns: Default::default(),
             long_turns: Cell::new(None),
@@ -111,29 +108,19 @@ impl Scheduler {
         let began_ns = self.now_ns();
         turn::begin(activity, self.clock, began_ns);
         let output = poll();
-        let (remarks, call) = turn::end();
+        let (is_urgent, call) = turn::end();
         self.resume();
         let took_ns = self.now_ns() - began_ns;
-        if remarks.is_urgent {
+        if is_urgent {
             self.urgent_until_ns.set(self.now_ns() + URGENT_NS);
         }
-        let (charged_ns, steps_back) = (took_ns.min(CHARGE_MAX_NS), remarks.steps_back);
-        self.last_turn.set(TurnCost {
-            charged_ns,
-            steps_back,
-        });
-        let weighted_ns = charged_ns * FULL_SHARES / self.shares(class);
+        let weighted_ns = took_ns.min(CHARGE_MAX_NS) * FULL_SHARES / self.shares(class);
         self.virtual_ns[class as usize].update(|ns| ns + weighted_ns);
         self.run_ns[class as usize].update(|ns| ns + took_ns);
         if took_ns >= LONG_TURN_NS {
             self.note_long_turn(took_ns, activity, call);
         }
         output
-    }
-
-    #[inline]
-    pub fn last_turn(&self) -> TurnCost {
-        self.last_turn.get()
     }
 
     #[inline]

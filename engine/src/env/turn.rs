@@ -4,28 +4,12 @@
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::pin::pin;
-use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 
 use super::activity::Activity;
 
 /// A turn should end after this long, and the kernel is polled as often.
 pub const SLICE_NS: u64 = 250_000;
-
-/// What a task has said during its turn.
-#[derive(Clone, Copy)]
-pub(super) struct Remarks {
-    /// One of its futures has yielded because the slice is used up.
-    has_yielded: bool,
-    pub is_urgent: bool,
-    pub steps_back: bool,
-}
-
-const NO_REMARKS: Remarks = Remarks {
-    has_yielded: false,
-    is_urgent: false,
-    steps_back: false,
-};
 
 /// The clock that times turns, in nanoseconds.
 pub type TurnClock = fn() -> u64;
@@ -35,27 +19,25 @@ struct Turn {
     end: Cell<Option<(TurnClock, u64)>>,
     activity: Cell<Activity>,
     call: Cell<Option<&'static str>>,
-    remarks: Cell<Remarks>,
-}
-
-/// A future that has [turns in two classes](super::bulk_turns).
-pub(super) trait BulkTurns {
-    fn is_bulk_turn(&self) -> bool;
-
-    /// Wakes `waker` in the next turn of bulk work.
-    fn park(self: Rc<Self>, waker: &Waker);
+    /// One of the task's futures waits in [`pace`] for the next turn.
+    has_yielded: Cell<bool>,
+    is_urgent: Cell<bool>,
+    has_stepped_back: Cell<bool>,
 }
 
 thread_local! {
-    /// Those of the future that is being polled, if it has any.
-    static BULK_TURNS: RefCell<Option<Rc<dyn BulkTurns>>> = const { RefCell::new(None) };
+    /// For a future with [turns in two classes](super::bulk_turns): whether this turn is one of bulk
+    /// work, and what waits for the next such turn.
+    static PARKING: RefCell<Option<(bool, Vec<Waker>)>> = const { RefCell::new(None) };
 
     static TURN: Turn = const {
         Turn {
             end: Cell::new(None),
             activity: Cell::new(Activity::Consensus),
             call: Cell::new(None),
-            remarks: Cell::new(NO_REMARKS),
+            has_yielded: Cell::new(false),
+            is_urgent: Cell::new(false),
+            has_stepped_back: Cell::new(false),
         }
     };
 }
@@ -65,26 +47,19 @@ pub(super) fn begin(activity: Activity, clock: TurnClock, now_ns: u64) {
     TURN.with(|turn| {
         turn.end.set(Some((clock, now_ns + SLICE_NS)));
         turn.activity.set(activity);
+        turn.has_stepped_back.set(false);
     });
 }
 
-/// Also returns the last call that was named.
+/// Returns whether the task has called [`hurry`], and the last call that it has named.
 #[inline]
-pub(super) fn end() -> (Remarks, Option<&'static str>) {
+pub(super) fn end() -> (bool, Option<&'static str>) {
     TURN.with(|turn| {
         turn.end.set(None);
         turn.activity.set(Activity::Consensus);
-        (turn.remarks.replace(NO_REMARKS), turn.call.take())
+        turn.has_yielded.set(false);
+        (turn.is_urgent.take(), turn.call.take())
     })
-}
-
-#[inline]
-fn remark(change: impl FnOnce(&mut Remarks)) {
-    TURN.with(|turn| {
-        let mut remarks = turn.remarks.get();
-        change(&mut remarks);
-        turn.remarks.set(remarks);
-    });
 }
 
 /// Whether the slice is used up. The task should then wake itself and return.
@@ -93,21 +68,15 @@ pub fn is_over() -> bool {
     end.is_some_and(|(clock, end_ns)| clock() >= end_ns)
 }
 
-/// Whether a future of this task waits in [`pace`] for the next turn.
-#[inline]
-fn has_yielded() -> bool {
-    TURN.with(|turn| turn.remarks.get().has_yielded)
-}
-
 /// Waits for the task's next turn if the slice is used up.
 pub fn pace() -> impl Future<Output = ()> {
     let mut has_asked = false;
     poll_fn(move |cx| {
         if !std::mem::replace(&mut has_asked, true) && is_over() {
-            remark(|it| it.has_yielded = true);
+            TURN.with(|turn| turn.has_yielded.set(true));
         }
         // Of the many futures of one task, only as many resume as fit in its next turn.
-        if !has_yielded() {
+        if !TURN.with(|turn| turn.has_yielded.get()) {
             return Poll::Ready(());
         }
         match activity().class().is_background() {
@@ -118,16 +87,17 @@ pub fn pace() -> impl Future<Output = ()> {
     })
 }
 
-pub(super) fn with_bulk_turns<T>(turns: Rc<dyn BulkTurns>, poll: impl FnOnce() -> T) -> T {
-    let outer = BULK_TURNS.replace(Some(turns));
+/// Runs `poll`, and adds to `parked` what has to wait for a turn of bulk work.
+pub(super) fn parking<T>(is_bulk: bool, parked: &mut Vec<Waker>, poll: impl FnOnce() -> T) -> T {
+    let outer = PARKING.replace(Some((is_bulk, std::mem::take(parked))));
     let polled = poll();
-    BULK_TURNS.set(outer);
+    (_, *parked) = PARKING.replace(outer).expect("it was set above");
     polled
 }
 
 /// Ready if bulk work may run in this turn. Otherwise `cx` is woken in a turn in which it may.
 pub fn poll_bulk_turn(cx: &Context<'_>) -> Poll<()> {
-    if BULK_TURNS.with_borrow(|turns| turns.as_ref().is_none_or(|it| it.is_bulk_turn())) {
+    if !PARKING.with_borrow(|it| matches!(it, Some((false, _)))) {
         return Poll::Ready(());
     }
     wake_in_bulk_turn(cx);
@@ -136,21 +106,26 @@ pub fn poll_bulk_turn(cx: &Context<'_>) -> Poll<()> {
 
 /// Wakes `cx` in the next turn in which bulk work may run.
 pub fn wake_in_bulk_turn(cx: &Context<'_>) {
-    match BULK_TURNS.with_borrow(Clone::clone) {
-        Some(turns) => turns.park(cx.waker()),
+    PARKING.with_borrow_mut(|parking| match parking {
+        Some((_, parked)) if parked.last().is_some_and(|it| it.will_wake(cx.waker())) => {}
+        Some((_, parked)) => parked.push(cx.waker().clone()),
         None => cx.waker().wake_by_ref(),
-    }
+    });
 }
 
 /// Says that this core's upkeep has fallen behind, or that somebody waits for it.
 pub fn hurry() {
-    remark(|it| it.is_urgent = true);
+    TURN.with(|turn| turn.is_urgent.set(true));
 }
 
 /// Says that this turn works for a write that has had to queue, and so gains nothing by haste. For
 /// its next turn, the task lines up behind the short tasks that have no such writes.
 pub fn step_back() {
-    remark(|it| it.steps_back = true);
+    TURN.with(|turn| turn.has_stepped_back.set(true));
+}
+
+pub(super) fn has_stepped_back() -> bool {
+    TURN.with(|turn| turn.has_stepped_back.get())
 }
 
 /// Names the RPC that runs now, in case it holds the core too long.

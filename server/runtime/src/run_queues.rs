@@ -18,9 +18,6 @@ pub(super) struct Label {
     key: usize,
 }
 
-/// The turns for which one bulk task may be [favored](RunQueues::push_unfinished).
-const FAVORED_TURNS_MAX: u32 = 32;
-
 pub(super) struct RunQueues {
     pub scheduler: Scheduler,
     /// In the order of waking. That of the short class stays empty.
@@ -36,9 +33,6 @@ pub(super) struct RunQueues {
     is_ready: Cell<ByClass<bool>>,
     /// Since when each class has waited, while it is ready.
     since_ns: ByClass<Cell<u64>>,
-    /// The place of the favored task in its queue.
-    favored: Cell<Option<usize>>,
-    favors: Cell<u32>,
 }
 
 impl RunQueues {
@@ -54,8 +48,6 @@ impl RunQueues {
             is_flooded: Cell::new(false),
             is_ready: Cell::default(),
             since_ns: Default::default(),
-            favored: Cell::new(None),
-            favors: Cell::new(0),
         }
     }
 
@@ -83,39 +75,29 @@ impl RunQueues {
         }
     }
 
-    /// For a task that has woken itself. One bulk task at a time gets every other bulk turn.
-    /// With equal turns, lists that begin together end together, and the core then waits for
-    /// all their clients.
+    /// For a task that has woken itself.
     pub fn push_unfinished(&self, task: Runnable) {
-        let class = task.metadata().activity.class();
-        if class == Class::Short {
-            return self.unfinished.set(Some(task));
+        match task.metadata().activity.class() {
+            Class::Short => self.unfinished.set(Some(task)),
+            _ => self.push(task),
         }
-        let queue = &self.queues[class as usize];
-        if class == Class::Bulk && self.favored.get().is_none() && queue.borrow().len() > 1 {
-            self.favors.update(|count| (count + 1) % FAVORED_TURNS_MAX);
-            if self.favors.get() > 0 {
-                self.favored.set(Some(1));
-                return queue.borrow_mut().insert(1, task);
-            }
-        }
-        self.push(task);
     }
 
     pub fn pop(&self, class: Class) -> Option<Runnable> {
-        if class == Class::Short {
-            let mut short = self.short.borrow_mut();
-            self.is_ready.as_array_of_cells()[class as usize].set(short.len() > 1);
-            let (service_ns, task) = short.pop()?;
-            self.services_ns.borrow_mut()[task.metadata().key] = service_ns;
-            return Some(task);
+        self.is_ready.as_array_of_cells()[class as usize].set(self.len(class) > 1);
+        if class != Class::Short {
+            return self.queues[class as usize].borrow_mut().pop_front();
         }
-        if class == Class::Bulk {
-            self.favored.update(|place| place?.checked_sub(1));
+        let (service_ns, task) = self.short.borrow_mut().pop()?;
+        self.services_ns.borrow_mut()[task.metadata().key] = service_ns;
+        Some(task)
+    }
+
+    fn len(&self, class: Class) -> usize {
+        match class {
+            Class::Short => self.short.borrow().len(),
+            _ => self.queues[class as usize].borrow().len(),
         }
-        let mut queue = self.queues[class as usize].borrow_mut();
-        self.is_ready.as_array_of_cells()[class as usize].set(queue.len() > 1);
-        queue.pop_front()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -139,11 +121,7 @@ impl RunQueues {
 
     /// Gives `class` a turn for each task that it has ready now, or as many as begin in a slice.
     pub fn run_round(&self, class: Class) {
-        let began_ns = self.scheduler.now_ns();
-        let count = match class {
-            Class::Short => self.short.borrow().len(),
-            _ => self.queues[class as usize].borrow().len(),
-        };
+        let (began_ns, count) = (self.scheduler.now_ns(), self.len(class));
         if count == 0 {
             return;
         }
@@ -151,10 +129,10 @@ impl RunQueues {
         self.scheduler.note_wait(class, began_ns - since_ns.get());
         for _ in 0..count {
             let task = self.pop(class).expect("only a round takes tasks");
-            let label = *task.metadata();
+            let (label, turn_began_ns) = (*task.metadata(), self.scheduler.now_ns());
             self.scheduler.run(class, label.activity, || task.run());
             if class == Class::Short {
-                self.charge(label);
+                self.charge(label, self.scheduler.now_ns() - turn_began_ns);
             }
             if self.scheduler.now_ns() - began_ns >= SLICE_NS {
                 break;
@@ -167,9 +145,8 @@ impl RunQueues {
     }
 
     /// Ends the turn of a short task.
-    fn charge(&self, label: Label) {
-        let turn = self.scheduler.last_turn();
-        (self.short.borrow_mut()).note_turn(&mut self.services_ns.borrow_mut()[label.key], turn);
+    fn charge(&self, label: Label, took_ns: u64) {
+        (self.short.borrow_mut()).note_turn(&mut self.services_ns.borrow_mut()[label.key], took_ns);
         if let Some(task) = self.unfinished.take() {
             self.push(task);
         }

@@ -241,7 +241,7 @@ fn wake_up_arrives_although_its_ring_message_fails() {
 }
 
 #[test]
-fn equal_bulk_tasks_end_one_after_another_and_none_starves() {
+fn bulk_tasks_take_equal_turns() {
     Executor::on_epoll().unwrap().block_on(async {
         let turns = Rc::new(RefCell::new(Vec::new()));
         let tasks = (0..4).map(|task| {
@@ -258,11 +258,11 @@ fn equal_bulk_tasks_end_one_after_another_and_none_starves() {
         });
         futures::future::join_all(tasks).await;
         let turns_of = |task| {
-            turns.borrow()[..19]
+            turns.borrow()[..20]
                 .iter()
                 .filter(|it| **it == task)
                 .count()
         };
-        assert_eq!([0, 1, 2, 3].map(turns_of), [10, 3, 3, 3]);
+        assert_eq!([0, 1, 2, 3].map(turns_of), [5; 4]);
     });
 }

@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::task::Waker;
 
-use engine::env::least_served::{LeastServed, TurnCost};
+use engine::env::least_served::LeastServed;
 
 #[derive(Default)]
 pub(super) struct Line(RefCell<LeastServed<Weak<Place>>>);
@@ -13,13 +13,7 @@ pub(super) struct Line(RefCell<LeastServed<Weak<Place>>>);
 /// A task leaves the line by dropping this.
 pub(super) struct Place {
     task: Waker,
-    is_called: Cell<bool>,
-}
-
-impl Place {
-    pub fn is_called(&self) -> bool {
-        self.is_called.get()
-    }
+    pub is_called: Cell<bool>,
 }
 
 impl Line {
@@ -37,8 +31,8 @@ impl Line {
         place
     }
 
-    pub fn note_turn(&self, service_ns: &mut u64, turn: TurnCost) {
-        self.0.borrow_mut().note_turn(service_ns, turn);
+    pub fn note_turn(&self, service_ns: &mut u64, took_ns: u64) {
+        self.0.borrow_mut().note_turn(service_ns, took_ns);
     }
 
     pub fn call_next(&self) {
@@ -60,8 +54,8 @@ mod tests {
         let [left, second, third] = [(); 3].map(|()| line.join(&mut 0, Waker::noop()));
         drop(left);
         line.call_next();
-        assert!(second.is_called() && !third.is_called());
+        assert!(second.is_called.get() && !third.is_called.get());
         line.call_next();
-        assert!(third.is_called() && line.is_empty());
+        assert!(third.is_called.get() && line.is_empty());
     }
 }

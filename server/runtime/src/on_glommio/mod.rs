@@ -140,7 +140,7 @@ impl State {
         let class = task.activity.class();
         let line = &self.lines[class as usize];
         match &task.place {
-            Some(place) if place.is_called() => task.place = None,
+            Some(place) if place.is_called.get() => task.place = None,
             Some(_) => return Poll::Pending,
             None if line.is_empty() && self.has_budget(class) => {}
             None => {
@@ -153,10 +153,10 @@ impl State {
         self.scheduler.resume();
         let began_ns = self.scheduler.now_ns();
         let polled = self.scheduler.run(class, task.activity, || future.poll(cx));
-        let took_ns = (self.scheduler.now_ns() - began_ns).min(CYCLE_NS);
-        self.spent_ns[class as usize].update(|ns| ns + took_ns);
+        let took_ns = self.scheduler.now_ns() - began_ns;
+        self.spent_ns[class as usize].update(|ns| ns + took_ns.min(CYCLE_NS));
         if class == Class::Short {
-            line.note_turn(&mut task.service_ns, self.scheduler.last_turn());
+            line.note_turn(&mut task.service_ns, took_ns);
         }
         self.call_next(class);
         polled
