@@ -15,81 +15,110 @@ const DELETE_PREV_KV: u64 = 3;
 const TXN_FAILURE: u64 = 3;
 const COMPARE_RANGE_END: u64 = 64;
 const OP_RANGE: u64 = 1;
+const OP_PUT: u64 = 2;
+const OP_DELETE: u64 = 3;
 const TTL_KEYS: u64 = 2;
 
+/// The most values that a transaction may return and still count as [`Returns::Values`].
+const VALUES_MAX: usize = 8;
+
+/// A compare and two branches cost little more than a put.
+const SWAP_OPERATIONS: usize = 3;
+
 pub(super) fn kind(method: Method, message: &[u8]) -> CallKind {
-    let is_read = is_read_only(method, message);
+    let (returns, write_operations) = match method {
+        Method::KvTxn => return Txn::of(message).kind(),
+        Method::KvPut => (put(message), Some(0)),
+        Method::KvDeleteRange => (delete(message), Some(0)),
+        Method::LeaseGrant | Method::LeaseRevoke | Method::ElectionProclaim => {
+            (Returns::Nothing, Some(0))
+        }
+        Method::KvRange | Method::LeaseLeases | Method::ElectionLeader => (Returns::Found, None),
+        Method::LeaseTimeToLive if has(message, TTL_KEYS) => (Returns::Ranges, None),
+        _ => (Returns::Nothing, None),
+    };
     CallKind {
-        is_read,
-        write_operations: write_operations(method, message).filter(|_| !is_read),
-        returns: match method {
-            Method::KvRange | Method::LeaseLeases | Method::ElectionLeader => Returns::Found,
-            Method::KvTxn if is_read => Returns::Found,
-            _ => returns(method, message),
-        },
+        is_read: method.effect() == Effect::Reads,
+        write_operations,
+        returns,
     }
 }
 
-/// What a call that may run on another member returns.
-pub(super) fn returns(method: Method, message: &[u8]) -> Returns {
-    match method {
-        Method::KvPut => put(message),
-        Method::KvDeleteRange => delete(message),
-        Method::KvTxn => txn(message, 0, &mut 0),
-        Method::LeaseTimeToLive if fields(message).any(|f| f.is(TTL_KEYS)) => Returns::Ranges,
-        _ => Returns::Nothing,
+/// What one pass over a transaction shows, at all depths together.
+#[derive(Default)]
+pub(super) struct Txn {
+    /// False if the transaction is sure to change nothing.
+    pub may_write: bool,
+    /// The lowest `--max-txn-ops` that admits the transaction, unless it `is_unusual`.
+    pub ops_needed: usize,
+    /// The decoder may see another transaction: this one has an unknown list or operation, is
+    /// nested too deeply, or has fields that would be merged into one operation.
+    pub is_unusual: bool,
+    operations: usize,
+    /// The operations that return a value or a few.
+    values: usize,
+    has_ranges: bool,
+}
+
+impl Txn {
+    pub fn of(message: &[u8]) -> Self {
+        let mut txn = Self::default();
+        txn.ops_needed = txn.scan(message, 0);
+        txn
     }
-}
 
-/// For a write that clients may send in any number, its operations beyond those of a put.
-fn write_operations(method: Method, message: &[u8]) -> Option<u32> {
-    /// A compare and two branches returned little more than a put.
-    const SWAP_FIELDS: usize = 3;
-    match method {
-        Method::KvTxn => Some(fields(message).count().saturating_sub(SWAP_FIELDS) as u32),
-        Method::KvPut
-        | Method::KvDeleteRange
-        | Method::LeaseGrant
-        | Method::LeaseRevoke
-        | Method::ElectionProclaim => Some(0),
-        _ => None,
-    }
-}
-
-/// Whether a call is sure to change nothing.
-pub(super) fn is_read_only(method: Method, message: &[u8]) -> bool {
-    if method != Method::KvTxn {
-        return method.effect() == Effect::Reads;
-    }
-    fields(message)
-        .filter(|field| field.number != TXN_COMPARE)
-        .all(|op| fields(op.bytes).all(|field| field.number == OP_RANGE))
-}
-
-/// Whether a transaction is sure to be within `ops_max`, and to decode as [`is_read_only`] saw it:
-/// it has no unknown list or operation, and no operation that the decoder would merge.
-pub(super) fn is_plain_txn(message: &[u8], ops_max: usize) -> bool {
-    ops_needed(message, 0).is_some_and(|needed| needed <= ops_max)
-}
-
-/// The lowest `--max-txn-ops` that admits a plain transaction.
-fn ops_needed(message: &[u8], depth: usize) -> Option<usize> {
-    let (mut lengths, mut nested) = ([0; TXN_FAILURE as usize], 0);
-    for field in fields(message) {
-        *lengths.get_mut(field.number.checked_sub(TXN_COMPARE)? as usize)? += 1;
-        if field.number != TXN_COMPARE {
-            let mut ops = fields(field.bytes);
-            let op = ops.next().filter(|_| ops.next().is_none())?;
-            match op.number {
-                OP_RANGE..OP_TXN => {}
-                OP_TXN if depth < DEPTH_MAX => {
-                    nested = nested.max(ops_needed(op.bytes, depth + 1)?)
-                }
-                _ => return None,
+    /// Returns the lowest `--max-txn-ops` that admits `message`.
+    fn scan(&mut self, message: &[u8], depth: usize) -> usize {
+        let (mut lengths, mut nested) = ([0; TXN_FAILURE as usize], 0);
+        for field in fields(message) {
+            self.operations += 1;
+            match lengths.get_mut(field.number.wrapping_sub(TXN_COMPARE) as usize) {
+                Some(length) => *length += 1,
+                None => self.is_unusual = true,
             }
+            if field.number == TXN_COMPARE {
+                // A compare over a range reads every key in it.
+                self.has_ranges |= has(field.bytes, COMPARE_RANGE_END);
+                continue;
+            }
+            let mut merged = 0;
+            for op in fields(field.bytes) {
+                merged += 1;
+                self.may_write |= op.number != OP_RANGE;
+                match op.number {
+                    OP_RANGE => self.add(range(op.bytes)),
+                    OP_PUT => self.add(put(op.bytes)),
+                    OP_DELETE => self.add(delete(op.bytes)),
+                    OP_TXN if depth < DEPTH_MAX => {
+                        nested = nested.max(self.scan(op.bytes, depth + 1));
+                    }
+                    _ => self.is_unusual = true,
+                }
+            }
+            self.is_unusual |= merged != 1;
+        }
+        lengths.into_iter().fold(0, usize::max) + nested
+    }
+
+    fn add(&mut self, returned: Returns) {
+        self.values += usize::from(returned == Returns::Values);
+        self.has_ranges |= returned == Returns::Ranges;
+    }
+
+    fn kind(&self) -> CallKind {
+        let operations = self.operations.saturating_sub(SWAP_OPERATIONS) as u32;
+        CallKind {
+            is_read: !self.may_write,
+            write_operations: self.may_write.then_some(operations),
+            returns: match self.values {
+                _ if !self.may_write => Returns::Found,
+                _ if self.has_ranges || self.is_unusual => Returns::Ranges,
+                0 => Returns::Nothing,
+                1..=VALUES_MAX => Returns::Values,
+                _ => Returns::Ranges,
+            },
         }
     }
-    Some(lengths.into_iter().max()? + nested)
 }
 
 fn range(message: &[u8]) -> Returns {
@@ -110,74 +139,22 @@ fn range(message: &[u8]) -> Returns {
 }
 
 fn put(message: &[u8]) -> Returns {
-    match fields(message).any(|f| f.is(PUT_PREV_KV)) {
+    match has(message, PUT_PREV_KV) {
         true => Returns::Values,
         false => Returns::Nothing,
     }
 }
 
 fn delete(message: &[u8]) -> Returns {
-    let (mut is_one, mut tells) = (true, false);
-    for field in fields(message) {
-        is_one &= !field.is(RANGE_END);
-        tells |= field.is(DELETE_PREV_KV);
-    }
-    match (tells, is_one) {
-        (false, _) => Returns::Nothing,
-        (true, true) => Returns::Values,
-        (true, false) => Returns::Ranges,
-    }
-}
-
-/// `values` counts the operations that return values, at all depths together.
-fn txn(message: &[u8], depth: usize, values: &mut usize) -> Returns {
-    if depth == DEPTH_MAX {
-        return Returns::Ranges;
-    }
-    let mut most = Returns::Nothing;
-    for field in fields(message) {
-        let returned = match field.number {
-            TXN_COMPARE => compare(field.bytes),
-            _ => operation(field.bytes, depth, values),
-        };
-        *values += usize::from(returned == Returns::Values);
-        if returned == Returns::Ranges || *values > VALUES_MAX {
-            return Returns::Ranges;
-        }
-        if returned == Returns::Values {
-            most = returned;
-        }
-    }
-    most
-}
-
-/// Maximum number of values that a transaction may return and still count as `Returns::Values`.
-const VALUES_MAX: usize = 8;
-
-/// A compare over a range reads every key in it.
-fn compare(message: &[u8]) -> Returns {
-    match fields(message).any(|f| f.is(COMPARE_RANGE_END)) {
-        true => Returns::Ranges,
+    match has(message, DELETE_PREV_KV) {
+        true if has(message, RANGE_END) => Returns::Ranges,
+        true => Returns::Values,
         false => Returns::Nothing,
     }
 }
 
-fn operation(message: &[u8], depth: usize, values: &mut usize) -> Returns {
-    let mut fields = fields(message);
-    let Some(field) = fields.next() else {
-        return Returns::Nothing;
-    };
-    if fields.next().is_some() {
-        // No client sends this, and the decoder merges the fields into one operation.
-        return Returns::Ranges;
-    }
-    match field.number {
-        OP_RANGE => range(field.bytes),
-        2 => put(field.bytes),
-        3 => delete(field.bytes),
-        OP_TXN => txn(field.bytes, depth + 1, values),
-        _ => Returns::Nothing,
-    }
+fn has(message: &[u8], field: u64) -> bool {
+    fields(message).any(|it| it.is(field))
 }
 
 #[cfg(test)]

@@ -72,7 +72,7 @@ impl Calls {
             Ok(reservation) => reservation,
             Err(error) => return self.reject(token, &Status::from(error)),
         };
-        // Pruning only when the number has doubled keeps its classify for each call constant.
+        // Pruning only when the number has doubled keeps its cost for each call constant.
         if self.running.len() >= self.prune_at {
             self.running.retain(|_, call| !call.is_canceled());
             self.prune_at = PRUNE_AT_MIN.max(2 * self.running.len());
@@ -80,7 +80,10 @@ impl Calls {
         let (sender, canceled) = oneshot::channel();
         self.running.insert(token, sender);
         let (api, outbox) = (self.api.clone(), self.outbox.clone());
-        let is_large = classify::returns(head.method, &payload) == Returns::Ranges;
+        let is_large = matches!(
+            classify::kind(head.method, &payload).returns,
+            Returns::Ranges | Returns::Found
+        );
         let call = boxed(|| async move {
             let _reservation = reservation;
             let (method, meta) = (

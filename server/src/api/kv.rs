@@ -12,7 +12,7 @@ use engine::request::{Order, RangeReply, RangeRequest, SortTarget, check};
 use proto::etcdserverpb as pb;
 
 use super::{Api, classify, convert, decode};
-use crate::grpc::{Code, Inbound, Metadata, Method, Outbound, Reply, Status, wire};
+use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status, wire};
 
 /// Size of etcd's proposal envelope, which counts towards the request size limit.
 const ENVELOPE_BYTES: usize = 18;
@@ -80,14 +80,15 @@ impl Api {
     /// Whether a transaction needs the leader. That checks it, but not against this member's limit,
     /// so it is decoded here only if it may exceed that, or would have to wait for a leader.
     pub(super) fn txn_may_write(&self, message: &Bytes) -> Result<bool, Status> {
-        if classify::is_read_only(Method::KvTxn, message) {
+        let scanned = classify::Txn::of(message);
+        if !scanned.may_write {
             return Ok(false);
         }
         let (ops_max, has_leader) = (
             self.limits.txn_ops,
             self.core.context().status.leader().is_some(),
         );
-        if has_leader && classify::is_plain_txn(message, ops_max) {
+        if has_leader && !scanned.is_unusual && scanned.ops_needed <= ops_max {
             return Ok(true);
         }
         let plan = self

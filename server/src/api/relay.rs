@@ -66,7 +66,7 @@ impl Relay {
         }
         let shard = shard_of(scan::first_key(head.method, message)?, context.shards);
         let core = context.layout.owner(shard);
-        (core != context.core && classify::returns(head.method, message) != Returns::Ranges)
+        (core != context.core && classify::kind(head.method, message).returns != Returns::Ranges)
             .then_some(core)
     }
 

@@ -5,9 +5,25 @@ use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
 
-use super::{is_plain_txn, is_read_only, returns};
+use super::{Txn, kind};
 use crate::admission::Returns;
 use crate::grpc::Method;
+
+/// What the call returns if it also writes.
+fn returns(method: Method, message: &[u8]) -> Returns {
+    let empty_put = [0x12, 2, 0x12, 0];
+    let writes = &empty_put[..usize::from(method == Method::KvTxn) * empty_put.len()];
+    kind(method, &[writes, message].concat()).returns
+}
+
+fn is_read_only(method: Method, message: &[u8]) -> bool {
+    kind(method, message).is_read
+}
+
+fn is_plain_txn(message: &[u8], ops_max: usize) -> bool {
+    let txn = Txn::of(message);
+    !txn.is_unusual && txn.ops_needed <= ops_max
+}
 
 fn range(key: &str, end: &str) -> pb::RangeRequest {
     pb::RangeRequest {
@@ -141,6 +157,13 @@ fn nesting_does_not_hide_many_values() {
     let few = Request::RequestTxn(txn(vec![Request::RequestRange(range("a", "")); 4]));
     assert_eq!(returned_by_txn(&txn([few.clone()])), Returns::Values);
     assert_eq!(returned_by_txn(&txn(vec![few; 4])), Returns::Ranges);
+}
+
+#[test]
+fn nested_operations_weigh_as_much_as_others() {
+    let puts = txn(vec![Request::RequestPut(pb::PutRequest::default()); 102]);
+    let nested = txn([Request::RequestTxn(puts)]).encode_to_vec();
+    assert_eq!(kind(Method::KvTxn, &nested).write_operations, Some(100));
 }
 
 #[test]
