@@ -11,6 +11,7 @@ use std::rc::Rc;
 use futures::future::LocalBoxFuture;
 
 use super::cost::ReadCost;
+use super::meter::Reserved;
 use crate::error::Error;
 use crate::limits::READ_ALLOWANCE_BYTES;
 
@@ -46,12 +47,10 @@ impl Demand {
             return needs;
         };
         // Heavy work reads at the newest revision, so what it finds may have grown by then.
-        let response_bytes = needs
-            .response_bytes
-            .saturating_add(needs.response_bytes / 8);
+        let (found, more) = (needs.response_bytes, needs.response_bytes / 8);
         Self {
-            response_bytes: response_bytes.max(self.response_bytes),
-            permit: match needs.response_bytes {
+            response_bytes: found.saturating_add(more).max(self.response_bytes),
+            permit: match found {
                 0 => needs.permit.max(Some(permit.doubled())),
                 _ => self.permit,
             },
@@ -60,17 +59,18 @@ impl Demand {
 }
 
 /// Gives back what was admitted when it is dropped.
-pub type Admitted = Box<dyn Any>;
+#[derive(Default)]
+pub struct Admitted {
+    /// Counts the response in its connection.
+    pub response: Option<Reserved>,
+    /// The core's memory and the permit, if the request has needed any.
+    pub shares: Option<Box<dyn Any>>,
+}
 
 /// Admits the responses of one connection. `call` names one of its calls.
 pub trait Budget {
-    /// Takes [`READ_ALLOWANCE_BYTES`] if that needs no wait. It allocates nothing.
-    fn try_allowance(&self, call: u32) -> bool;
-
-    fn return_allowance(&self);
-
-    /// `None` if a response of `bytes` has to wait.
-    fn try_admit(self: Rc<Self>, call: u32, bytes: usize) -> Option<Admitted>;
+    /// `None` if a response of `bytes` has to wait. For a small one it allocates nothing.
+    fn try_admit(&self, call: u32, bytes: usize) -> Option<Admitted>;
 
     /// `request_bytes` is the memory that the request holds while it waits.
     fn admit(
@@ -119,81 +119,53 @@ impl Caller {
         polled
     }
 
-    /// Waits for the allowance alone. `request_bytes` is as in [`Budget::admit`].
-    ///
-    /// # Errors
-    /// As for [`Caller::admit`].
-    #[inline]
-    pub async fn allowance(self, request_bytes: usize) -> Result<Held, Error> {
-        let admitted = match self.budget {
-            None => return Ok(Held(None)),
-            Some(budget) if budget.try_allowance(self.call) => {
-                return Ok(Held(Some(Taken::Allowance(budget))));
-            }
-            Some(budget) => budget.admit(self.call, Demand::ALLOWANCE, request_bytes),
-        };
-        Ok(admitted.await?.into())
-    }
-
     /// Waits until `demand` is admitted. `request_bytes` is as in [`Budget::admit`].
     ///
     /// # Errors
     /// Too many requests wait, or unread responses leave no memory.
-    pub async fn admit(self, demand: Demand, request_bytes: usize) -> Result<Grant, Error> {
-        let held = match self.budget.clone().filter(|_| demand != Demand::ALLOWANCE) {
-            Some(budget) => budget.admit(self.call, demand, request_bytes).await?.into(),
-            None => self.clone().allowance(request_bytes).await?,
+    #[inline]
+    pub async fn take(self, demand: Demand, request_bytes: usize) -> Result<Admitted, Error> {
+        let Some(budget) = self.budget else {
+            return Ok(Admitted::default());
         };
+        if demand.permit.is_none()
+            && let Some(admitted) = budget.try_admit(self.call, demand.response_bytes)
+        {
+            return Ok(admitted);
+        }
+        budget.admit(self.call, demand, request_bytes).await
+    }
+
+    /// [`Caller::take`] for a response that may prove larger than the `demand`.
+    ///
+    /// # Errors
+    /// As for [`Caller::take`].
+    pub async fn admit(self, demand: Demand, request_bytes: usize) -> Result<Grant, Error> {
+        let first = self.clone().take(demand, request_bytes).await?;
         Ok(Grant {
             caller: self,
             permit: demand.permit,
             granted_bytes: Cell::new(demand.response_bytes),
             found_bytes: Cell::new(0),
-            _first: held,
+            _first: first,
             more: Cell::new(None),
         })
-    }
-}
-
-/// What a request has of its budget, until this is dropped.
-pub struct Held(Option<Taken>);
-
-enum Taken {
-    Allowance(Rc<dyn Budget>),
-    Admitted(#[expect(dead_code, reason = "it acts when it is dropped")] Admitted),
-}
-
-impl From<Admitted> for Held {
-    fn from(admitted: Admitted) -> Self {
-        Self(Some(Taken::Admitted(admitted)))
-    }
-}
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        if let Some(Taken::Allowance(budget)) = &self.0 {
-            budget.return_allowance();
-        }
     }
 }
 
 /// An admitted [`Demand`], for one attempt at a request.
 pub struct Grant {
     caller: Caller,
-    permit: Option<ReadCost>,
+    /// The memory of the heavy work that it allows, if any.
+    pub permit: Option<ReadCost>,
     granted_bytes: Cell<usize>,
     found_bytes: Cell<usize>,
-    _first: Held,
+    _first: Admitted,
     /// What was admitted beyond the demand.
     more: Cell<Option<Admitted>>,
 }
 
 impl Grant {
-    /// The memory of the heavy work that it allows, if any.
-    pub fn permit(&self) -> Option<ReadCost> {
-        self.permit
-    }
-
     /// The largest response that needs no further admission.
     pub fn bytes(&self) -> usize {
         match self.caller.budget {
@@ -210,7 +182,7 @@ impl Grant {
         self.found_bytes.update(|found| found.saturating_add(bytes));
         let found = self.found_bytes.get();
         if let Some(budget) = self.caller.budget.as_ref().filter(|_| found > self.bytes()) {
-            let more = budget.clone().try_admit(self.caller.call, found);
+            let more = budget.try_admit(self.caller.call, found);
             self.more.set(Some(more.ok_or(Demand {
                 response_bytes: found,
                 permit: self.permit,

@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 
 /// A client's connection. The number is unique on the node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionId(pub u64);
 
 thread_local! {

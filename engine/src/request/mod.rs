@@ -9,6 +9,7 @@ pub mod cost;
 pub(crate) mod footprint;
 mod leases;
 mod maintenance;
+pub mod meter;
 pub mod migration;
 pub mod route;
 pub mod txn;

@@ -10,16 +10,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use engine::error::Error;
-use engine::limits::READ_ALLOWANCE_BYTES;
 use engine::request::budget::{Admitted, Budget, Demand};
+use engine::request::cost::ReadCost;
+use engine::request::meter::{Meter, Reserved};
 use engine::request::wait::Wait;
-use futures::future::LocalBoxFuture;
+use futures::FutureExt;
+use futures::future::{LocalBoxFuture, OptionFuture};
 
-use super::fair_queue::FlowId;
 use super::heavy::HeavyWork;
 use super::limits::{MEDIUM_BYTES_MAX, SMALL_BYTES_MAX, TINY_BYTES_MAX};
-use super::meter::{Meter, Reserved};
-use super::pool::{Pool, Share};
+use super::pool::Pool;
 use super::requests::Held;
 use super::responses::Responses;
 use super::unread::Unread;
@@ -90,7 +90,11 @@ impl Account {
     }
 
     fn pool(&self, class: Class) -> Option<&Arc<Pool>> {
-        [None, Some(&self.core.medium), Some(&self.core.large)][class as usize]
+        match class {
+            Class::Medium => Some(&self.core.medium),
+            Class::Large => Some(&self.core.large),
+            _ => None,
+        }
     }
 
     fn has_room(&self, class: Class) -> bool {
@@ -110,7 +114,7 @@ impl Account {
 
     /// Whether the core is far over its budget, with what this connection has queued in this turn.
     fn is_far_over(&self) -> bool {
-        let others = self.core.unread() - self.unread.counted_bytes();
+        let others = self.core.unread() - self.unread.counted_bytes.get();
         (self.core).is_far_over(others + self.unread.output(|it| it.unread()))
     }
 
@@ -216,19 +220,24 @@ impl Account {
             _ => Class::Large,
         };
         self.wait(Need::Room(class), call, 0).await?;
-        Ok(Box::new(self.take(class, bytes).await))
+        self.take(class, bytes, None).await
     }
 
-    /// Counts a response for which the connection has room, and waits for the core's. Connections
-    /// that have lost fewer responses go first.
-    async fn take(&self, class: Class, bytes: usize) -> (Reserved, Option<Share>) {
-        let reserved = self.meter(class).reserve(bytes);
-        let (rank, connection) = (self.unread.losses(), self.held.connection);
-        let flow = FlowId { rank, connection };
-        match self.pool(class) {
-            Some(pool) => (reserved, Some(pool.take(flow, bytes).await)),
-            None => (reserved, None),
-        }
+    /// Counts a response for which the connection has room, and waits for the core's room and for a
+    /// `permit`. Connections that have lost fewer responses go first.
+    async fn take(
+        &self,
+        class: Class,
+        bytes: usize,
+        permit: Option<ReadCost>,
+    ) -> Result<Admitted, Error> {
+        let response = Some(self.meter(class).reserve(bytes));
+        let flow @ (_, connection) = (self.unread.losses.get(), self.held.connection);
+        let share = self.pool(class).map(|it| it.take(flow, bytes));
+        let share = OptionFuture::from(share).await;
+        let permit = self.heavy.permit(connection, permit).await?;
+        let shares = Some(Box::new((share, permit)) as _);
+        Ok(Admitted { response, shares })
     }
 }
 
@@ -239,26 +248,18 @@ impl Drop for Account {
 }
 
 impl Budget for Account {
-    fn try_allowance(&self, call: u32) -> bool {
-        let class = self.class_of(call, READ_ALLOWANCE_BYTES + TINY_BYTES_MAX);
-        let has_room = class == Class::Small && self.is_met(Need::Room(class), call);
-        (self.meter(class)).add(usize::from(has_room) * READ_ALLOWANCE_BYTES);
-        has_room
-    }
-
-    fn return_allowance(&self) {
-        self.meter(Class::Small).sub(READ_ALLOWANCE_BYTES);
-    }
-
-    fn try_admit(self: Rc<Self>, call: u32, bytes: usize) -> Option<Admitted> {
+    fn try_admit(&self, call: u32, bytes: usize) -> Option<Admitted> {
         let class = self.class_of(call, bytes + TINY_BYTES_MAX);
-        let has_room = self.is_met(Need::Window, call) && self.is_met(Need::Room(class), call);
-        let share = match self.pool(class) {
-            _ if !has_room || self.core.is_short() => return None,
-            Some(pool) => Some(pool.try_take(bytes)?),
-            None => None,
-        };
-        Some(Box::new((self.meter(class).reserve(bytes), share)))
+        let has_window = class == Class::Small || self.is_met(Need::Window, call);
+        match self.pool(class) {
+            _ if !has_window || !self.is_met(Need::Room(class), call) => None,
+            _ if self.core.is_short() => None,
+            Some(_) => self.take(class, bytes, None).now_or_never()?.ok(),
+            None => Some(Admitted {
+                response: Some(self.meter(class).reserve(bytes)),
+                shares: None,
+            }),
+        }
     }
 
     fn admit(
@@ -277,15 +278,8 @@ impl Budget for Account {
             if is_found && class == Class::Medium {
                 self.core.check_room(bytes)?;
             }
-            let shares = async {
-                let response = self.take(class, bytes).await;
-                let permit = match demand.permit {
-                    Some(cost) => Some(self.heavy.permit(self.held.connection, cost).await?),
-                    None => None,
-                };
-                Ok(Box::new((response, permit)) as Admitted)
-            };
-            self.held.keep_while(request_bytes, shares).await?
+            let taken = self.take(class, bytes, demand.permit);
+            self.held.keep_while(request_bytes, taken).await?
         })
     }
 }

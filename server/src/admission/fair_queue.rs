@@ -11,55 +11,28 @@ use engine::request::connection::ConnectionId;
 
 use super::limits::BURST_BYTES;
 
-/// Whose request waits. All flows of a lower `rank` go first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct FlowId {
-    pub rank: u32,
-    pub connection: ConnectionId,
-}
+/// Whose request waits: a rank, and a connection. All flows of a lower rank go first.
+pub(super) type FlowId = (u32, ConnectionId);
 
-impl From<ConnectionId> for FlowId {
-    fn from(connection: ConnectionId) -> Self {
-        Self {
-            rank: 0,
-            connection,
-        }
-    }
-}
-
-/// Names a waiting request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Entry {
-    flow: FlowId,
-    number: u64,
-}
-
-impl Entry {
-    /// Below every entry.
-    pub const LEAST: Self = Self {
-        flow: FlowId {
-            rank: 0,
-            connection: ConnectionId(0),
-        },
-        number: 0,
-    };
-}
+/// Names a waiting request, by its flow and a number.
+pub(super) type Entry = (FlowId, u64);
 
 #[derive(Debug)]
 pub(super) struct FairQueue<T> {
-    /// Each request with its bytes.
-    requests: BTreeMap<Entry, (usize, T)>,
     /// The flows that have a request, and those that still owe for a burst.
-    flows: BTreeMap<FlowId, Flow>,
+    flows: BTreeMap<FlowId, Flow<T>>,
     /// The rank, [`Flow::due_bytes`] and connection of each flow. The first is served next.
     order: BTreeSet<(u32, u64, ConnectionId)>,
     /// The virtual time: what a flow that had always waited would have had by now.
     served_bytes: u64,
     last_number: u64,
+    len: usize,
 }
 
-#[derive(Clone, Copy, Debug)]
-struct Flow {
+#[derive(Debug)]
+struct Flow<T> {
+    /// By their numbers, each with its bytes.
+    requests: BTreeMap<u64, (usize, T)>,
     /// The virtual time at which its first request is due, or at which it has paid.
     due_bytes: u64,
     /// What the flow has taken beyond that request without losing its place.
@@ -69,118 +42,93 @@ struct Flow {
 impl<T> Default for FairQueue<T> {
     fn default() -> Self {
         Self {
-            requests: BTreeMap::new(),
             flows: BTreeMap::new(),
             order: BTreeSet::new(),
             served_bytes: 0,
             last_number: 0,
+            len: 0,
         }
     }
 }
 
 impl<T> FairQueue<T> {
     pub fn len(&self) -> usize {
-        self.requests.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.requests.is_empty()
+        self.len
     }
 
     pub fn has(&self, flow: FlowId) -> bool {
-        self.first_of(flow).is_some()
+        (self.flows.get(&flow)).is_some_and(|it| !it.requests.is_empty())
     }
 
     pub fn push(&mut self, flow: FlowId, bytes: usize, request: T) -> Entry {
-        self.last_number += 1;
-        let number = self.last_number;
         if !self.has(flow) {
             let paid_bytes = self.leave(flow).map_or(0, |it| it.due_bytes);
-            self.line_up(
-                flow,
-                paid_bytes.saturating_sub(self.served_bytes) as usize + bytes,
-            );
+            let due_bytes = paid_bytes.max(self.served_bytes) + bytes as u64;
+            self.line_up(flow, due_bytes, BTreeMap::new());
         }
-        self.requests
-            .insert(Entry { flow, number }, (bytes, request));
-        Entry { flow, number }
+        (self.len, self.last_number) = (self.len + 1, self.last_number + 1);
+        let requests = &mut self.flows.get_mut(&flow).expect("it has a place").requests;
+        requests.insert(self.last_number, (bytes, request));
+        (flow, self.last_number)
     }
 
     /// `None` once the request has left the queue.
-    pub fn get_mut(&mut self, entry: Entry) -> Option<&mut T> {
-        self.requests.get_mut(&entry).map(|(_, request)| request)
+    pub fn get_mut(&mut self, (flow, number): Entry) -> Option<&mut T> {
+        Some(&mut self.flows.get_mut(&flow)?.requests.get_mut(&number)?.1)
     }
 
     /// Withdraws a request. `None` if it has had its turn.
-    pub fn remove(&mut self, entry: Entry) -> Option<T> {
-        let (_, request) = self.requests.remove(&entry)?;
-        if !self.has(entry.flow) {
-            self.leave(entry.flow);
+    pub fn remove(&mut self, (flow, number): Entry) -> Option<T> {
+        let (_, request) = self.flows.get_mut(&flow)?.requests.remove(&number)?;
+        self.len -= 1;
+        if !self.has(flow) {
+            self.leave(flow);
         }
         Some(request)
     }
 
     /// Takes the request whose turn it is, with its bytes, if those fit.
     pub fn pop_if(&mut self, fits: impl FnOnce(usize) -> bool) -> Option<(Entry, usize, T)> {
-        let (flow, due_bytes, (entry, bytes)) = loop {
-            let &(rank, due_bytes, connection) = self.order.first()?;
-            let flow = FlowId { rank, connection };
-            match self.first_of(flow) {
-                Some(first) => break (flow, due_bytes, first),
-                None => self.leave(flow),
+        let (id, flow) = loop {
+            let id = self.order.first().map(|it| (it.0, it.2))?;
+            match self.has(id) {
+                true => break (id, self.flows.get_mut(&id)?),
+                false => self.leave(id),
             };
         };
-        let (_, request) = fits(bytes).then(|| self.requests.remove(&entry))??;
-        self.served_bytes = self.served_bytes.max(due_bytes);
-        let burst_bytes = self.flows[&flow].burst_bytes;
-        match self.first_of(flow).map(|(_, next)| burst_bytes + next) {
-            Some(burst_bytes @ ..=BURST_BYTES) => {
-                let longer = Flow {
-                    due_bytes,
-                    burst_bytes,
-                };
-                self.flows.insert(flow, longer);
-            }
-            owed_bytes => {
-                self.leave(flow);
-                let owed_bytes = owed_bytes.unwrap_or(burst_bytes);
-                if owed_bytes > 0 || self.has(flow) {
-                    self.line_up(flow, owed_bytes);
-                }
-            }
-        }
-        if self.is_empty() {
+        let first = flow.requests.first_entry().filter(|it| fits(it.get().0))?;
+        let (number, (bytes, request)) = first.remove_entry();
+        let next_bytes = flow.requests.first_key_value().map(|(_, next)| next.0);
+        flow.burst_bytes += next_bytes.unwrap_or(0);
+        (self.len, self.served_bytes) = (self.len - 1, self.served_bytes.max(flow.due_bytes));
+        if self.len == 0 {
             self.flows.clear();
             self.order.clear();
+        } else if next_bytes.is_none() || flow.burst_bytes > BURST_BYTES {
+            let flow = self.leave(id)?;
+            self.line_up(
+                id,
+                self.served_bytes + flow.burst_bytes as u64,
+                flow.requests,
+            );
         }
-        Some((entry, bytes, request))
+        Some(((id, number), bytes, request))
     }
 
-    /// The oldest request of `flow`, and its bytes.
-    fn first_of(&self, flow: FlowId) -> Option<(Entry, usize)> {
-        let (entry, (bytes, _)) = self.requests.range(Entry { flow, number: 0 }..).next()?;
-        (entry.flow == flow).then_some((*entry, *bytes))
-    }
-
-    fn line_up(&mut self, flow: FlowId, bytes: usize) {
-        let due_bytes = self.served_bytes + bytes as u64;
-        let burst_bytes = 0;
-        self.order.insert((flow.rank, due_bytes, flow.connection));
-        self.flows.insert(
-            flow,
-            Flow {
-                due_bytes,
-                burst_bytes,
-            },
-        );
+    fn line_up(&mut self, id: FlowId, due_bytes: u64, requests: BTreeMap<u64, (usize, T)>) {
+        let flow = Flow {
+            requests,
+            due_bytes,
+            burst_bytes: 0,
+        };
+        self.flows.insert(id, flow);
+        self.order.insert((id.0, due_bytes, id.1));
         assert_eq!(self.order.len(), self.flows.len(), "a flow has one place");
     }
 
-    fn leave(&mut self, flow: FlowId) -> Option<Flow> {
-        let left = self.flows.remove(&flow)?;
-        let had_place = self
-            .order
-            .remove(&(flow.rank, left.due_bytes, flow.connection));
+    fn leave(&mut self, id: FlowId) -> Option<Flow<T>> {
+        let left = self.flows.remove(&id)?;
+        let had_place = self.order.remove(&(id.0, left.due_bytes, id.1));
         assert!(had_place, "a flow has one place");
         Some(left)
     }
@@ -193,7 +141,7 @@ mod tests {
     use super::*;
 
     fn flow(number: usize) -> FlowId {
-        ConnectionId(number as u64).into()
+        (0, ConnectionId(number as u64))
     }
 
     fn pop(queue: &mut FairQueue<usize>) -> usize {
@@ -253,10 +201,10 @@ mod tests {
     #[test]
     fn lower_rank_goes_first_and_a_request_that_does_not_fit_stays() {
         let mut queue = FairQueue::default();
-        let late = queue.push(FlowId { rank: 1, ..flow(0) }, 1, 0);
+        let late = queue.push((1, flow(0).1), 1, 0);
         queue.push(flow(1), 1000, 1);
         assert!(queue.pop_if(|bytes| bytes < 1000).is_none());
         assert_eq!([pop(&mut queue), pop(&mut queue)], [1, 0]);
-        assert!(queue.is_empty() && queue.remove(late).is_none());
+        assert!(queue.len() == 0 && queue.remove(late).is_none());
     }
 }

@@ -36,32 +36,29 @@ impl HeavyWork {
         (taken.shares, taken.shares_peak)
     }
 
+    /// Waits for a permit if the work has a `cost`.
+    ///
     /// # Errors
     /// The queue is full, and the connection already has a request in it.
     pub(super) async fn permit(
         &self,
         connection: ConnectionId,
-        cost: ReadCost,
-    ) -> Result<Share, Error> {
-        if self.0.waiting() >= HEAVY_WAITING_MAX && self.0.has_waiting(connection.into()) {
+        cost: Option<ReadCost>,
+    ) -> Result<Option<Share>, Error> {
+        let Some(cost) = cost else { return Ok(None) };
+        if self.0.waiting() >= HEAVY_WAITING_MAX && self.0.has_waiting((0, connection)) {
             return Err(Limit::HeavyRequests.into());
         }
         // Work that runs alone need not also wait out more than the budget's worth of others.
         let bytes = cost.bytes().min(HEAVY_BYTES) as usize;
-        Ok(self.0.take(connection.into(), bytes).await)
+        Ok(Some(self.0.take((0, connection), bytes).await))
     }
 }
 
 /// For forwarded calls and those in JSON, whose responses are bounded where they are sent.
 impl Budget for HeavyWork {
-    fn try_allowance(&self, _: u32) -> bool {
-        true
-    }
-
-    fn return_allowance(&self) {}
-
-    fn try_admit(self: Rc<Self>, _: u32, _: usize) -> Option<Admitted> {
-        Some(Box::new(()))
+    fn try_admit(&self, _: u32, _: usize) -> Option<Admitted> {
+        Some(Admitted::default())
     }
 
     fn admit(
@@ -72,10 +69,9 @@ impl Budget for HeavyWork {
     ) -> LocalBoxFuture<'static, Result<Admitted, Error>> {
         let connection = ConnectionId::current().unwrap_or(OTHERS);
         Box::pin(async move {
-            Ok(match demand.permit {
-                Some(cost) => Box::new(self.permit(connection, cost).await?) as Admitted,
-                None => Box::new(()),
-            })
+            let (response, permit) = (None, self.permit(connection, demand.permit).await?);
+            let shares = Some(Box::new(permit) as _);
+            Ok(Admitted { response, shares })
         })
     }
 }
@@ -89,7 +85,8 @@ mod tests {
     #[test]
     fn modest_connection_passes_a_full_queue_and_withdrawn_requests_leave_nothing() {
         let heavy = HeavyWork::new(&Limits::default());
-        let ask = |connection| Box::pin(heavy.permit(ConnectionId(connection), ReadCost::TURN));
+        let ask =
+            |connection| Box::pin(heavy.permit(ConnectionId(connection), Some(ReadCost::TURN)));
         let mut greedy = Vec::from_iter((0..HEAVY_MIN + HEAVY_WAITING_MAX).map(|_| ask(1)));
         let mut running = Vec::from_iter(greedy.iter_mut().filter_map(|it| it.now_or_never()));
         assert_eq!(running.len(), HEAVY_MIN);

@@ -49,7 +49,7 @@ const HEADER_BYTES_MAX: u32 = 1 << 20;
 // Writes.
 
 /// The least and the largest window of a member.
-pub(super) const WINDOW_BYTES_MIN: usize = 1 << 20;
+pub(super) const WINDOW_BYTES_MIN: usize = 1152 << 10;
 pub(super) const WINDOW_BYTES_MAX: usize = 64 << 20;
 
 /// What batching and a busy CPU may add to a write's latency without narrowing the window.
@@ -118,7 +118,7 @@ pub const GIVE_UP_AFTER: Duration = Duration::from_secs(3);
 pub const PROGRESS_BYTES: usize = 64 << 10;
 
 /// The least interval between scans for stalled clients.
-pub(super) const STALL_SCAN_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const STALL_SCAN_INTERVAL_NS: u64 = 100_000_000;
 
 /// A connection is closed if the peer reads none of its queued bytes for this long.
 pub const STALLED_WRITE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -232,19 +232,13 @@ impl Limits {
         operations: usize,
         base_latency_ns: impl FnOnce() -> u64,
     ) -> usize {
-        let each = || {
-            // A follower's write takes two round trips.
-            let nearby_ns = 2 * ns(FAR);
-            let scaled = OPERATION_BYTES.end() * nearby_ns / base_latency_ns().max(nearby_ns);
-            scaled.max(*OPERATION_BYTES.start()) as usize
-        };
-        self.put_weight_bytes
-            + bytes
-            + if operations > 0 {
-                operations * each()
-            } else {
-                0
-            }
+        if operations == 0 {
+            return self.put_weight_bytes + bytes;
+        }
+        // A follower's write takes two round trips.
+        let nearby_ns = 2 * ns(FAR);
+        let scaled = OPERATION_BYTES.end() * nearby_ns / base_latency_ns().max(nearby_ns);
+        self.put_weight_bytes + bytes + operations * scaled.max(*OPERATION_BYTES.start()) as usize
     }
 
     pub(crate) fn http2(&self) -> Config {

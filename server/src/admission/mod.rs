@@ -16,7 +16,6 @@ pub mod limits;
 pub(crate) mod account;
 mod fair_queue;
 mod heavy;
-pub(crate) mod meter;
 mod pool;
 pub(crate) mod requests;
 mod responses;
@@ -105,16 +104,5 @@ impl Admission {
             responses: Rc::new(Responses::new(limits)),
             heavy: member.heavy,
         }
-    }
-
-    /// Counts, by name, what is held for calls. All are zero once no call is open.
-    pub fn held_for_calls(&self) -> [(&'static str, usize); 4] {
-        let writes = self.writes.stats();
-        [
-            ("permits", self.heavy.running().0),
-            ("admitted responses", self.responses.reserved()),
-            ("waiting writes", writes.waiting_bytes),
-            ("running writes", writes.running),
-        ]
     }
 }

@@ -35,20 +35,12 @@ struct State {
     queue: FairQueue<Waker>,
 }
 
-impl State {
-    fn take(&mut self, bytes: usize) {
-        self.taken.shares += 1;
-        self.taken.bytes += bytes;
-        self.taken.shares_peak = self.taken.shares_peak.max(self.taken.shares);
-    }
-}
-
 /// Bytes of a pool, or the wait for them. Dropping it ends either.
 pub(super) struct Share {
     pool: Arc<Pool>,
     bytes: usize,
     /// The share waits while this entry is in the queue, and has its bytes otherwise.
-    entry: Option<Entry>,
+    entry: Entry,
 }
 
 impl Pool {
@@ -76,15 +68,6 @@ impl Pool {
         self.state().queue.has(flow)
     }
 
-    /// `None` if `bytes` would have to wait.
-    pub fn try_take(self: &Arc<Self>, bytes: usize) -> Option<Share> {
-        let state = &mut *self.state();
-        (state.queue.is_empty() && (self.fits)(state.taken, bytes)).then(|| {
-            state.take(bytes);
-            self.share(bytes, None)
-        })
-    }
-
     pub async fn take(self: &Arc<Self>, flow: FlowId, bytes: usize) -> Share {
         let entry = {
             let state = &mut *self.state();
@@ -92,7 +75,8 @@ impl Pool {
             self.admit(state);
             entry
         };
-        let (share, _waiting) = (self.share(bytes, Some(entry)), Wait::Permit.begin());
+        let pool = self.clone();
+        let (share, _waiting) = (Share { pool, bytes, entry }, Wait::Permit.begin());
         poll_fn(|cx| match self.state().queue.get_mut(entry) {
             Some(task) => {
                 task.clone_from(cx.waker());
@@ -102,11 +86,6 @@ impl Pool {
         })
         .await;
         share
-    }
-
-    fn share(self: &Arc<Self>, bytes: usize, entry: Option<Entry>) -> Share {
-        let pool = self.clone();
-        Share { pool, bytes, entry }
     }
 
     /// Admits what fits by now. To be called when what the rule looks at may have changed.
@@ -119,7 +98,9 @@ impl Pool {
     /// It wakes under the lock, so that no task can end and leave another thread its last waker.
     fn admit(&self, state: &mut State) {
         while let Some((_, bytes, task)) = state.queue.pop_if(|it| (self.fits)(state.taken, it)) {
-            state.take(bytes);
+            let taken = &mut state.taken;
+            (taken.shares, taken.bytes) = (taken.shares + 1, taken.bytes + bytes);
+            taken.shares_peak = taken.shares_peak.max(taken.shares);
             task.wake();
         }
         self.waiting.store(state.queue.len(), Relaxed);
@@ -129,12 +110,10 @@ impl Pool {
 impl Drop for Share {
     fn drop(&mut self) {
         let state = &mut *self.pool.state();
-        if (self.entry.and_then(|entry| state.queue.remove(entry))).is_none() {
+        if state.queue.remove(self.entry).is_none() {
             let taken = &mut state.taken;
-            assert!(
-                taken.shares > 0 && taken.bytes >= self.bytes,
-                "a share is returned once"
-            );
+            let is_taken = taken.shares > 0 && taken.bytes >= self.bytes;
+            assert!(is_taken, "a share is returned once");
             taken.shares -= 1;
             taken.bytes -= self.bytes;
         }

@@ -11,10 +11,10 @@ use std::task::Poll;
 
 use engine::error::Error;
 use engine::request::connection::ConnectionId;
+use engine::request::meter::{Meter, Reserved};
 
 use super::Output;
 use super::limits::{ASSURED_CALLS, CALL_BYTES, Limits, OWN_CALLS, SMALL_BYTES_MAX};
-use super::meter::{Meter, Reserved};
 
 #[derive(Debug)]
 pub struct Requests {
@@ -74,7 +74,8 @@ pub(crate) struct Held {
     pub connection: ConnectionId,
     core: Rc<Requests>,
     output: Weak<dyn Output>,
-    bytes: Cell<usize>,
+    /// The messages that are incomplete, or that calls hold while they wait.
+    pub messages: Rc<Meter>,
     /// The bytes with which it was last made one of the core's holders.
     counted_bytes: Cell<usize>,
     /// How often the connection has dropped its requests.
@@ -88,7 +89,7 @@ impl Held {
             connection: id,
             core: core.clone(),
             output,
-            bytes: Cell::new(0),
+            messages: Rc::default(),
             counted_bytes: Cell::new(0),
             evictions: Cell::new(0),
             calls: Meter::within(&core.calls),
@@ -112,12 +113,6 @@ impl Held {
         (!is_refused).then(|| self.calls.reserve(CALL_BYTES))
     }
 
-    /// Changes one call's part from `before` to `after` bytes.
-    pub fn change(&self, before: usize, after: usize) {
-        assert!(before <= self.bytes.get(), "each call is counted");
-        self.bytes.update(|bytes| bytes - before + after);
-    }
-
     fn holder(&self) -> (usize, ConnectionId) {
         (self.counted_bytes.get(), self.connection)
     }
@@ -128,10 +123,11 @@ impl Held {
 
     /// Tells the core what is held now. To be called after each turn.
     pub fn count(&self) {
-        if self.bytes != self.counted_bytes && !self.is_evicted() {
+        let bytes = self.messages.bytes();
+        if bytes != self.counted_bytes.get() && !self.is_evicted() {
             self.core.remove(self.holder());
-            self.counted_bytes.set(self.bytes.get());
-            if self.bytes.get() > 0 {
+            self.counted_bytes.set(bytes);
+            if bytes > 0 {
                 self.core.add(self.holder(), self.output.clone());
             }
         }
@@ -139,7 +135,7 @@ impl Held {
 
     /// Whether a call that buffers more must be refused. May evict other connections instead.
     pub fn is_refused(&self) -> bool {
-        self.core.bytes() + self.bytes.get() > self.limits().partial_max() && {
+        self.core.bytes() + self.messages.bytes() > self.limits().partial_max() && {
             self.count();
             !self.core.make_room(self.holder())
         }
@@ -164,8 +160,7 @@ impl Held {
         bytes: usize,
         wait: impl Future<Output = T>,
     ) -> Result<T, Error> {
-        self.change(0, bytes);
-        let _kept = scopeguard::guard((), |()| self.change(bytes, 0));
+        let _kept = self.messages.reserve(bytes);
         let (before, mut wait) = (self.evictions.get(), pin!(wait));
         poll_fn(|cx| match bytes == 0 || self.evictions.get() == before {
             true => wait.as_mut().poll(cx).map(Ok),

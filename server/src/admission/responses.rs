@@ -15,7 +15,7 @@ use engine::request::connection::ConnectionId;
 
 use super::Returns;
 use super::limits::{
-    CHARGE_STEP_BYTES, Limits, MEDIUM_BYTES_MAX, RETURNED_BYTES_MIN, STALL_SCAN_INTERVAL,
+    CHARGE_STEP_BYTES, Limits, MEDIUM_BYTES_MAX, RETURNED_BYTES_MIN, STALL_SCAN_INTERVAL_NS,
     TINY_BYTES_MAX,
 };
 use super::pool::Pool;
@@ -37,17 +37,8 @@ pub struct Responses {
     returned_bytes: Cell<usize>,
     readers: RefCell<BTreeMap<ConnectionId, Rc<Unread>>>,
     scanned_at_ns: Cell<u64>,
-    given_up: Cell<u64>,
-}
-
-/// Counts a response outside any gRPC connection as unread until dropped.
-#[derive(Debug)]
-pub struct UnreadGuard(Rc<Responses>, usize);
-
-impl Drop for UnreadGuard {
-    fn drop(&mut self) {
-        self.0.set_unread(self.0.unread() - self.1);
-    }
+    /// How often a connection has lost its responses.
+    pub given_up: Cell<u64>,
 }
 
 impl Responses {
@@ -85,11 +76,6 @@ impl Responses {
     /// The bytes of the responses that are being read from the store, without the small ones.
     pub fn reserved(&self) -> usize {
         self.medium.taken().bytes + self.large.taken().bytes
-    }
-
-    /// How often a connection has lost its responses.
-    pub fn given_up(&self) -> u64 {
-        self.given_up.get()
     }
 
     /// Whether unread responses are over budget while other calls wait for that memory.
@@ -148,14 +134,13 @@ impl Responses {
 
     pub(super) fn note_returned(&self, bytes: usize) {
         let lower = self.returned_bytes.get() / 8 * 7;
-        self.returned_bytes
-            .set(lower.max(bytes.min(MEDIUM_BYTES_MAX)));
+        (self.returned_bytes).set(bytes.clamp(lower, MEDIUM_BYTES_MAX));
     }
 
     /// Counts an HTTP/1 response of `bytes` as unread until the guard is dropped.
-    pub fn track_unread(self: &Rc<Self>, bytes: usize) -> UnreadGuard {
+    pub fn track_unread(self: &Rc<Self>, bytes: usize) -> impl Drop + use<> {
         self.set_unread(self.unread() + bytes);
-        UnreadGuard(self.clone(), bytes)
+        scopeguard::guard(self.clone(), move |it| it.set_unread(it.unread() - bytes))
     }
 
     pub(super) fn add(&self, connection: ConnectionId, reader: Rc<Unread>) {
@@ -164,14 +149,13 @@ impl Responses {
 
     pub(super) fn remove(&self, connection: ConnectionId) {
         let reader = self.readers.borrow_mut().remove(&connection);
-        self.change_unread(reader.expect("it was added").counted_bytes(), 0);
+        self.change_unread(reader.expect("it was added").counted_bytes.get(), 0);
     }
 
     /// Takes what a connection has unread now.
     pub(crate) fn count(&self, reader: &Unread, now_ns: u64) {
-        let before = reader.counted_bytes();
-        reader.recount(now_ns);
-        self.change_unread(before, reader.counted_bytes());
+        let (before, after) = reader.recount(now_ns);
+        self.change_unread(before, after);
     }
 
     fn change_unread(&self, before: usize, after: usize) {
@@ -180,8 +164,7 @@ impl Responses {
         let most = self.limits.queued_bytes_max;
         let assured = self.assured_bytes.get() - before.min(most) + after.min(most);
         if self.assured_bytes.replace(assured) / CHARGE_STEP_BYTES != assured / CHARGE_STEP_BYTES {
-            self.assured_charge
-                .set((assured - assured % CHARGE_STEP_BYTES) as u64);
+            (self.assured_charge).set((assured - assured % CHARGE_STEP_BYTES) as u64);
         }
     }
 
@@ -191,8 +174,7 @@ impl Responses {
         let unread = self.unread();
         let is_rationing = unread > 0 && self.assured_exceeds(1);
         self.is_rationing.set(is_rationing);
-        let is_due = now_ns.saturating_sub(self.scanned_at_ns.get())
-            >= runtime::seam::ns(STALL_SCAN_INTERVAL);
+        let is_due = now_ns >= self.scanned_at_ns.get() + STALL_SCAN_INTERVAL_NS;
         if !(is_due && (is_rationing || self.is_contended() || self.is_far_over(unread))) {
             return;
         }

@@ -10,11 +10,11 @@ use super::limits::{PROGRESS_BYTES, has_stalled};
 pub(crate) struct Unread {
     output: Weak<dyn Output>,
     /// The unread bytes that the core knows of.
-    counted_bytes: Cell<usize>,
+    pub(super) counted_bytes: Cell<usize>,
     /// When the client last made progress, and [`Output::written`] then.
     progress: Cell<(u64, usize)>,
     /// How often the connection has lost responses.
-    losses: Cell<u32>,
+    pub(super) losses: Cell<u32>,
     /// Whether the connection has been told to drop its stalled responses, and has not done so yet.
     pub is_given_up: Cell<bool>,
 }
@@ -35,21 +35,15 @@ impl Unread {
         (self.output.upgrade()).map_or_else(T::default, |it| look(&*it))
     }
 
-    pub(super) fn losses(&self) -> u32 {
-        self.losses.get()
-    }
-
-    pub(super) fn counted_bytes(&self) -> usize {
-        self.counted_bytes.get()
-    }
-
-    pub(super) fn recount(&self, now_ns: u64) {
+    /// Returns the unread bytes that were counted before, and now.
+    pub(super) fn recount(&self, now_ns: u64) -> (usize, usize) {
         let (unread, written) = self.output(|it| (it.unread(), it.written()));
         let before = self.counted_bytes.replace(unread);
         let moved = written.wrapping_sub(self.progress.get().1);
         if before == 0 || unread == 0 || moved >= PROGRESS_BYTES {
             self.progress.set((now_ns, written));
         }
+        (before, unread)
     }
 
     /// When the client last made progress, if it has unread responses.

@@ -19,10 +19,10 @@ use std::task::{Context, Poll, Waker};
 use engine::error::Error;
 use engine::node::resources::in_flight::{Load, LoadReservation};
 use engine::request::connection::ConnectionId;
+use engine::request::meter::Meter;
 
 use super::fair_queue::{Entry, FairQueue};
 use super::limits::{Limits, OVERDRAFT_BYTES, OVERDRAFT_PER_CALL, OVERDRAFT_WRITES, WRITES_MIN};
-use super::meter::Meter;
 use super::write_window::WriteWindow;
 
 /// From the opening of a call to its deadline.
@@ -210,7 +210,7 @@ impl Waiting {
     /// quarter of its wait, counted at the present speed, which leaves out stalls. With over half
     /// of its time left, it goes ahead whatever others have taken.
     fn needed_ns(&self, window: &WriteWindow, now_ns: u64) -> u64 {
-        let (latency_ns, rounds) = (window.latency_ns(), window.rounds() - self.since_round);
+        let (latency_ns, rounds) = (window.latency_ns, window.rounds - self.since_round);
         (2 * latency_ns + rounds.saturating_mul(latency_ns) / 4)
             .min(now_ns.saturating_sub(self.opened_ns))
     }
@@ -271,7 +271,7 @@ impl State {
         if self.used_bytes == 0 {
             self.window.note_empty(cluster.base_latency_ns());
         }
-        if self.queue.is_empty() && self.has_room() {
+        if self.queue.len() == 0 && self.has_room() {
             self.admit(bytes);
             return Stage::Running;
         }
@@ -279,21 +279,16 @@ impl State {
         let write = Waiting {
             task: Waker::noop().clone(),
             opened_ns: deadline.start,
-            since_round: self.window.rounds(),
+            since_round: self.window.rounds,
             deadline_ns: deadline.end,
         };
-        Stage::Queued(
-            self.queue.push(connection.into(), bytes, write),
-            deadline.end,
-        )
+        let entry = self.queue.push((0, connection), bytes, write);
+        Stage::Queued(entry, deadline.end)
     }
 
     fn has_room(&self) -> bool {
-        let least = if self.abandoned.is_empty() {
-            WRITES_MIN
-        } else {
-            1
-        };
+        // A write that was abandoned still runs.
+        let least = WRITES_MIN - usize::from(!self.abandoned.is_empty());
         self.used_bytes < self.window.bytes() || self.running < least
     }
 
@@ -320,7 +315,7 @@ impl State {
     fn take_recovered(&mut self) -> Option<(usize, Waiting)> {
         let (_, (_, last)) = self.late.last_key_value()?;
         let end_ns = self.now_ns + last.needed_ns(&self.window, self.now_ns);
-        let key = *self.late.range((end_ns, Entry::LEAST)..).next()?.0;
+        let key = *self.late.range((end_ns, Entry::default())..).next()?.0;
         self.late.remove(&key)
     }
 
@@ -350,10 +345,8 @@ impl State {
     }
 
     fn release(&mut self, bytes: usize) {
-        assert!(
-            self.running > 0 && self.used_bytes >= bytes,
-            "a write leaves the window once"
-        );
+        let is_running = self.running > 0 && self.used_bytes >= bytes;
+        assert!(is_running, "a write leaves the window once");
         self.running -= 1;
         self.used_bytes -= bytes;
     }

@@ -10,44 +10,23 @@ use super::limits::{
     BURST_LATENCY_MAX_NS, BURST_NS_PER_BYTE, WINDOW_BYTES_MAX, WINDOW_BYTES_MIN, WINDOW_SLACK_NS,
 };
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct WriteWindow {
+    /// Within its bounds only as [`Self::bytes`].
     bytes: usize,
-    /// The window rounds that have ended, and the quickest write of the last.
-    rounds: u64,
-    latency_ns: u64,
+    /// The number of window rounds that have ended.
+    pub rounds: u64,
+    /// The quickest write of the last window round. The first one after a stall corrects it.
+    pub latency_ns: u64,
     round_began_ns: u64,
-    round_least_ns: u64,
+    round_least_ns: Option<u64>,
     /// A write has had to wait in this window round.
     was_full: bool,
 }
 
-impl Default for WriteWindow {
-    fn default() -> Self {
-        Self {
-            bytes: WINDOW_BYTES_MIN,
-            rounds: 0,
-            latency_ns: 0,
-            round_began_ns: 0,
-            round_least_ns: u64::MAX,
-            was_full: false,
-        }
-    }
-}
-
 impl WriteWindow {
     pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// The number of window rounds that have ended.
-    pub fn rounds(&self) -> u64 {
-        self.rounds
-    }
-
-    /// What a write takes at present. The first window round after a stall corrects it.
-    pub fn latency_ns(&self) -> u64 {
-        self.latency_ns
+        self.bytes.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX)
     }
 
     pub fn note_full(&mut self) {
@@ -63,16 +42,13 @@ impl WriteWindow {
     /// Takes the times of a write that has succeeded.
     pub fn note(&mut self, began_ns: u64, now_ns: u64, base_ns: impl FnOnce() -> u64) {
         let took_ns = now_ns - began_ns;
-        self.round_least_ns = self.round_least_ns.min(took_ns);
-        if began_ns < self.round_began_ns {
-            return;
+        let least_ns = self.round_least_ns.unwrap_or(took_ns).min(took_ns);
+        self.round_least_ns = Some(least_ns).filter(|_| began_ns < self.round_began_ns);
+        if self.round_least_ns.is_none() {
+            (self.latency_ns, self.round_began_ns) = (least_ns, now_ns);
+            self.resize(took_ns, base_ns());
+            (self.rounds, self.was_full) = (self.rounds + 1, false);
         }
-        self.resize(took_ns, base_ns());
-        self.rounds += 1;
-        self.latency_ns = self.round_least_ns;
-        self.round_began_ns = now_ns;
-        self.round_least_ns = u64::MAX;
-        self.was_full = false;
     }
 
     /// `last_ns` is the latency of the write that has ended the round, behind a whole window.
@@ -81,14 +57,13 @@ impl WriteWindow {
         let target_ns = base_ns * 9 / 4 + WINDOW_SLACK_NS;
         // A change shows only in the round after the next, so each round makes half of it.
         let toward = |took_ns| (target_ns as f64 / took_ns as f64).sqrt();
-        let factor = if self.round_least_ns > target_ns {
-            toward(self.round_least_ns).max(0.5)
+        let factor = if self.latency_ns > target_ns {
+            toward(self.latency_ns).max(0.5)
         } else if self.was_full {
             toward(last_ns).clamp(1.0, 2.0)
         } else {
             1.0
         };
-        let bytes = (self.bytes as f64 * factor) as usize;
-        self.bytes = bytes.clamp(WINDOW_BYTES_MIN, WINDOW_BYTES_MAX);
+        self.bytes = (self.bytes() as f64 * factor) as usize;
     }
 }

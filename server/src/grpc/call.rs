@@ -3,15 +3,15 @@
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::{Context as TaskContext, Poll};
+use std::task::{Poll, ready};
 
 use bytes::Bytes;
 use engine::env::activity::Activity;
 use engine::env::task::boxed;
 use engine::env::turn;
 use engine::request::budget::Caller;
+use engine::request::meter::Reserved;
 use futures::TryFutureExt;
-use futures::future::Either;
 use runtime::seam::Time;
 
 use super::answered::Answered;
@@ -26,10 +26,9 @@ use super::service::Service;
 use super::status::{Code, Status, UNDECODABLE};
 use super::stream::{self, Inbound, Outbound};
 use super::transport::Gone;
-use super::writes::{Write, unless_refused};
+use super::writes::{self, Queued, unless_refused};
 use crate::admission::account::{Class, Need};
 use crate::admission::limits::SMALL_BYTES_MAX;
-use crate::admission::meter::Reserved;
 use crate::admission::{CallKind, Returns};
 
 pub(super) async fn run<S: Service, T: Time>(context: Rc<Context<S, T>>, id: u32, head: Head) {
@@ -74,15 +73,6 @@ pub fn call_bytes<S: Service, T: Time>() -> usize {
 }
 
 impl<S, T: Time> Context<S, T> {
-    /// Whether the call must yield until the connection's next turn. If so, schedules its wake-up.
-    fn is_turn_over(&self, cx: &TaskContext<'_>) -> bool {
-        let is_over = self.link.turn.ends();
-        if is_over {
-            cx.waker().wake_by_ref();
-        }
-        is_over
-    }
-
     pub(super) fn check_deadline(&self, meta: &Metadata) -> Result<(), Status> {
         match meta.deadline_ns {
             Some(end_ns) if end_ns <= self.deadlines.now() => Err(deadline_exceeded()),
@@ -102,14 +92,10 @@ impl<S, T: Time> Context<S, T> {
         let mut deadline = Deadline::new(&self.deadlines, meta.deadline_ns);
         let drain = is_open_ended.then(|| self.drain.watch());
         poll_fn(|cx| {
-            if self.is_turn_over(cx) {
-                return Poll::Pending;
-            }
+            ready!(self.link.turn.poll_left(cx));
             let caller = Caller::new(self.link.account.clone(), id);
-            if let Poll::Ready(result) = self
-                .connection
-                .enter(|| caller.enter(|| work.as_mut().poll(cx)))
-            {
+            let poll = || caller.enter(|| work.as_mut().poll(cx));
+            if let Poll::Ready(result) = self.connection.enter(poll) {
                 return Poll::Ready(result);
             }
             if self.link.poll_gone(id, cx).is_ready() {
@@ -118,10 +104,7 @@ impl<S, T: Time> Context<S, T> {
             if is_open_ended && let Some(status) = self.link.failure_of_holder(id) {
                 return Poll::Ready(Err(status));
             }
-            if drain
-                .as_ref()
-                .is_some_and(|drain| drain.poll(cx).is_ready())
-            {
+            if let Some(Poll::Ready(())) = drain.as_ref().map(|it| it.poll(cx)) {
                 return Poll::Ready(Err(engine::error::Error::Stopped.into()));
             }
             deadline.poll(cx).map(|()| Err(deadline_exceeded()))
@@ -163,10 +146,8 @@ async fn unary<S: Service, T: Time>(
     let (node, link) = (&context.node, &context.link);
     let checked = answered.and_then(|(reply, promise)| {
         reply.check()?;
-        match link
-            .account
-            .end(id, request.kind.returns, promise, reply.len())
-        {
+        let account = &link.account;
+        match account.end(id, request.kind.returns, promise, reply.len()) {
             Ok(meter) => Ok((reply, meter)),
             Err(refusal) if request.kind.is_read => Err(refusal.into()),
             Err(_) => Err(Status::new(Code::ResourceExhausted, DROPPED)),
@@ -236,26 +217,27 @@ async fn answer<S: Service, T: Time>(
     context.node.counters.method(method).received.inc();
     phases.restart(context.deadlines.now());
     context.check_deadline(meta)?;
-    let mut way = {
-        let write = Write {
-            context,
-            id,
-            method,
-            meta,
-            message,
-        };
-        match kind.write_operations.map(|it| write.enter(it)) {
-            Some(ticket) if ticket.is_queued() => Either::Right(Box::pin(write.run_queued(ticket))),
-            ticket => Either::Left(ticket),
+    let mut ticket =
+        (kind.write_operations).map(|it| writes::enter(context, meta, message.len(), it));
+    let mut queued = match ticket.as_mut().filter(|it| it.is_queued()) {
+        Some(it) => {
+            Some(boxed(|| Queued::wait(context, (id, method, meta), message.len(), it)).await?)
         }
+        None => None,
     };
-    let ticket = match &mut way {
-        Either::Left(ticket) => ticket,
-        Either::Right(queued) => return Ok((queued.await?, promise)),
-    };
-    let answer = service.unary(method, message.clone(), meta).await;
-    if let Some(ticket) = ticket.take() {
-        ticket.end(answer.is_ok(), context.deadlines.now(), service);
+    let mut answer = pin!(service.unary(method, message.clone(), meta));
+    // A write that stalls is abandoned, and so keeps its room in the window.
+    let answer = poll_fn(move |cx| match &mut queued {
+        Some(queued) => queued.unless_stalled(answer.as_mut().poll(cx), cx),
+        None => answer.as_mut().poll(cx).map(Ok),
+    })
+    .await?;
+    if let Some(ticket) = ticket {
+        ticket.end(
+            answer.is_ok(),
+            context.deadlines.now(),
+            &context.node.service,
+        );
     }
     Ok((answer?, promise))
 }

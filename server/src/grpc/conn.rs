@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use engine::env::task::boxed;
 use engine::env::turn;
+use engine::request::meter::Meter;
 use futures::stream::{FuturesUnordered, StreamExt};
 use http2::{Code as H2Code, Connection, ConnectionError, poll_send_paced};
 use runtime::seam::{Time, ns};
@@ -25,7 +26,6 @@ use super::transport::Transport;
 use super::{call, large_requests};
 use crate::admission::Output;
 use crate::admission::limits::{Limits, STALLED_WRITE_TIMEOUT};
-use crate::admission::meter::Meter;
 use crate::net::drain::{Drain, Watch};
 use crate::net::linger::{Rest, linger};
 
@@ -136,7 +136,7 @@ struct Driver<'a, S, T: Time, IO, F, B> {
     begin: B,
     life: Liveness,
     pings: Pings,
-    pace: Pace<'a>,
+    pace: Pace,
     timer: Option<(u64, Pin<Box<T::Sleep>>)>,
     /// Reading was paused in this turn because too much output was unsent.
     is_held_back: bool,
@@ -173,7 +173,7 @@ where
         link.turn.begin();
         self.give_up(now)?;
         self.poll_drain(now, cx);
-        let was_behind = link.turn.is_behind();
+        let was_behind = link.turn.unbegun.get() > 0;
         let read = match was_behind {
             true => {
                 self.is_held_back = false;
@@ -183,7 +183,7 @@ where
         };
         // The client may have opened its window.
         link.account.wake_waiting();
-        link.turn.opened(self.opened.len());
+        link.turn.unbegun.update(|calls| calls + self.opened.len());
         for (id, head) in self.opened.drain(..) {
             self.calls.push((self.begin)(id, head));
         }
@@ -248,7 +248,7 @@ where
                 break;
             }
             let kept = self.pace.take();
-            let read_len = self.pace.read_len(scratch.len());
+            let read_len = self.context.node.kept.read_len(scratch.len());
             let mut buf = ReadBuf::new(&mut scratch[..read_len]);
             let bytes = if kept.is_empty() {
                 match Pin::new(&mut self.io).poll_read(cx, &mut buf) {

@@ -10,12 +10,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Poll, Waker};
 
 use engine::request::connection::ConnectionId;
+use engine::request::meter::Meter;
 
 use super::fairness::BufferedInput;
 use super::http_request::Pages;
 use super::slow_log::SlowLog;
 use super::transport::Transport;
-use crate::admission::meter::Meter;
 use crate::admission::{Admission, Limits, MemberAdmission};
 use crate::metrics::Counters;
 use crate::net::drain::Drain;
@@ -28,9 +28,9 @@ pub struct Node<S, T> {
     pub admission: Admission,
     pub counters: Arc<Counters>,
     /// Bytes buffered for large, incomplete HTTP/1 request heads.
-    pub heads: Cell<usize>,
+    pub heads: Rc<Meter>,
     /// Bytes buffered for incomplete HTTP/1 bodies and websocket messages.
-    pub bodies: Cell<usize>,
+    pub bodies: Rc<Meter>,
     pub(super) kept: BufferedInput,
     pub slow_log: SlowLog,
 }
@@ -51,8 +51,8 @@ impl<S, T> Node<S, T> {
             limits,
             counters: Arc::default(),
             slow_log: SlowLog::default(),
-            heads: Cell::default(),
-            bodies: Cell::default(),
+            heads: Rc::default(),
+            bodies: Rc::default(),
             kept: BufferedInput::default(),
         })
     }
@@ -140,6 +140,7 @@ impl<'a> Deadline<'a> {
         Self { all, at, key: None }
     }
 
+    /// Only the first poll leaves a waker, since that of a call never changes.
     pub fn poll(&mut self, cx: &mut std::task::Context<'_>) -> Poll<()> {
         let Some(at) = self.at else {
             return Poll::Pending;
@@ -147,15 +148,11 @@ impl<'a> Deadline<'a> {
         if at <= self.all.now() {
             return Poll::Ready(());
         }
-        let key = *self.key.get_or_insert_with(|| {
-            let seq = self.all.seq.get();
-            self.all.seq.set(seq + 1);
-            (at, seq)
+        self.key.get_or_insert_with(|| {
+            let key = (at, self.all.seq.replace(self.all.seq.get() + 1));
+            (self.all.waiting.borrow_mut()).insert(key, cx.waker().clone());
+            key
         });
-        self.all
-            .waiting
-            .borrow_mut()
-            .insert(key, cx.waker().clone());
         Poll::Pending
     }
 }

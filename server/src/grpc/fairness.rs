@@ -3,10 +3,11 @@
 //! measure cost: a filtered range may scan thousands of keys and return none.
 
 use std::cell::Cell;
+use std::rc::Rc;
+use std::task::{Context, Poll};
 
 use engine::env::turn;
-
-use crate::net::share::Share;
+use engine::request::meter::{Meter, Reserved};
 
 /// A connection's work budget per turn, in bytes: frame payloads, decoded headers and a fixed cost
 /// per frame and per call.
@@ -30,41 +31,43 @@ const SMALL_BLOCK_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct BufferedInput {
-    unread: Cell<usize>,
-    blocks: Cell<usize>,
+    unread: Rc<Meter>,
+    blocks: Rc<Meter>,
 }
 
-/// A connection's unprocessed input and its share of [`BufferedInput`].
-#[derive(Debug)]
-pub(super) struct Pace<'a> {
-    unread: Vec<u8>,
-    unread_share: Share<'a>,
-    block: Share<'a>,
-}
-
-impl<'a> Pace<'a> {
-    pub fn new(all: &'a BufferedInput) -> Self {
-        Self {
-            unread: Vec::new(),
-            unread_share: Share::new(&all.unread),
-            block: Share::new(&all.blocks),
-        }
-    }
-
+impl BufferedInput {
     pub fn read_len(&self, most: usize) -> usize {
-        match self.unread_share.all() > UNREAD_BYTES_MAX {
+        match self.unread.bytes() > UNREAD_BYTES_MAX {
             true => READ_LITTLE_BYTES.min(most),
             false => most,
         }
     }
+}
+
+/// A connection's unprocessed input and its share of [`BufferedInput`].
+#[derive(Debug)]
+pub(super) struct Pace {
+    unread: Vec<u8>,
+    unread_share: Reserved,
+    block: Reserved,
+}
+
+impl Pace {
+    pub fn new(all: &BufferedInput) -> Self {
+        Self {
+            unread: Vec::new(),
+            unread_share: all.unread.reserve(0),
+            block: all.blocks.reserve(0),
+        }
+    }
 
     pub fn take(&mut self) -> Vec<u8> {
-        self.unread_share.set(0);
+        self.unread_share.resize(0);
         std::mem::take(&mut self.unread)
     }
 
     pub fn keep(&mut self, bytes: &[u8]) {
-        self.unread_share.set(bytes.len());
+        self.unread_share.resize(bytes.len());
         self.unread = bytes.to_vec();
     }
 
@@ -84,48 +87,42 @@ const LOOK_EVERY: u32 = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Turn {
-    is_over: Cell<bool>,
-    unseen: Cell<u32>,
-    unbegun: Cell<usize>,
+    /// The polls until the next look. 0 once the slice is used up.
+    polls_left: Cell<u32>,
+    /// The calls that were opened and have not begun. Reading pauses until they have.
+    pub unbegun: Cell<usize>,
 }
 
 impl Turn {
     pub fn begin(&self) {
-        self.is_over.set(false);
-        self.unseen.set(0);
+        self.polls_left.set(LOOK_EVERY + 1);
     }
 
     /// Asks the scheduler whether the slice is used up.
     pub fn look(&self) {
-        self.unseen.set(0);
-        self.is_over.set(turn::is_over());
+        (self.polls_left).set(u32::from(!turn::is_over()) * (LOOK_EVERY + 1));
     }
 
     pub fn is_over(&self) -> bool {
-        self.is_over.get()
+        self.polls_left.get() == 0
     }
 
-    /// Whether the turn is over. Called before each poll of a call; reads the clock only
-    /// occasionally.
-    pub fn ends(&self) -> bool {
-        self.unseen.update(|unseen| unseen + 1);
-        if self.unseen.get() > LOOK_EVERY {
-            self.look();
+    /// To be called before each poll of a call. If the turn is over, the call is woken for the next.
+    pub fn poll_left(&self, cx: &Context<'_>) -> Poll<()> {
+        match self.polls_left.get() {
+            0 => {}
+            1 => self.look(),
+            left => self.polls_left.set(left - 1),
         }
-        self.is_over()
-    }
-
-    pub fn opened(&self, calls: usize) {
-        self.unbegun.set(self.unbegun.get() + calls);
+        if self.is_over() {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        Poll::Ready(())
     }
 
     pub fn begun(&self) {
-        self.unbegun.set(self.unbegun.get() - 1);
-    }
-
-    /// Whether any opened calls have not started yet. Reading pauses until they have.
-    pub fn is_behind(&self) -> bool {
-        self.unbegun.get() > 0
+        self.unbegun.update(|calls| calls - 1);
     }
 }
 

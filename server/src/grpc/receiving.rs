@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::task::{Context, Waker};
 
 use bytes::Bytes;
+use engine::request::meter::{Meter, Reserved};
 use http2::{Code as H2Code, Fields, Handler};
 
 use super::http_request::{self, Page};
@@ -15,7 +16,6 @@ use super::metadata::{Metadata, Refusal};
 use super::method::Method;
 use super::status::{Code, Status};
 use crate::admission::limits::{SMALL_BYTES_MAX, has_stalled};
-use crate::admission::meter::{Meter, Reserved};
 use crate::admission::requests::Held;
 
 /// Minimum size charged for a queued message.
@@ -58,8 +58,8 @@ pub(super) struct Receiving {
     pub owed: usize,
     /// Whether the incomplete large message, if any, gets credit.
     pub is_let_in: bool,
-    /// This call's share of [`Held::bytes`].
-    pub held: usize,
+    /// This call's share of [`Held::messages`].
+    pub held: Reserved,
     pub failed: Option<Status>,
     pub ended: bool,
     pub reader: Option<Waker>,
@@ -71,10 +71,10 @@ pub(super) struct Receiving {
 }
 
 impl Receiving {
-    fn new(open: Reserved, message_max: usize, gzip: bool, ended: bool) -> Self {
+    fn new(open: Reserved, all: &Held, gzip: bool, ended: bool) -> Self {
         Self {
             _open: open,
-            decoder: Decoder::new(message_max).with_compressed(gzip),
+            decoder: Decoder::new(all.limits().message_bytes_max).with_compressed(gzip),
             is_page: false,
             head: 0,
             gzip,
@@ -83,7 +83,7 @@ impl Receiving {
             plain: 0,
             owed: 0,
             is_let_in: false,
-            held: 0,
+            held: all.messages.reserve(0),
             failed: None,
             ended,
             reader: None,
@@ -98,10 +98,8 @@ impl Receiving {
         wake(&mut self.watcher);
     }
 
-    pub fn account(&mut self, all: &Held) {
-        let held = self.decoder.held() + self.queued + self.plain + self.head;
-        all.change(self.held, held);
-        self.held = held;
+    pub fn account(&mut self) {
+        (self.held).resize(self.decoder.held() + self.queued + self.plain + self.head);
     }
 
     /// The length of the incomplete message, if it is large.
@@ -116,12 +114,12 @@ impl Receiving {
     }
 
     /// Fails the call and frees its buffered messages.
-    pub fn refuse(&mut self, all: &Held) {
+    pub fn refuse(&mut self) {
         self.messages.clear();
         self.queued = 0;
         self.failed = Some(too_many());
         self.decoder = Decoder::new(0);
-        self.account(all);
+        self.account();
     }
 
     fn take(&mut self, data: &[u8], all: &Held) {
@@ -144,9 +142,9 @@ impl Receiving {
                 Err(status) => self.failed = Some(status),
             }
         }
-        self.account(all);
+        self.account();
         if self.failed.is_none() && all.is_refused() {
-            self.refuse(all);
+            self.refuse();
         }
     }
 }
@@ -212,13 +210,13 @@ impl Handler for Incoming<'_> {
         let mut call = Receiving {
             is_page,
             head: held,
-            ..Receiving::new(open, self.intake.held.limits().message_bytes_max, gzip, end)
+            ..Receiving::new(open, &self.intake.held, gzip, end)
         };
         if held > 0 {
-            call.account(&self.intake.held);
+            call.account();
             if self.intake.held.is_refused() {
                 call.head = 0;
-                call.refuse(&self.intake.held);
+                call.refuse();
                 head = Head::Refused(Refusal::new(
                     503,
                     Code::ResourceExhausted,
@@ -269,7 +267,6 @@ impl Handler for Incoming<'_> {
     }
 
     fn reset(&mut self, _: u32, mut call: Receiving, _: H2Code, unsent: usize) {
-        self.intake.held.change(call.held, 0);
         if let Some(meter) = &call.meter {
             meter.sub(unsent);
         }

@@ -21,8 +21,7 @@ use crate::admission::{CallKind, Cluster};
 /// long computation blocks the other calls on the core.
 pub trait Service: Cluster + 'static {
     /// What a unary call is. It is asked before the call begins.
-    fn classify(&self, method: Method, message: &[u8]) -> CallKind {
-        let _ = (method, message);
+    fn classify(&self, _method: Method, _message: &[u8]) -> CallKind {
         CallKind::default()
     }
 
@@ -32,14 +31,12 @@ pub trait Service: Cluster + 'static {
     }
 
     /// The error of a write that has taken that long.
-    fn timed_out(&self, method: Method) -> Status {
-        let _ = method;
+    fn timed_out(&self, _method: Method) -> Status {
         engine::error::Error::Timeout.into()
     }
 
     /// Resolves once a call that has not begun is sure to be refused, so that it need wait no more.
-    fn refusal(&self, meta: &Metadata) -> impl Future<Output = Status> {
-        let _ = meta;
+    fn refusal(&self, _meta: &Metadata) -> impl Future<Output = Status> {
         std::future::pending()
     }
 

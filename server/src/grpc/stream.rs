@@ -9,6 +9,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use engine::error::Error;
 use engine::request::budget::Admitted;
+use engine::request::meter::Meter;
 
 use super::message::Reply;
 use super::status::{Code, Status};
@@ -16,7 +17,6 @@ pub use super::transport::Gone;
 use super::transport::Transport;
 use crate::admission::account::{Class, Need};
 use crate::admission::limits::{SMALL_BYTES_MAX, STREAM_QUEUED_BYTES, TINY_BYTES_MAX};
-use crate::admission::meter::Meter;
 
 #[derive(Debug)]
 pub struct Inbound {

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use engine::env::turn;
 use engine::request::connection::ConnectionId;
+use engine::request::meter::Meter;
 use http2::{Code as H2Code, Connection, Encoded, Pieces, Role};
 
 use super::fairness::Turn;
@@ -18,7 +19,6 @@ use super::receiving::{Intake, MESSAGE_BYTES_MIN, Receiving, set_waker, too_many
 use super::sending::SendClass;
 use super::status::{Code, Status};
 use crate::admission::account::Account;
-use crate::admission::meter::Meter;
 use crate::admission::requests::Held;
 use crate::admission::{Admission, Limits, Output};
 
@@ -114,8 +114,8 @@ impl Transport {
     pub fn evict_requests(&self) {
         let h2 = &mut *self.h2.borrow_mut();
         for call in h2.streams() {
-            if call.held > 0 {
-                call.refuse(&self.intake.held);
+            if call.held.bytes() > 0 {
+                call.refuse();
             }
             call.wake();
         }
@@ -135,7 +135,7 @@ impl Transport {
         }
         if let Some((message, is_compressed)) = call.messages.pop_front() {
             call.queued -= message.len().max(MESSAGE_BYTES_MIN);
-            call.account(&self.intake.held);
+            call.account();
             let message = if is_compressed {
                 self.inflate(&message, call)
             } else {
@@ -167,13 +167,12 @@ impl Transport {
 
     /// Decompresses a message. An error also fails the call.
     fn inflate(&self, message: &[u8], call: &mut Receiving) -> Result<Bytes, Status> {
-        let plain = message::inflate(message, self.intake.held.limits().message_bytes_max);
-        let made = plain
-            .as_ref()
-            .map_or(self.intake.held.limits().message_bytes_max, Bytes::len);
+        let bytes_max = self.intake.held.limits().message_bytes_max;
+        let plain = message::inflate(message, bytes_max);
+        let made = plain.as_ref().map_or(bytes_max, Bytes::len);
         self.coded.set(self.coded.get() + message.len() + made);
         call.plain = plain.as_ref().map_or(0, Bytes::len);
-        call.account(&self.intake.held);
+        call.account();
         let plain = match self.intake.held.is_refused() {
             true => Err(too_many()),
             false => plain,
@@ -189,7 +188,7 @@ impl Transport {
         let h2 = &mut *self.h2.borrow_mut();
         let call = h2.stream(id).ok_or_else(canceled)?;
         call.plain = bytes;
-        call.account(&self.intake.held);
+        call.account();
         match self.intake.held.is_refused() {
             true => Err(too_many()),
             false => Ok(()),
@@ -386,8 +385,7 @@ impl Transport {
     /// Drops a call's unconsumed input and returns its flow-control credit.
     fn dismiss(&self, h2: &mut Connection<Receiving>, id: u32) {
         if let Some(call) = h2.stream(id) {
-            self.intake.held.change(call.held, 0);
-            call.held = 0;
+            call.held.resize(0);
             call.messages.clear();
             call.queued = 0;
             call.plain = 0;

@@ -2,9 +2,8 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
-use std::task::{Poll, ready};
+use std::task::{Context as TaskContext, Poll, ready};
 
-use bytes::Bytes;
 use engine::env::turn;
 use engine::request::wait::Wait;
 use futures::future::{Either, select};
@@ -13,76 +12,84 @@ use runtime::seam::{Time, ns};
 use super::context::{Context, Deadline};
 use super::service::Service;
 use super::transport::Gone;
-use super::{Metadata, Method, Reply, Status};
+use super::{Metadata, Method, Status};
 use crate::admission::write_queue::Ticket;
 
-/// One call that writes.
-pub(super) struct Write<'a, S, T> {
-    pub context: &'a Context<S, T>,
-    pub id: u32,
-    pub method: Method,
-    pub meta: &'a Metadata,
-    pub message: &'a Bytes,
+/// Enters a write of `bytes`, with so many `operations` beyond the one of a put.
+pub(super) fn enter<'a, S: Service, T>(
+    context: &'a Context<S, T>,
+    meta: &Metadata,
+    bytes: usize,
+    operations: u32,
+) -> Ticket<'a> {
+    let node = &context.node;
+    let base_latency_ns = || node.service.base_latency_ns();
+    let weight = (node.limits).write_weight(bytes, operations as usize, base_latency_ns);
+    let allowed_ns = u64::from(meta.timeout_ms) * 1_000_000;
+    let deadline = (meta.deadline_ns).map(|end_ns| end_ns - allowed_ns..end_ns);
+    let size = (weight, context.link.intake.held.open_calls());
+    let times = (context.deadlines.now(), deadline);
+    (node.admission.writes).enter(context.connection, size, times, &node.service)
 }
 
-impl<'a, S: Service, T: Time> Write<'a, S, T> {
-    /// `operations` are those beyond the one of a put.
-    pub fn enter(&self, operations: u32) -> Ticket<'a> {
-        let (context, node) = (self.context, &self.context.node);
-        let base_latency_ns = || node.service.base_latency_ns();
-        let bytes =
-            (node.limits).write_weight(self.message.len(), operations as usize, base_latency_ns);
-        let allowed_ns = u64::from(self.meta.timeout_ms) * 1_000_000;
-        let deadline = (self.meta.deadline_ns).map(|end_ns| end_ns - allowed_ns..end_ns);
-        let times = (context.deadlines.now(), deadline);
-        let size = (bytes, context.link.intake.held.open_calls());
-        (node.admission.writes).enter(context.connection, size, times, &node.service)
+/// A write that has had to queue, from then until its end.
+pub(super) struct Queued<'a, S, T> {
+    context: &'a Context<S, T>,
+    method: Method,
+    /// When it times out, unless another write succeeds before.
+    stall: Deadline<'a>,
+}
+
+impl<'a, S: Service, T: Time> Queued<'a, S, T> {
+    /// Waits for the turn of the call `id`, whose request has `bytes`.
+    pub async fn wait(
+        context: &'a Context<S, T>,
+        (id, method, meta): (u32, Method, &Metadata),
+        bytes: usize,
+        ticket: &mut Ticket<'_>,
+    ) -> Result<Box<Self>, Status> {
+        let (node, deadlines) = (&context.node, &context.deadlines);
+        let _held = node.admission.writes.hold(bytes)?;
+        let _weight = context.waiting_writes.reserve(ticket.bytes);
+        let _waiting = Wait::WriteQueue.begin();
+        let end_ns = deadlines
+            .now()
+            .checked_add(ns(node.service.write_timeout()));
+        let stall = Deadline::new(deadlines, end_ns);
+        let mut queued = Box::new(Self {
+            context,
+            method,
+            stall,
+        });
+        let turn = poll_fn(|cx| {
+            if context.link.poll_gone(id, cx).is_ready() {
+                return Poll::Ready(Err(Gone.into()));
+            }
+            context.check_deadline(meta)?;
+            queued.unless_stalled(ticket.poll_begin(deadlines.now(), cx), cx)
+        });
+        unless_refused(&node.service, meta, turn).await?;
+        Ok(queued)
     }
 
-    /// Runs a write that has to wait for its turn. If no write of the member succeeds for a
-    /// request's timeout, it times out as it would have without the wait.
-    pub async fn run_queued(self, ticket: Ticket<'_>) -> Result<Reply, Status> {
-        let (context, node) = (self.context, &self.context.node);
-        let (deadlines, timeout_ns) = (&context.deadlines, ns(node.service.write_timeout()));
-        let after = |ns: u64| Deadline::new(deadlines, ns.checked_add(timeout_ns));
-        let (mut since_ns, mut stall) = (deadlines.now(), after(deadlines.now()));
-        let mut write = pin!(self.wait_and_run(ticket));
-        poll_fn(|cx| {
-            turn::step_back();
-            if let Poll::Ready(answer) = write.as_mut().poll(cx) {
-                return Poll::Ready(answer);
+    /// Takes each poll of the write. If none of the member succeeds for a request's timeout, the
+    /// write times out as it would have without its wait.
+    pub fn unless_stalled<R>(
+        &mut self,
+        polled: Poll<R>,
+        cx: &mut TaskContext<'_>,
+    ) -> Poll<Result<R, Status>> {
+        turn::step_back();
+        let (node, deadlines) = (&self.context.node, &self.context.deadlines);
+        while polled.is_pending() {
+            ready!(self.stall.poll(cx));
+            let end_ns = node.admission.writes.succeeded_at_ns() + ns(node.service.write_timeout());
+            if end_ns <= deadlines.now() {
+                return Poll::Ready(Err(node.service.timed_out(self.method)));
             }
-            loop {
-                ready!(stall.poll(cx));
-                let succeeded_at_ns = node.admission.writes.succeeded_at_ns();
-                if succeeded_at_ns <= since_ns {
-                    return Poll::Ready(Err(node.service.timed_out(self.method)));
-                }
-                (since_ns, stall) = (succeeded_at_ns, after(succeeded_at_ns));
-            }
-        })
-        .await
-    }
-
-    async fn wait_and_run(&self, mut ticket: Ticket<'_>) -> Result<Reply, Status> {
-        let (context, service) = (self.context, &self.context.node.service);
-        {
-            let _held = context.node.admission.writes.hold(self.message.len())?;
-            let _weight = context.waiting_writes.reserve(ticket.bytes);
-            let _waiting = Wait::WriteQueue.begin();
-            let turn = poll_fn(|cx| {
-                if context.link.poll_gone(self.id, cx).is_ready() {
-                    return Poll::Ready(Err(Gone.into()));
-                }
-                context.check_deadline(self.meta)?;
-                ticket.poll_begin(context.deadlines.now(), cx).map(Ok)
-            });
-            unless_refused(service, self.meta, turn).await?;
+            self.stall = Deadline::new(deadlines, Some(end_ns));
         }
-        let answer = service.unary(self.method, self.message.clone(), self.meta);
-        let answer = answer.await;
-        ticket.end(answer.is_ok(), context.deadlines.now(), service);
-        answer
+        polled.map(Ok)
     }
 }
 

@@ -1,9 +1,10 @@
 //! Reads a request's body for `serve`. An oversized body is read and discarded, so that a client
 //! that sends everything before reading still gets the error.
 
-use std::cell::Cell;
+use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
+use engine::request::meter::Meter;
 use http::{Method, StatusCode};
 
 use super::access::Access;
@@ -20,9 +21,9 @@ pub(super) struct Wait<'a> {
     pub body_max: usize,
     pub drain: &'a Drain,
     /// Bytes of incomplete heads buffered on the core.
-    pub heads: &'a Cell<usize>,
+    pub heads: &'a Rc<Meter>,
     /// Bytes of incomplete bodies buffered on the core.
-    pub bodies: &'a Cell<usize>,
+    pub bodies: &'a Rc<Meter>,
 }
 
 impl Wait<'_> {

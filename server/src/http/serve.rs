@@ -24,7 +24,6 @@ use crate::grpc::context::Client;
 use crate::grpc::service::Service;
 use crate::http::front::{Front, Traffic};
 use crate::net::linger::{Rest, linger};
-use crate::net::share::Share;
 
 /// Per-core limit on incomplete request heads. Above it, only small heads are accepted.
 const HEADS_BYTES_MAX: usize = 32 << 20;
@@ -142,7 +141,7 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
             cors,
             is_1_1: wire_options.is_1_1,
             keep_alive: wire_options.keep_alive,
-            kept: Share::new(&node.bodies),
+            kept: node.bodies.reserve(0),
             unseen: None,
             due: None,
         };
@@ -286,8 +285,8 @@ async fn next_request<IO: AsyncRead + AsyncWrite + Unpin>(
     timeout: impl Future<Output = ()>,
 ) -> io::Result<Next> {
     let mut timeout = pin!(timeout);
-    let mut share = Share::new(wait.heads);
-    let mut bodies = Share::new(wait.bodies);
+    let mut share = wait.heads.reserve(0);
+    let mut bodies = wait.bodies.reserve(0);
     let mut begun: Option<BodyReader> = None;
     let mut searched = 0;
     loop {

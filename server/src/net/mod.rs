@@ -7,7 +7,6 @@ pub mod linger;
 pub mod outgoing;
 pub mod port;
 pub mod rejected;
-pub mod share;
 pub mod silent;
 pub mod slots;
 pub mod step;

@@ -126,7 +126,7 @@ pub fn publish_counts(
         (&block.slow_read_indexes, counts.read_indexes_slow.get()),
         (&block.read_indexes_failed, counts.read_indexes_failed.get()),
         (&block.mail_sent, counts.mail.get()),
-        (&block.answers_given_up, admission.responses.given_up()),
+        (&block.answers_given_up, admission.responses.given_up.get()),
         (&block.watchdog_wakeups, stalls.stalls(core.context().core)),
         (&block.page_hits, pages().map(|pages| pages.hits).sum()),
         (

@@ -19,7 +19,7 @@ use crate::node::execution::read::{Found, RangeRead, reply};
 use crate::node::execution::shards::Shards;
 use crate::node::frontend::heavy::with_permit;
 use crate::node::shard::read;
-use crate::request::budget::{Demand, Grant, Held};
+use crate::request::budget::{Admitted, Demand, Grant};
 use crate::request::call_count::CallCount;
 use crate::request::route::shard_of;
 use crate::request::txn::plan::TxnPlan;
@@ -82,7 +82,7 @@ impl Reads {
                 shards: &reads.shards,
                 request: &request,
                 at: reads.read_revision(&request, current)?,
-                is_heavy: grant.permit().is_some(),
+                is_heavy: grant.permit.is_some(),
                 grant: Some(grant),
                 held: None,
                 shares: true,
@@ -117,7 +117,7 @@ impl Reads {
         let (is_serializable, bytes) = (!plan.is_linearizable, plan.bytes);
         let (held, widened) = (HeldPages::new(HELD_PAGES_BYTES), Cell::new(None));
         let read = async move |reads: &Self, current: i64, grant: &Grant| {
-            let permit = grant.permit();
+            let permit = grant.permit;
             if widened.replace(permit) != permit {
                 held.widen(permit.unwrap_or_default().bytes());
             }
@@ -159,8 +159,8 @@ impl Reads {
     fn allowance(
         &self,
         request: &RangeRequest,
-    ) -> impl Future<Output = Result<Held, Error>> + use<> {
-        self.context.caller().allowance(size::alone(&request.range))
+    ) -> impl Future<Output = Result<Admitted, Error>> + use<> {
+        (self.context.caller()).take(Demand::ALLOWANCE, size::alone(&request.range))
     }
 
     /// Reads one key from any core's shard, and allocates nothing but the reply.

@@ -6,7 +6,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -28,14 +27,8 @@ pub struct Load {
     memory: Arc<Ledger>,
     requests: Cell<usize>,
     bytes: Cell<usize>,
-    shares: RefCell<BTreeMap<ConnectionId, Share>>,
-}
-
-/// What a connection has from the reserve.
-#[derive(Debug, Default)]
-struct Share {
-    requests: usize,
-    bytes: usize,
+    /// The requests and the bytes that each connection has from the reserve.
+    shares: RefCell<BTreeMap<ConnectionId, (usize, usize)>>,
 }
 
 impl Load {
@@ -98,14 +91,13 @@ impl Load {
             return Ok(None);
         };
         let mut shares = self.shares.borrow_mut();
-        let share = shares.entry(connection).or_default();
-        if lacks_slots && share.requests > free / RESERVE_PARTS
-            || lacks_bytes && share.bytes > free_bytes / RESERVE_PARTS
+        let (own, own_bytes) = shares.entry(connection).or_default();
+        if lacks_slots && *own > free / RESERVE_PARTS
+            || lacks_bytes && *own_bytes > free_bytes / RESERVE_PARTS
         {
             return Err(Limit::ConnectionRequests);
         }
-        share.requests += 1;
-        share.bytes += bytes;
+        (*own, *own_bytes) = (*own + 1, *own_bytes + bytes);
         Ok(Some(connection))
     }
 
@@ -117,6 +109,7 @@ impl Load {
 }
 
 /// A request's load reservation, released on drop.
+#[derive(Debug)]
 pub struct LoadReservation {
     load: Rc<Load>,
     bytes: usize,
@@ -129,19 +122,12 @@ impl Drop for LoadReservation {
         self.load.bytes.set(self.load.bytes.get() - self.bytes);
         if let Some(connection) = &self.share_of {
             let mut shares = self.load.shares.borrow_mut();
-            let share = shares.get_mut(connection).expect("it has this slot");
-            share.requests -= 1;
-            share.bytes -= self.bytes;
-            if share.requests == 0 {
+            let (own, own_bytes) = shares.get_mut(connection).expect("it has this slot");
+            (*own, *own_bytes) = (*own - 1, *own_bytes - self.bytes);
+            if *own == 0 {
                 shares.remove(connection);
             }
         }
-    }
-}
-
-impl fmt::Debug for LoadReservation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes reserved", self.bytes)
     }
 }
 

@@ -6,8 +6,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::lock::Mutex;
-
 use crate::env::Clock;
 use crate::env::task::sleep;
 use crate::error::Error;
@@ -36,8 +34,6 @@ pub(crate) struct Pressure {
     cores: Rc<dyn Cores>,
     /// When the cores were last asked to give back memory.
     freed_at_ns: Cell<u64>,
-    /// Held by the rewrite of a page file whose buffers the cache cannot spare.
-    pub rewriting: Mutex<()>,
 }
 
 impl Pressure {
@@ -53,7 +49,6 @@ impl Pressure {
             clock: clock.clone(),
             cores,
             freed_at_ns: Cell::new(0),
-            rewriting: Mutex::default(),
         }
     }
 

@@ -131,7 +131,7 @@ fn stalled_clients_are_evicted_under_pressure() {
             assert_eq!(large.message().len(), ANSWER);
             assert!(server.node.admission.responses.unread() <= most);
         }
-        assert!(server.node.admission.responses.given_up() > 0);
+        assert!(server.node.admission.responses.given_up.get() > 0);
         // An evicted response is reset with ENHANCE_YOUR_CALM.
         tokio::time::sleep(GIVE_UP_AFTER).await;
         let (kept, _client) = idle.swap_remove(0);
@@ -164,7 +164,7 @@ fn slow_client_is_kept_without_pressure() {
         for (response, _) in kept {
             assert_eq!(answer(response).await.unwrap().message().len(), ANSWER);
         }
-        assert_eq!(server.node.admission.responses.given_up(), 0);
+        assert_eq!(server.node.admission.responses.given_up.get(), 0);
     });
 }
 

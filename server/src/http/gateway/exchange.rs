@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use engine::request::meter::Reserved;
 use http::{HeaderName, HeaderValue, StatusCode};
 use runtime::seam::{Time, yield_now};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -26,7 +27,6 @@ use crate::http::wire::{
     poll_fill, write,
 };
 use crate::net::drain::Drain;
-use crate::net::share::Share;
 
 /// Bytes of JSON to produce before yielding.
 const STEP_BYTES: usize = 1 << 20;
@@ -56,7 +56,7 @@ pub struct Exchange<'a, S, T, IO> {
     pub is_1_1: bool,
     pub keep_alive: bool,
     /// This connection's share of the core's budget for incomplete messages.
-    pub kept: Share<'a>,
+    pub kept: Reserved,
     /// The `UNWATCHED_MAX` timer, started when the read-ahead buffer fills.
     pub unseen: Option<Pin<Box<dyn Future<Output = ()> + 'a>>>,
     /// Deadline for the large message being received, if any.

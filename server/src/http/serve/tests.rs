@@ -277,7 +277,7 @@ fn large_heads_share_per_core_limit() {
             settle().await;
             all.push((io, ended));
         }
-        let taken = server.node.heads.get();
+        let taken = server.node.heads.bytes();
         assert!(taken > 31 << 20, "{taken}");
         // Another large head is rejected, but a small one is served.
         let (mut io, _ended) = server.connect();
@@ -294,7 +294,7 @@ fn large_heads_share_per_core_limit() {
         io.read_exact(&mut line).await.unwrap();
         assert_eq!(&line, b"HTTP/1.1 200 ");
         settle().await;
-        assert_eq!(server.node.heads.get(), 0);
+        assert_eq!(server.node.heads.bytes(), 0);
     });
 }
 
@@ -337,7 +337,7 @@ fn large_bodies_share_per_core_limit() {
         io.read_exact(&mut line).await.unwrap();
         assert_eq!(&line, b"HTTP/1.1 200 ");
         settle().await;
-        assert_eq!(server.node.bodies.get(), 0);
+        assert_eq!(server.node.bodies.bytes(), 0);
     });
 }
 

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use server::admission::Admission;
+
 use super::Cluster;
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -10,6 +12,17 @@ const LOOKS_MAX: u32 = 240;
 
 /// The observer never ends. It holds one of each on the last core of some member.
 const OF_THE_OBSERVER: [&str; 3] = ["watch streams", "watchers", "feeds of events"];
+
+/// Counts, by name, what a core's admission holds. All are zero once no call is open.
+fn admitted(admission: &Admission) -> [(&'static str, usize); 4] {
+    let writes = admission.writes.stats();
+    [
+        ("permits", admission.heavy.running().0),
+        ("admitted responses", admission.responses.reserved()),
+        ("waiting writes", writes.waiting_bytes),
+        ("running writes", writes.running),
+    ]
+}
 
 impl Cluster {
     /// A node's own work comes and goes, so only what is held at every look is left behind.
@@ -32,11 +45,7 @@ impl Cluster {
             for (at, core) in cores.iter().enumerate() {
                 let mut held = core.held_for_calls();
                 let server = member.servers.borrow().get(at).cloned();
-                held.extend(
-                    server
-                        .iter()
-                        .flat_map(|it| it.clients.admission.held_for_calls()),
-                );
+                held.extend(server.iter().flat_map(|it| admitted(&it.clients.admission)));
                 let observes =
                     !has_met_observer && at + 1 == cores.len() && held.contains(&("watchers", 1));
                 has_met_observer |= observes;

@@ -105,6 +105,8 @@ pub struct CoreContext {
     /// This core's metrics counters.
     pub counts: Rc<Counts>,
     pub(crate) pressure: Rc<Pressure>,
+    /// Held by the rewrite of a page file whose buffers the cache cannot spare.
+    pub(crate) rewriting: futures::lock::Mutex<()>,
     /// Answers for the requests that have come over no gRPC connection of a client.
     other_caller: RefCell<Caller>,
 }
@@ -160,6 +162,7 @@ impl CoreContext {
             member_view,
             leader_changed: Signal::default(),
             fitness: Fitness::default(),
+            rewriting: Default::default(),
             other_caller: RefCell::new(Caller::UNLIMITED),
             group_traffic: Notify::default(),
             counts,

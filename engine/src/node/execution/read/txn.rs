@@ -99,7 +99,7 @@ impl TxnRead<'_> {
             let bytes = pairs.runs.iter().map(|run| run.bytes.len() as u64).sum();
             cost = cost + ReadCost::from_bytes(bytes);
             check_response_size(cost.bytes())?;
-            if cost.outgrows(self.grant.permit(), reads.len() - at - 1) {
+            if cost.outgrows(self.grant.permit, reads.len() - at - 1) {
                 return Ok(Err(Demand::heavy(cost.extrapolated(at + 1, reads.len()))));
             }
             responses.push(OpReply::Range(reply(
@@ -120,7 +120,7 @@ impl TxnRead<'_> {
         grant: Option<&Grant>,
     ) -> Result<Found<Pairs>, Error> {
         let (shards, current, held) = (self.shards, self.current, self.held);
-        let is_heavy = self.grant.permit().is_some();
+        let is_heavy = self.grant.permit.is_some();
         if ahead.len() == 0 && reads.len() > 1 {
             let batch = Batch {
                 shards,

@@ -14,14 +14,11 @@ use crate::request::cost::ReadCost;
 struct Counting(Rc<()>);
 
 impl Budget for Counting {
-    fn try_allowance(&self, _: u32) -> bool {
-        false
-    }
-
-    fn return_allowance(&self) {}
-
-    fn try_admit(self: Rc<Self>, _: u32, _: usize) -> Option<Admitted> {
-        Some(Box::new(self.0.clone()))
+    fn try_admit(&self, _: u32, _: usize) -> Option<Admitted> {
+        Some(Admitted {
+            response: None,
+            shares: Some(Box::new(self.0.clone())),
+        })
     }
 
     fn admit(
@@ -30,7 +27,7 @@ impl Budget for Counting {
         _: Demand,
         _: usize,
     ) -> LocalBoxFuture<'static, Result<Admitted, Error>> {
-        Box::pin(async move { Ok(Box::new(self.0.clone()) as Admitted) })
+        Box::pin(async move { Ok(self.try_admit(0, 0).unwrap()) })
     }
 }
 

@@ -82,7 +82,7 @@ impl Collector<'_> {
         let pages = self.0.pages();
         let current_bytes = self.0.store.borrow().index.stats().current_bytes;
         match Trimmer(&pages).cannot_spare(4 * Runs(&pages).bytes(), current_bytes) {
-            true => Some(self.0.context.pressure.rewriting.lock().await),
+            true => Some(self.0.context.rewriting.lock().await),
             false => None,
         }
     }

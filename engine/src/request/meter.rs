@@ -64,6 +64,17 @@ impl Reserved {
     pub fn bytes(&self) -> usize {
         self.1
     }
+
+    pub fn resize(&mut self, bytes: usize) {
+        self.0.add(bytes);
+        self.0.sub(std::mem::replace(&mut self.1, bytes));
+    }
+
+    /// Resizes to `bytes`, and returns whether those exceed `small` while the meter exceeds `most`.
+    pub fn is_too_much(&mut self, bytes: usize, small: usize, most: usize) -> bool {
+        self.resize(bytes);
+        bytes > small && self.0.bytes() > most
+    }
 }
 
 impl Drop for Reserved {
