@@ -197,22 +197,22 @@ async fn answer<S: Service, T: Time>(
     request: &mut Request,
     phases: &Phases,
 ) -> Result<(Reply, Option<Reserved>), Status> {
-    let (link, service) = (&context.link, &context.node.service);
-    link.turn.begun();
-    request.message = stream::only(|cx| link.poll_message(id, cx)).await?;
-    request.kind = service.classify(method, &request.message);
+    // A variable that outlives two waits would take room in every call's future.
+    context.link.turn.begun();
+    request.message = stream::only(|cx| context.link.poll_message(id, cx)).await?;
+    request.kind = context.node.service.classify(method, &request.message);
     let Request { message, kind } = &*request;
     let need = match kind.returns {
         Returns::Nothing | Returns::Found => Need::Room(Class::Small),
         Returns::Values | Returns::Ranges => Need::Promise,
     };
-    if !link.account.is_met(need, id) {
-        let room = || link.account.wait(need, id, message.len());
-        boxed(|| unless_refused(service, meta, room().err_into())).await?;
+    if !context.link.account.is_met(need, id) {
+        let room = || context.link.account.wait(need, id, message.len());
+        boxed(|| unless_refused(&context.node.service, meta, room().err_into())).await?;
     }
-    let promise = link.account.promise(kind.returns);
+    let promise = context.link.account.promise(kind.returns);
     if method.waits() || method.hashes_password() {
-        link.keep_request(id, message.len())?;
+        context.link.keep_request(id, message.len())?;
     }
     context.node.counters.method(method).received.inc();
     phases.restart(context.deadlines.now());
@@ -225,7 +225,7 @@ async fn answer<S: Service, T: Time>(
         }
         None => None,
     };
-    let mut answer = pin!(service.unary(method, message.clone(), meta));
+    let mut answer = pin!(context.node.service.unary(method, message.clone(), meta));
     // A write that stalls is abandoned, and so keeps its room in the window.
     let answer = poll_fn(move |cx| match &mut queued {
         Some(queued) => queued.unless_stalled(answer.as_mut().poll(cx), cx),
