@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 
-use crate::event::{Event, Previous};
+use crate::event::{Event, KeyValue, Previous};
 use crate::format::kv_wire::{KvFields, varint_len};
 
 /// Events in revision order, at least one.
@@ -15,6 +15,8 @@ pub struct EventBatch {
     /// Encoded size without and with `prev_kv`.
     wire_bytes: [usize; 2],
     lacks_prev: bool,
+    /// The keys and values are slices of log entries, which they keep alive.
+    pub(crate) is_borrowed: bool,
     encoded: [OnceLock<Bytes>; 2],
 }
 
@@ -31,8 +33,43 @@ impl EventBatch {
             events,
             wire_bytes,
             lacks_prev,
+            is_borrowed: false,
             encoded: Default::default(),
         }
+    }
+
+    /// The same events, in no more memory than [`Self::held_bytes`] counts. A log entry may be a
+    /// thousand times larger than its one event that a watcher wants.
+    pub(super) fn detached(self: Arc<Self>) -> Arc<Self> {
+        if !self.is_borrowed {
+            return self;
+        }
+        let copy = |event: &Event| {
+            let prev = match &event.prev {
+                Previous::Known(prev) => &prev.value[..],
+                Previous::Absent | Previous::Unknown => &[],
+            };
+            let mut all = Bytes::from([&event.kv.key, &event.kv.value, prev].concat());
+            let (key, value) = (
+                all.split_to(event.kv.key.len()),
+                all.split_to(event.kv.value.len()),
+            );
+            let prev = match &event.prev {
+                Previous::Known(prev) => Previous::Known(Arc::new(KeyValue {
+                    key: key.clone(),
+                    value: all,
+                    ..**prev
+                })),
+                other => other.clone(),
+            };
+            let kv = KeyValue {
+                key,
+                value,
+                ..event.kv
+            };
+            Event { kv, prev, ..*event }
+        };
+        Arc::new(Self::new(Arc::from_iter(self.events.iter().map(copy))))
     }
 
     /// The same events after their previous values were compacted. Unknown ones stay unknown, so

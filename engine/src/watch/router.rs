@@ -46,13 +46,16 @@ impl Router {
     ) {
         let watched = self.watched.read().unwrap_or_else(PoisonError::into_inner);
         let (mut routed, mut receivers) = (lock(&self.of(from).routed), Vec::new());
-        for part in parts {
+        for mut part in parts {
             for event in part.events() {
                 watched.holding(&event.kv.key, |slot| {
                     receivers.extend_from_slice(watched.watchers(slot))
                 });
                 receivers.sort_unstable();
                 receivers.dedup();
+            }
+            if !receivers.is_empty() {
+                part = part.detached();
             }
             for core in receivers.drain(..).map(|core| CoreId(core as u16)) {
                 let mut inbox = lock(&self.of(core).inbox);
@@ -178,5 +181,29 @@ mod tests {
         router.end_epoch();
         router.subscribe(CoreId(2), &range);
         assert!(router.take(CoreId(2), 2).is_empty());
+    }
+
+    #[test]
+    fn watched_event_of_a_follower_keeps_no_log_entry_alive() {
+        let entry = bytes::Bytes::from(b"keyvaluebefore and a flood".to_vec());
+        let pair = |value| KeyValue {
+            key: entry.slice(..3),
+            value: entry.slice(value),
+            version: 7,
+            ..KeyValue::default()
+        };
+        let event = || Event {
+            revision: Revision::new(2, 0),
+            kv: pair(3..8),
+            delete: false,
+            prev: Previous::Known(pair(8..14).into()),
+        };
+        let (router, mut batch) = (Router::new(1), EventBatch::new([event()]));
+        batch.is_borrowed = true;
+        router.subscribe(CoreId(0), &KeyRange::One("key".into()));
+        router.route(CoreId(0), [batch.into()].into_iter(), drop);
+        let parts = router.take(CoreId(0), 1);
+        assert_eq!(parts[0].events(), [event()]);
+        assert!(entry.is_unique());
     }
 }

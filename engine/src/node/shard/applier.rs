@@ -217,7 +217,10 @@ impl Applier {
             // Skip records that are in the checkpoint or void (protocol.md, rule 10).
             if revision > floor && Epoch(reader.epoch()) >= epoch {
                 last = last.max(Some(revision));
-                events.extend(add_to_store(&self.data, revision, count, &changes));
+                if let Some(mut batch) = add_to_store(&self.data, revision, count, &changes) {
+                    batch.is_borrowed = true;
+                    events.push(batch.into());
+                }
                 parts.push((revision, count));
             }
         }

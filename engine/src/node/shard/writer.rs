@@ -226,7 +226,7 @@ impl Writer {
             u64::from(sent.part == 0 && sent.parts > 1),
         );
         let deletes = self.data.store.borrow().deletes(&sent.entries);
-        let events = add_to_store(&self.data, revision, sent.parts, &deletes);
+        let events = add_to_store(&self.data, revision, sent.parts, &deletes).map(Part::from);
         self.head.borrow_mut().deletes(revision, sent, events);
         // Tombstones grow faster than the cache would be asked to give way.
         self.data
@@ -244,7 +244,7 @@ impl Writer {
         if part == 0 && parts > 1 {
             counts::add(&self.data.context.counts.multi_part, 1);
         }
-        let events = add_to_store(&self.data, revision, parts, changes);
+        let events = add_to_store(&self.data, revision, parts, changes).map(Part::from);
         self.head
             .borrow_mut()
             .part(revision, part, parts, changes, events);
@@ -267,7 +267,7 @@ pub(super) fn add_to_store(
     revision: i64,
     parts: u32,
     changes: &[Change],
-) -> Option<Part> {
+) -> Option<EventBatch> {
     shard.context.counts.changes(changes);
     let (mut store, mut wanted) = (shard.store.borrow_mut(), wanted_events(shard));
     if wanted.is_some() && parts > 1 && !admission::events_fit(&shard.context, parts, changes) {
@@ -279,7 +279,7 @@ pub(super) fn add_to_store(
         let id = store.stage(revision, change);
         events.extend(wanted.map(|wanted| store.event(revision, change, id, wanted)));
     }
-    (!events.is_empty()).then(|| EventBatch::new(events).into())
+    (!events.is_empty()).then(|| EventBatch::new(events))
 }
 
 /// The level of event detail that watchers on any core need.
