@@ -34,6 +34,7 @@ pub struct LaneStats {
     pub frames: u64,
     /// Bytes of frame writes, including padding. Excludes segment headers and zero-filling.
     pub bytes: u64,
+    /// Segments that were filled with zeros.
     pub filled: u64,
     pub recycled: u64,
     pub removed: u64,

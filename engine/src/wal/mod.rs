@@ -3,7 +3,8 @@
 //! releases the frames that a checkpoint covers.
 //!
 //! Segments are zero-filled once and then recycled by renaming, so a sync never has to write
-//! metadata. A lane's directory contains:
+//! metadata. Those that a lane needs beyond its usual number are only allocated. A lane's directory
+//! contains:
 //!
 //! | name | contents |
 //! |---|---|

@@ -16,8 +16,8 @@ pub(super) fn mode(options: LaneOptions) -> OpenMode {
     }
 }
 
-/// Creates segment `number` and writes zeros to every block, provided that `left_free` bytes of
-/// disk space would remain. `pause` is awaited before each write, and returns its size.
+/// Creates segment `number`, and allocates it or writes zeros to every block, provided that
+/// `left_free` bytes of disk space would remain. `pause` is awaited before each write.
 ///
 /// # Errors
 /// `NoSpace` or `Io`. After lack of space, another call replaces whatever was left behind.
@@ -63,7 +63,8 @@ async fn write_new(
     let file = opened.io_context("create", path)?;
     let (mut from, bytes) = (0, options.segment_bytes);
     if !options.writes_zeros {
-        return file.reserve(0, bytes).await.io_context("allocate", path);
+        file.reserve(0, bytes).await.io_context("allocate", path)?;
+        from = bytes;
     }
     while from < bytes {
         pause().await;

@@ -113,10 +113,14 @@ impl Lane {
     }
 
     async fn fill_spare(&self, number: u64) -> Result<(), WalError> {
-        let (options, is_urgent) = {
+        let (mut options, is_urgent, files) = {
             let state = self.0.state.borrow();
-            (state.options, state.is_urgent || state.is_stranded())
+            let files = state.segments.len() + state.ready.len();
+            (state.options, state.is_urgent || state.is_stranded(), files)
         };
+        // A log outgrows its usual files when checkpoints wait for the disk. Zeros would double
+        // what the log takes of that disk, so checkpoints would take longer and the log grow on.
+        options.writes_zeros &= files < options.keep_segments.max(2 * options.spare_segments);
         let left_free = match is_urgent {
             true => 0,
             false => (self.0.left_free.borrow())(),
@@ -128,7 +132,7 @@ impl Lane {
             self.0.state.borrow_mut().is_urgent = false;
         }
         let file = filled?;
-        self.count(|counts| counts.filled += 1);
+        self.count(|counts| counts.filled += u64::from(options.writes_zeros));
         self.prepared(number, file);
         Ok(())
     }

@@ -96,8 +96,7 @@ mod tests {
             }
             spares.push(lane.stats().ready);
         }
-        // A segment has room for a hundred frames.
-        assert!(spares.windows(20).any(|it| it == [1; 20]), "{spares:?}");
-        assert!(!spares.windows(60).any(|it| it == [1; 60]), "{spares:?}");
+        // A segment has room for a hundred frames, and the fill is slow during a quarter of them.
+        assert!(spares.windows(25).any(|it| it == [0; 25]), "{spares:?}");
     }
 }

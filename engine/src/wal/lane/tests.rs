@@ -400,3 +400,18 @@ fn invalid_options_and_eras_are_rejected() {
         assert!(disk.open("wal/lane-00003/x", OpenMode::READ).await.is_err());
     });
 }
+
+#[test]
+fn log_that_outgrows_its_usual_files_writes_no_more_zeros() {
+    let (disk, options) = (MemoryDisk::new(1), small(16));
+    let (lane, _) = disk.run(open(&disk, options)).unwrap().unwrap();
+    let (mut running, mut filled) = (std::pin::pin!(lane.run()), Vec::new());
+    for index in 1..=3 * options.keep_segments as u64 + 6 {
+        lane.append(head(index), &[&[1; 40_000]], None).unwrap();
+        assert!(disk.run(running.as_mut()).is_none());
+        assert_eq!(lane.durable().0, index);
+        filled.push(lane.stats().filled);
+    }
+    assert!(lane.stats().segments >= filled.len());
+    assert_eq!(filled.last(), filled.get(filled.len() / 2), "{filled:?}");
+}
