@@ -37,7 +37,7 @@ pub(crate) struct Sender {
     part_requests: RefCell<BTreeMap<(MemberId, u64), bool>>,
     sends: RefCell<Transfers>,
     is_scrubbing: Cell<bool>,
-    /// Parts that were read with an earlier one.
+    /// The last reads, whose other parts the peer is about to ask for.
     ahead: RefCell<VecDeque<(Place, Bytes)>>,
     renewals: RefCell<Renewals>,
 }
@@ -169,23 +169,27 @@ impl Sender {
         }
     }
 
+    /// Requests overtake each other, so the parts of one read may be asked for in any order.
     async fn read_part(&self, file: CheckpointFile, mut place: Place) -> std::io::Result<Bytes> {
-        let known = self.ahead.borrow().iter().position(|it| it.0 == place);
-        let mut bytes = match known.and_then(|at| self.ahead.borrow_mut().remove(at)) {
-            Some((_, bytes)) => bytes,
-            None if let Some(part) = self.cached_part(file, place.2).await => part,
+        let (offset, skipped) = (
+            place.2,
+            place.2 as usize % READ_BYTES / PART_BYTES * PART_BYTES,
+        );
+        place.2 -= skipped as u64;
+        let known = self.ahead.borrow().iter().find(|it| it.0 == place).cloned();
+        let read = match known {
+            Some((_, read)) => read,
+            None if let Some(part) = self.cached_part(file, offset).await => return Ok(part),
             None => {
                 let file = self.local.disk.open(&place.1, OpenMode::READ).await?;
-                file.read(place.2, READ_BYTES).await?
+                let read = file.read(place.2, READ_BYTES).await?;
+                let mut ahead = self.ahead.borrow_mut();
+                ahead.push_front((place, read.clone()));
+                ahead.truncate(READS_KEPT);
+                read
             }
         };
-        if bytes.len() > PART_BYTES {
-            place.2 += PART_BYTES as u64;
-            let mut ahead = self.ahead.borrow_mut();
-            ahead.push_front((place, bytes.split_off(PART_BYTES)));
-            ahead.truncate(READS_KEPT);
-        }
-        Ok(bytes)
+        Ok(read.slice(skipped.min(read.len())..read.len().min(skipped + PART_BYTES)))
     }
 
     async fn cached_part(&self, file: CheckpointFile, offset: u64) -> Option<Bytes> {
