@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use crate::event::{Event, KeyValue, Previous};
 use crate::format::kv_wire::{KvFields, varint_len};
@@ -44,20 +44,17 @@ impl EventBatch {
         if !self.is_borrowed {
             return self;
         }
+        let mut room = BytesMut::with_capacity(self.wire_bytes[1]);
+        let mut own = |bytes: &Bytes| {
+            room.extend_from_slice(bytes);
+            room.split().freeze()
+        };
         let copy = |event: &Event| {
-            let prev = match &event.prev {
-                Previous::Known(prev) => &prev.value[..],
-                Previous::Absent | Previous::Unknown => &[],
-            };
-            let mut all = Bytes::from([&event.kv.key, &event.kv.value, prev].concat());
-            let (key, value) = (
-                all.split_to(event.kv.key.len()),
-                all.split_to(event.kv.value.len()),
-            );
+            let (key, value) = (own(&event.kv.key), own(&event.kv.value));
             let prev = match &event.prev {
                 Previous::Known(prev) => Previous::Known(Arc::new(KeyValue {
                     key: key.clone(),
-                    value: all,
+                    value: own(&prev.value),
                     ..**prev
                 })),
                 other => other.clone(),
