@@ -198,3 +198,32 @@ fn cancelled_waiter_does_not_block_others() {
         }
     });
 }
+
+#[test]
+fn unread_streams_take_bounded_memory_and_hold_back_no_other_client() {
+    run(async {
+        const MAX: usize = 8 << 20;
+        let server = server(MAX);
+        let (client, mut unread) = (server.client().await, Vec::new());
+        // At their own limits, they would have 256 MiB.
+        for _ in 0..1000 {
+            let mut ready = client.clone().ready().await.unwrap();
+            let (response, mut send) = ready.send_request(request(SNAPSHOT, &[]), false).unwrap();
+            send.send_data(framed(b""), true).unwrap();
+            unread.push((response, send));
+        }
+        a_while().await;
+        let responses = &server.node.admission.responses;
+        let bytes = responses.unread();
+        assert!((MAX..4 * MAX).contains(&bytes), "{bytes} are unread");
+
+        let (other, began) = (server.client().await, tokio::time::Instant::now());
+        let small = call(&other, PUT, &[], framed(b"1000")).await.unwrap();
+        assert_eq!(small.message().len(), 1000);
+        assert!(began.elapsed() < GIVE_UP_AFTER / 10);
+
+        drop((unread, client));
+        a_while().await;
+        assert_eq!((responses.unread(), server.seen.open.get()), (0, 0));
+    });
+}
