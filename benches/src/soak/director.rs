@@ -25,6 +25,8 @@ const BEFORE_S: f64 = 5.0;
 /// The time that the members have to return to calm, and the calm that is then measured.
 const RETURN_S: f64 = 10.0;
 const AFTER_S: f64 = 10.0;
+/// No list begins this close to a compaction, whose reads would count as the list's.
+const COMPACTION_MARGIN_S: f64 = 3.0;
 
 pub struct Director<'a> {
     members: &'a mut Members,
@@ -166,6 +168,13 @@ impl<'a> Director<'a> {
     /// Lists the pods at all members at once.
     fn list(&mut self) -> Result<[Lists; MEMBERS], Failure> {
         self.wait_for_members()?;
+        // The player's clock began with the recorder's.
+        let interval = self.player.compaction_interval.as_secs_f64();
+        let nearest = (self.recorder.now() / interval).round() * interval;
+        let margin = COMPACTION_MARGIN_S / self.hurry;
+        if (self.recorder.now() - nearest).abs() < margin {
+            self.wait_until(nearest + margin)?;
+        }
         let [a, b, c] = self.members.hosts.clone();
         let mut job = Job::spawn(async move || {
             <[Lists; MEMBERS]>::from(join3(list_twice(&a), list_twice(&b), list_twice(&c)).await)

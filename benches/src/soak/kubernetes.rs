@@ -35,6 +35,7 @@ const SNAPSHOT_INTERVAL_MIN: Duration = Duration::from_secs(900);
 pub struct Player {
     process: Process,
     json: PathBuf,
+    pub compaction_interval: Duration,
 }
 
 #[derive(Deserialize)]
@@ -76,7 +77,11 @@ impl Player {
         command.args(["--keep-keys", "--json-timeline", "--json"]);
         bind(command.arg(&json));
         let process = Process::spawn(&mut command, &members.scratch().join("player.log"))?;
-        Ok(Self { process, json })
+        Ok(Self {
+            process,
+            json,
+            compaction_interval: period / 2,
+        })
     }
 
     /// Waits until the store is filled and the steady load has begun, which writes the first event.
