@@ -87,8 +87,13 @@ impl<T> FairQueue<T> {
         Some(request)
     }
 
-    /// Takes the request whose turn it is, with its bytes, if those fit.
-    pub fn pop_if(&mut self, fits: impl FnOnce(usize) -> bool) -> Option<(Entry, usize, T)> {
+    /// Takes the request whose turn it is, with its bytes, if those fit. That is its flow's
+    /// oldest, unless the `newest` is asked for.
+    pub fn pop_if(
+        &mut self,
+        newest: bool,
+        fits: impl FnOnce(usize) -> bool,
+    ) -> Option<(Entry, usize, T)> {
         let (id, flow) = loop {
             let id = self.order.first().map(|it| (it.0, it.2))?;
             match self.has(id) {
@@ -96,8 +101,9 @@ impl<T> FairQueue<T> {
                 false => self.leave(id),
             };
         };
-        let first = flow.requests.first_entry().filter(|it| fits(it.get().0))?;
-        let (number, (bytes, request)) = first.remove_entry();
+        let next = [BTreeMap::first_entry, BTreeMap::last_entry][usize::from(newest)];
+        let next = next(&mut flow.requests).filter(|it| fits(it.get().0))?;
+        let (number, (bytes, request)) = next.remove_entry();
         let next_bytes = flow.requests.first_key_value().map(|(_, next)| next.0);
         flow.burst_bytes += next_bytes.unwrap_or(0);
         (self.len, self.served_bytes) = (self.len - 1, self.served_bytes.max(flow.due_bytes));
@@ -106,11 +112,8 @@ impl<T> FairQueue<T> {
             self.order.clear();
         } else if next_bytes.is_none() || flow.burst_bytes > BURST_BYTES {
             let flow = self.leave(id)?;
-            self.line_up(
-                id,
-                self.served_bytes + flow.burst_bytes as u64,
-                flow.requests,
-            );
+            let due_bytes = self.served_bytes + flow.burst_bytes as u64;
+            self.line_up(id, due_bytes, flow.requests);
         }
         Some(((id, number), bytes, request))
     }
@@ -145,7 +148,7 @@ mod tests {
     }
 
     fn pop(queue: &mut FairQueue<usize>) -> usize {
-        queue.pop_if(|_| true).unwrap().2
+        queue.pop_if(false, |_| true).unwrap().2
     }
 
     #[test]
@@ -203,7 +206,7 @@ mod tests {
         let mut queue = FairQueue::default();
         let late = queue.push((1, flow(0).1), 1, 0);
         queue.push(flow(1), 1000, 1);
-        assert!(queue.pop_if(|bytes| bytes < 1000).is_none());
+        assert!(queue.pop_if(false, |bytes| bytes < 1000).is_none());
         assert_eq!([pop(&mut queue), pop(&mut queue)], [1, 0]);
         assert!(queue.len() == 0 && queue.remove(late).is_none());
     }

@@ -97,13 +97,13 @@ impl Pool {
 
     /// It wakes under the lock, so that no task can end and leave another thread its last waker.
     fn admit(&self, state: &mut State) {
-        while let Some((_, bytes, task)) = state.queue.pop_if(|it| (self.fits)(state.taken, it)) {
-            let taken = &mut state.taken;
+        let State { taken, queue } = state;
+        while let Some((_, bytes, task)) = queue.pop_if(false, |it| (self.fits)(*taken, it)) {
             (taken.shares, taken.bytes) = (taken.shares + 1, taken.bytes + bytes);
             taken.shares_peak = taken.shares_peak.max(taken.shares);
             task.wake();
         }
-        self.waiting.store(state.queue.len(), Relaxed);
+        self.waiting.store(queue.len(), Relaxed);
     }
 }
 

@@ -149,14 +149,12 @@ impl Ticket<'_> {
         let Stage::Queued(entry, deadline_ns) = self.stage else {
             return Poll::Ready(());
         };
-        let mut state = self.core.member.state();
-        let State { queue, late, .. } = &mut *state;
+        let State { queue, late, .. } = &mut *self.core.member.state();
         let late = late.get_mut(&(deadline_ns, entry)).map(|(_, write)| write);
         if let Some(write) = queue.get_mut(entry).or(late) {
             write.task.clone_from(cx.waker());
             return Poll::Pending;
         }
-        drop(state);
         (self.core.waited_ns).update(|all| all + (now_ns - self.since_ns));
         (self.stage, self.since_ns) = (Stage::Running, now_ns);
         Poll::Ready(())
@@ -197,11 +195,10 @@ impl Drop for Ticket<'_> {
 #[derive(Debug)]
 struct Waiting {
     task: Waker,
-    /// When its call was opened. Flow control may have kept its message in the client since.
-    opened_ns: u64,
     /// The window round in which it was queued.
     since_round: u64,
-    deadline_ns: u64,
+    /// Flow control may have kept its message in the client since the call was opened.
+    deadline: Deadline,
 }
 
 impl Waiting {
@@ -212,7 +209,7 @@ impl Waiting {
     fn needed_ns(&self, window: &WriteWindow, now_ns: u64) -> u64 {
         let (latency_ns, rounds) = (window.latency_ns, window.rounds - self.since_round);
         (2 * latency_ns + rounds.saturating_mul(latency_ns) / 4)
-            .min(now_ns.saturating_sub(self.opened_ns))
+            .min(now_ns.saturating_sub(self.deadline.start))
     }
 }
 
@@ -278,9 +275,8 @@ impl State {
         self.window.note_full();
         let write = Waiting {
             task: Waker::noop().clone(),
-            opened_ns: deadline.start,
             since_round: self.window.rounds,
-            deadline_ns: deadline.end,
+            deadline: deadline.clone(),
         };
         let entry = self.queue.push((0, connection), bytes, write);
         Stage::Queued(entry, deadline.end)
@@ -294,8 +290,7 @@ impl State {
 
     fn admit(&mut self, bytes: usize) {
         assert!(self.has_room(), "no write passes a full window");
-        self.running += 1;
-        self.used_bytes += bytes;
+        (self.running, self.used_bytes) = (self.running + 1, self.used_bytes + bytes);
     }
 
     fn admit_waiting(&mut self) {
@@ -325,14 +320,17 @@ impl State {
         (self.running < WRITES_MIN).then(|| Some(self.late.pop_last()?.1))?
     }
 
-    /// The next write of the queue that is not late. Those before it are set aside.
+    /// The next write of the queue that is not late. Those before it are set aside. If abandoned
+    /// writes fill the window, it is the newest, since the oldest would be cancelled next.
     fn take_in_turn(&mut self) -> Option<(usize, Waiting)> {
+        let newest = !self.abandoned.is_empty() && self.used_bytes >= self.window.bytes();
         loop {
-            let (entry, bytes, write) = self.queue.pop_if(|_| true)?;
-            if self.now_ns + write.needed_ns(&self.window, self.now_ns) <= write.deadline_ns {
+            let (entry, bytes, write) = self.queue.pop_if(newest, |_| true)?;
+            if self.now_ns + write.needed_ns(&self.window, self.now_ns) <= write.deadline.end {
                 return Some((bytes, write));
             }
-            self.late.insert((write.deadline_ns, entry), (bytes, write));
+            self.late
+                .insert((write.deadline.end, entry), (bytes, write));
         }
     }
 
@@ -347,8 +345,7 @@ impl State {
     fn release(&mut self, bytes: usize) {
         let is_running = self.running > 0 && self.used_bytes >= bytes;
         assert!(is_running, "a write leaves the window once");
-        self.running -= 1;
-        self.used_bytes -= bytes;
+        (self.running, self.used_bytes) = (self.running - 1, self.used_bytes - bytes);
     }
 
     fn abandon(&mut self, bytes: usize, began_ns: u64) {

@@ -160,6 +160,16 @@ fn abandoned_writes_keep_their_room_until_a_later_one_succeeds() {
 }
 
 #[test]
+fn client_that_cancels_its_oldest_write_again_and_again_begins_about_one_window() {
+    let client = Client::many(1).remove(0);
+    let (mut all, mut begun) = (VecDeque::from(client.burst(0)), 0);
+    while let Some(mut oldest) = all.pop_front() {
+        begun += usize::from(begins(&mut oldest, MS));
+    }
+    assert!(begun <= WINDOW_BYTES_MIN / 100_000 + 2, "{begun}");
+}
+
+#[test]
 fn more_large_transactions_run_at_once_between_zones() {
     let running = |base_ms| {
         let client = Client::many(1).remove(0);
