@@ -26,7 +26,7 @@ struct Turn {
 }
 
 thread_local! {
-    /// For a future with [turns in two classes](super::bulk_turns): whether this turn is one of bulk
+    /// For a future with [turns in two classes](super::bulk_turns): whether this is a turn of bulk
     /// work, and what waits for the next such turn.
     static PARKING: RefCell<Option<(bool, Vec<Waker>)>> = const { RefCell::new(None) };
 

@@ -96,8 +96,8 @@ impl Stride {
         self.polls = 0;
     }
 
-    /// The streams to a member may spread over a quarter of the extents that it is due, or over half
-    /// of them across the end of a segment, whose size is not known here.
+    /// The streams to a member may spread over a quarter of the extents that it is due, or over
+    /// half of them across the end of a segment, whose size is not known here.
     fn is_ahead(&self, next: FrameLocation) -> bool {
         let places = self.all.places();
         let streams = places.get(&(self.to, next.lane));

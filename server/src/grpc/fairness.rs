@@ -107,7 +107,7 @@ impl Turn {
         self.polls_left.get() == 0
     }
 
-    /// To be called before each poll of a call. If the turn is over, the call is woken for the next.
+    /// Precedes each poll of a call. If the turn is over, the call is woken for the next.
     pub fn poll_left(&self, cx: &Context<'_>) -> Poll<()> {
         match self.polls_left.get() {
             0 => {}
