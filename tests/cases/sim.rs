@@ -9,6 +9,7 @@ mod group;
 mod growth;
 mod log_store;
 mod pace;
+mod rewrites;
 mod txns;
 
 use std::cell::RefCell;

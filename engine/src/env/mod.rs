@@ -6,6 +6,7 @@ mod buffer;
 pub mod bulk_turns;
 mod channels;
 pub mod disk;
+pub(crate) mod duty_cycle;
 pub mod least_served;
 #[cfg(any(test, feature = "testing"))]
 pub mod memory;

@@ -1,60 +1,42 @@
-//! Slows the zero-filling of a spare segment while frames are being written. A frame waits behind a
-//! write of zeros, and on a rationed disk the zeros would take every other write.
+//! Slows the zero-filling of a spare segment while frames are being written.
 
 use std::pin::pin;
-use std::time::Duration;
 
 use futures::future::select;
 
 use super::Lane;
-use crate::env::task::{now_ns, sleep};
-use crate::wal::Lsn;
+use crate::env::duty_cycle::DutyCycle;
+use crate::env::task::sleep;
 
-/// A pause takes this many times as long as the write before it.
+/// On a disk of few operations a second, a frame waits long even for one write of zeros.
 const PAUSE_TIMES: u32 = 16;
-
-/// A pause also ends when the lane releases a segment, or begins one and will soon need another.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Paces the writes of one fill.
 pub(in crate::wal) struct Pacer<'a> {
     lane: &'a Lane,
-    /// When the previous write began.
-    began_ns: Option<u64>,
-    /// The lane's next LSN before the previous pause.
-    next: Lsn,
+    cycle: DutyCycle,
 }
 
 impl<'a> Pacer<'a> {
     pub fn new(lane: &'a Lane) -> Self {
-        Self {
-            lane,
-            began_ns: None,
-            next: lane.next(),
-        }
+        let cycle = DutyCycle::new(PAUSE_TIMES, lane.next().0);
+        Self { lane, cycle }
     }
 
-    /// Waits until the next write of zeros is due.
+    /// Waits until the next write of zeros is due, or until the fill is needed.
     pub async fn pause(&mut self) {
-        if !self.lane.0.is_paced.get() {
-            return;
-        }
-        let is_busy = std::mem::replace(&mut self.next, self.lane.next()) != self.next;
-        if let Some(began_ns) = self.began_ns.filter(|_| is_busy && self.can_be_slow()) {
-            let took = Duration::from_nanos(now_ns() - began_ns);
-            let pause = sleep((took * PAUSE_TIMES).min(PAUSE_MAX));
-            let hurry = (self.lane.0.upkeep).until(|| (!self.can_be_slow()).then_some(()));
-            select(pause, pin!(hurry)).await;
-        }
-        self.began_ns = Some(now_ns());
+        let needed = (self.lane.0.upkeep).until(|| is_needed(self.lane).then_some(()));
+        let pause = async |time| _ = select(pin!(needed), sleep(time)).await;
+        self.cycle.step(self.lane.next().0, pause).await;
     }
+}
 
-    /// Whether nothing waits for the fill, or soon will.
-    fn can_be_slow(&self) -> bool {
-        let state = self.lane.0.state.borrow();
-        let is_ample = state.left_bytes() > state.options.segment_bytes / 4 * 3;
-        is_ample && !state.awaits_segment() && !state.starved && state.releasable().is_none()
-    }
+/// Whether anything waits for the fill, or soon will.
+fn is_needed(lane: &Lane) -> bool {
+    let state = lane.0.state.borrow();
+    let is_ample =
+        lane.0.is_paced.get() && state.left_bytes() > state.options.segment_bytes / 4 * 3;
+    !is_ample || state.awaits_segment() || state.starved || state.releasable().is_some()
 }
 
 #[cfg(test)]

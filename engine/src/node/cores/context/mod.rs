@@ -105,7 +105,7 @@ pub struct CoreContext {
     /// This core's metrics counters.
     pub counts: Rc<Counts>,
     pub(crate) pressure: Rc<Pressure>,
-    /// Held by the rewrite of a page file whose buffers the cache cannot spare.
+    /// Held by the rewrite of a page file, unless the shards of this core may rewrite at once.
     pub(crate) rewriting: futures::lock::Mutex<()>,
     /// Answers for the requests that have come over no gRPC connection of a client.
     other_caller: RefCell<Caller>,

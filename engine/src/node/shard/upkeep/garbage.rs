@@ -2,11 +2,14 @@
 //! bounds the rest.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::lock::MutexGuard;
 
 use super::cache;
+use crate::env::duty_cycle::DutyCycle;
+use crate::env::task::sleep;
 use crate::env::turn::pace;
 use crate::format::fault::Fault;
 use crate::format::page::record_bytes;
@@ -32,6 +35,13 @@ const TIGHT_PARTS: u64 = 4;
 
 /// Record bytes of history that a rewrite seals at a time.
 const BATCH_BYTES: usize = 8 * PAGE_BYTES;
+
+/// Rewrites that are not urgent leave the disk to the clients' writes for this many times as long
+/// as they use it.
+const PAUSE_TIMES: u32 = 4;
+
+/// A rewrite works for at least this long between two pauses.
+const STEP_MIN: Duration = Duration::from_millis(5);
 
 pub(super) struct Collector<'a>(pub &'a ShardData);
 
@@ -60,7 +70,7 @@ impl Collector<'_> {
         pages.close(work.file).await;
         drop(sealing);
         let is_damaged = work.live > 0 && {
-            let _turn = self.take_turn().await;
+            let _turn = self.take_turn(is_urgent()).await;
             self.check_rewrite_room(work.live).await?;
             pages.set_rewritten(work.file, true);
             let rewritten = self.rewrite_file(work.file, is_urgent).await;
@@ -76,12 +86,13 @@ impl Collector<'_> {
         Ok(true)
     }
 
-    /// All shards rewrite after the same compaction, and each holds a run twice. If the cache would
-    /// pay for that with current values, a core's shards take turns.
-    async fn take_turn(&self) -> Option<MutexGuard<'_, ()>> {
+    /// All shards rewrite after the same compaction. Those of a core take turns, so that none fills
+    /// the pauses of another. Urgent rewrites have no pauses, but each holds a run twice. So they
+    /// take turns if the cache would pay for that with current values.
+    async fn take_turn(&self, is_urgent: bool) -> Option<MutexGuard<'_, ()>> {
         let pages = self.0.pages();
         let current_bytes = self.0.store.borrow().index.stats().current_bytes;
-        match Trimmer(&pages).cannot_spare(4 * Runs(&pages).bytes(), current_bytes) {
+        match !is_urgent || Trimmer(&pages).cannot_spare(4 * Runs(&pages).bytes(), current_bytes) {
             true => Some(self.0.context.rewriting.lock().await),
             false => None,
         }
@@ -143,6 +154,7 @@ impl Collector<'_> {
         let run_bytes = Runs(&pages).bytes();
         let mut passes = self.plan(file, run_bytes, &is_urgent).await;
         let (mut is_damaged, mut sorted_bytes) = (false, 0);
+        let mut cycle = DutyCycle::new(PAUSE_TIMES, context.order.settled() as u64);
         while let Some(pass) = passes.take() {
             // Each seal ends with a sync, so many pages share one.
             let most = if pass.is_run {
@@ -170,12 +182,28 @@ impl Collector<'_> {
                         sorted_bytes += self.flush(&mut moving, &pass).await?;
                     }
                 }
-                context.pace(is_urgent()).await;
+                self.pace(&mut cycle, &is_urgent).await;
             }
             sorted_bytes += self.flush(&mut moving, &pass).await?;
+            self.pace(&mut cycle, &is_urgent).await;
         }
         counts::add(&context.counts.sorted_files, u64::from(sorted_bytes > 0));
         Ok(is_damaged)
+    }
+
+    /// Lets other tasks run. After a step it pauses once for each core that may rewrite, since they
+    /// all share the disk.
+    async fn pace(&self, cycle: &mut DutyCycle, is_urgent: impl Fn() -> bool) {
+        let context = &self.0.context;
+        let pause = async |time| {
+            for _ in (0..context.cores.min(context.shards)).take_while(|_| !is_urgent()) {
+                sleep(time).await;
+            }
+        };
+        if cycle.took() >= STEP_MIN {
+            cycle.step(context.order.settled() as u64, pause).await;
+        }
+        context.pace(is_urgent()).await;
     }
 
     async fn plan(&self, file: u32, run_bytes: usize, is_urgent: impl Fn() -> bool) -> Passes {
