@@ -318,6 +318,13 @@ impl ShardShare {
         self.ledger.spare_share() as u64 / self.shards
     }
 
+    /// What a queue may hold now that a flood keeps full. The cache pays for each of its bytes, so
+    /// it gets less, though no less than the `needed` bytes if a queue may have those.
+    pub fn backlog_bytes(&self, needed: u64) -> u64 {
+        let most = self.queue_bytes();
+        needed.clamp(most / 4, most)
+    }
+
     /// What the segments of its page cache may take now.
     pub fn cache_bytes(&self) -> u64 {
         self.ledger.cache_bytes_max() / self.shards

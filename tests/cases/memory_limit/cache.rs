@@ -14,6 +14,8 @@ use super::streams::Watcher;
 
 const PODS: Keys = Keys::new(b'p', 60, 2450);
 const PAGE_PODS: u64 = 500;
+/// A page file holds eight such pods in a page of 20 KiB.
+const MISS_BYTES_MAX: u64 = 24 << 10;
 const WRITERS: usize = 8;
 const QUOTA: &str = "--quota-backend-bytes=8589934592";
 
@@ -143,10 +145,13 @@ async fn update(cluster: &Cluster, pods: u64, round: u64) {
     join_all(numbers.chunks(numbers.len().div_ceil(WRITERS)).map(write)).await;
 }
 
-/// Lists the pods in pages, and returns what the member has read from the device meanwhile.
+/// Lists the pods in pages, and returns what that has read from the device. A rewrite after the
+/// last compaction may read history meanwhile, but no page of that counts as a miss.
 async fn bytes_read_by_list(cluster: &Cluster, pods: u64) -> u64 {
     std::fs::read(node::stoa().unwrap()).unwrap();
-    let before = bytes_read(cluster);
+    let member = &cluster.members[0];
+    let misses = || member.metric("stoa_core_page_misses_total").unwrap();
+    let (before, misses_before) = (bytes_read(cluster), misses());
     for from in (0..pods).step_by(PAGE_PODS as usize) {
         let page = steps::range(cluster, PODS.page(from, PAGE_PODS as i64)).await;
         let kvs = page.unwrap().kvs;
@@ -158,7 +163,7 @@ async fn bytes_read_by_list(cluster: &Cluster, pods: u64) -> u64 {
             );
         }
     }
-    bytes_read(cluster) - before
+    (bytes_read(cluster) - before).min((misses() - misses_before) * MISS_BYTES_MAX)
 }
 
 async fn assert_list_is_cached(cluster: &Cluster, pods: u64) {

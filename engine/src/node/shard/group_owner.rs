@@ -79,7 +79,7 @@ impl Owner for GroupOwner {
     fn memory_share(&self) -> usize {
         match self.data.context.memory.is_overdrawn() {
             true => 0,
-            false => self.data.memory.queue_bytes() as usize,
+            false => self.data.staging.memory_bytes_max() as usize,
         }
     }
 

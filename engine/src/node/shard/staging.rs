@@ -39,11 +39,17 @@ impl StagingLimits {
 
     pub fn are_exceeded(&self, index: &Index) -> bool {
         index.stats().staged_bytes > self.value_bytes_max
-            || index.staged_memory_bytes() > self.memory.queue_bytes()
+            || index.staged_memory_bytes() > self.memory_bytes_max()
     }
 
     /// The lower of the two limits.
     pub fn bytes_max(&self) -> u64 {
-        self.value_bytes_max.min(self.memory.queue_bytes())
+        self.value_bytes_max.min(self.memory_bytes_max())
+    }
+
+    /// The memory of staged versions, and as much for the entries that a follower has not applied.
+    pub fn memory_bytes_max(&self) -> u64 {
+        self.memory
+            .backlog_bytes(SEAL_PARTS * self.usual_seal_bytes)
     }
 }
