@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::batch::{Segment, State};
 use super::error::IoContext;
-use super::lane::pace::Pacer;
+use super::lane::pace::pauses;
 use super::lane::stall::Task;
 use super::segment_files::{fill, mode};
 use super::{Lane, Room, WalError, names};
@@ -125,8 +125,7 @@ impl Lane {
             true => 0,
             false => (self.0.left_free.borrow())(),
         };
-        let mut pacer = Pacer::new(self);
-        let pause = async || pacer.pause().await;
+        let pause = pauses(self);
         let filled = fill(&self.0.disk, &self.0.dir, number, options, left_free, pause).await;
         if is_urgent {
             self.0.state.borrow_mut().is_urgent = false;

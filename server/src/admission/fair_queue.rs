@@ -1,5 +1,5 @@
 //! The one queue in which requests wait for their turn. The connections that wait get equal bytes,
-//! by self-clocked fair queueing, and the requests of one connection keep their order.
+//! by self-clocked fair queueing, and a connection's oldest request is usually its next.
 //!
 //! Only a connection's first request has a place among the others, and it gets that place when it
 //! becomes the first. So a connection pays neither for what it had long ago, nor for what it
@@ -101,9 +101,11 @@ impl<T> FairQueue<T> {
                 false => self.leave(id),
             };
         };
-        let next = [BTreeMap::first_entry, BTreeMap::last_entry][usize::from(newest)];
-        let next = next(&mut flow.requests).filter(|it| fits(it.get().0))?;
-        let (number, (bytes, request)) = next.remove_entry();
+        let next = match newest {
+            true => flow.requests.last_entry(),
+            false => flow.requests.first_entry(),
+        };
+        let (number, (bytes, request)) = next.filter(|it| fits(it.get().0))?.remove_entry();
         let next_bytes = flow.requests.first_key_value().map(|(_, next)| next.0);
         flow.burst_bytes += next_bytes.unwrap_or(0);
         (self.len, self.served_bytes) = (self.len - 1, self.served_bytes.max(flow.due_bytes));

@@ -1,6 +1,6 @@
 //! One HTTP/2 connection, in one task: `listen::conn` calls [`serve`] once the preface was seen.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::Pin;
@@ -40,7 +40,7 @@ const UNSENT_BYTES: usize = 1 << 20;
 thread_local! {
     /// Read buffer shared by the core's connections. Each is done with it before the next one
     /// reads.
-    static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
 /// Serves a connection until it closes. `begun` holds the bytes already read, starting with the
@@ -174,12 +174,10 @@ where
         self.give_up(now)?;
         self.poll_drain(now, cx);
         let was_behind = link.turn.unbegun.get() > 0;
+        self.is_held_back = false;
         let read = match was_behind {
-            true => {
-                self.is_held_back = false;
-                Poll::Pending
-            }
-            false => self.poll_read(now, cx),
+            true => Poll::Pending,
+            false => SCRATCH.with_borrow_mut(|scratch| self.poll_read(scratch, now, cx)),
         };
         // The client may have opened its window.
         link.account.wake_waiting();
@@ -222,15 +220,7 @@ where
     }
 
     /// Reads and processes input. Returns `Ready` when the connection has ended.
-    fn poll_read(&mut self, now: u64, cx: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
-        let mut scratch = SCRATCH.take();
-        scratch.resize(READ_BYTES, 0);
-        let result = self.poll_read_into(&mut scratch, now, cx);
-        SCRATCH.set(scratch);
-        result
-    }
-
-    fn poll_read_into(
+    fn poll_read(
         &mut self,
         scratch: &mut [u8],
         now: u64,

@@ -115,11 +115,35 @@ impl Receiving {
 
     /// Fails the call and frees its buffered messages.
     pub fn refuse(&mut self) {
+        self.fail(too_many());
+    }
+
+    /// Frees all input of a call that has ended, and returns the credit that its stream is owed.
+    pub fn close(&mut self) -> usize {
+        let earlier = self.failed.take();
+        (self.plain, self.head) = (0, 0);
+        self.fail(earlier.unwrap_or(Status::new(Code::Internal, "the call has ended")));
+        std::mem::take(&mut self.owed)
+    }
+
+    fn fail(&mut self, status: Status) {
         self.messages.clear();
         self.queued = 0;
-        self.failed = Some(too_many());
+        self.failed = Some(status);
         self.decoder = Decoder::new(0);
         self.account();
+    }
+
+    /// Charges a message of `bytes` that the handler holds, unless the core has too much.
+    pub fn hold(&mut self, bytes: usize, all: &Held) -> Result<(), Status> {
+        self.plain = bytes;
+        self.account();
+        (!all.is_refused()).then_some(()).ok_or_else(too_many)
+    }
+
+    /// Takes bytes of its response off the meter, since they were sent or dropped.
+    pub fn unqueue(&self, bytes: usize) {
+        self.meter.as_ref().inspect(|it| it.sub(bytes));
     }
 
     fn take(&mut self, data: &[u8], all: &Held) {
@@ -150,18 +174,13 @@ impl Receiving {
 }
 
 /// The error for exceeding a limit on buffered messages.
-pub(super) fn too_many() -> Status {
-    Status::new(
-        Code::ResourceExhausted,
-        "grpc: too many incomplete messages",
-    )
+fn too_many() -> Status {
+    let text = "grpc: too many incomplete messages";
+    Status::new(Code::ResourceExhausted, text)
 }
 
 pub(super) fn set_waker(slot: &mut Option<Waker>, cx: &Context<'_>) {
-    match slot {
-        Some(waker) if waker.will_wake(cx.waker()) => {}
-        _ => *slot = Some(cx.waker().clone()),
-    }
+    (slot.get_or_insert_with(|| cx.waker().clone())).clone_from(cx.waker());
 }
 
 pub(super) struct Incoming<'a> {
@@ -217,11 +236,8 @@ impl Handler for Incoming<'_> {
             if self.intake.held.is_refused() {
                 call.head = 0;
                 call.refuse();
-                head = Head::Refused(Refusal::new(
-                    503,
-                    Code::ResourceExhausted,
-                    "too many requests",
-                ));
+                let text = "too many requests";
+                head = Head::Refused(Refusal::new(503, Code::ResourceExhausted, text));
             }
         }
         self.opened.push((id, head));
@@ -267,17 +283,13 @@ impl Handler for Incoming<'_> {
     }
 
     fn reset(&mut self, _: u32, mut call: Receiving, _: H2Code, unsent: usize) {
-        if let Some(meter) = &call.meter {
-            meter.sub(unsent);
-        }
+        call.unqueue(unsent);
         call.wake();
     }
 
     fn moved(&mut self, _: u32, call: &mut Receiving, bytes: usize) {
         call.blocked_since = None;
-        if let Some(meter) = &call.meter {
-            meter.sub(bytes);
-        }
+        call.unqueue(bytes);
     }
 
     fn window_opened(&mut self, call: &mut Receiving) {

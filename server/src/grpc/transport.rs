@@ -13,9 +13,9 @@ use http2::{Code as H2Code, Connection, Encoded, Pieces, Role};
 
 use super::fairness::Turn;
 use super::http_request::is_hop_by_hop;
-use super::message::{self, Decoder, Reply};
+use super::message::{self, Reply};
 use super::metadata::is_grpc_refusal;
-use super::receiving::{Intake, MESSAGE_BYTES_MIN, Receiving, set_waker, too_many, wake};
+use super::receiving::{Intake, MESSAGE_BYTES_MIN, Receiving, set_waker, wake};
 use super::sending::SendClass;
 use super::status::{Code, Status};
 use crate::admission::account::Account;
@@ -171,13 +171,8 @@ impl Transport {
         let plain = message::inflate(message, bytes_max);
         let made = plain.as_ref().map_or(bytes_max, Bytes::len);
         self.coded.set(self.coded.get() + message.len() + made);
-        call.plain = plain.as_ref().map_or(0, Bytes::len);
-        call.account();
-        let plain = match self.intake.held.is_refused() {
-            true => Err(too_many()),
-            false => plain,
-        };
-        plain.inspect_err(|status| call.failed = Some(status.clone()))
+        let held = call.hold(plain.as_ref().map_or(0, Bytes::len), &self.intake.held);
+        (held.and(plain)).inspect_err(|status| call.failed = Some(status.clone()))
     }
 
     /// Charges the request of a call that may wait indefinitely, until the call ends.
@@ -187,12 +182,7 @@ impl Transport {
         }
         let h2 = &mut *self.h2.borrow_mut();
         let call = h2.stream(id).ok_or_else(canceled)?;
-        call.plain = bytes;
-        call.account();
-        match self.intake.held.is_refused() {
-            true => Err(too_many()),
-            false => Ok(()),
-        }
+        call.hold(bytes, &self.intake.held)
     }
 
     /// Returns the error of a failed call whose handler holds a charged message. Only ending the
@@ -222,16 +212,8 @@ impl Transport {
 
     /// Ready once the call is closed or its input has failed, for example on a buffer limit.
     pub fn poll_failed(&self, id: u32, cx: &Context<'_>) -> Poll<Status> {
-        match self.h2.borrow_mut().stream(id) {
-            None => Poll::Ready(canceled()),
-            Some(call) => match &call.failed {
-                Some(status) => Poll::Ready(status.clone()),
-                None => {
-                    set_waker(&mut call.watcher, cx);
-                    Poll::Pending
-                }
-            },
-        }
+        let failed = (self.h2.borrow_mut().stream(id)).and_then(|call| call.failed.clone());
+        failed.map_or_else(|| self.poll_gone(id, cx).map(|()| canceled()), Poll::Ready)
     }
 
     pub fn poll_gone(&self, id: u32, cx: &Context<'_>) -> Poll<()> {
@@ -304,8 +286,7 @@ impl Transport {
             self.dismiss(h2, id);
         }
         let sent = h2.headers_out(id, is_whole, |block| {
-            let mut digits = [0; 3];
-            block.common(b":status", decimal(status, &mut digits));
+            block.common(b":status", &decimal(status));
             for header in headers.iter().filter(|it| !is_hop_by_hop(it.name)) {
                 block.unique(header.name.to_ascii_lowercase().as_bytes(), header.value);
             }
@@ -326,10 +307,8 @@ impl Transport {
     pub fn abandon(&self, id: u32) {
         let h2 = &mut *self.h2.borrow_mut();
         self.dismiss(h2, id);
-        if let Some((call, unsent)) = h2.reset_out(id, H2Code::INTERNAL_ERROR)
-            && let Some(meter) = &call.meter
-        {
-            meter.sub(unsent);
+        if let Some((call, unsent)) = h2.reset_out(id, H2Code::INTERNAL_ERROR) {
+            call.unqueue(unsent);
         }
         self.touch();
     }
@@ -364,8 +343,7 @@ impl Transport {
             false => b"text/plain; charset=utf-8",
         };
         let _ = h2.headers_out(id, is_grpc, |block| {
-            let mut digits = [0; 3];
-            block.common(b":status", decimal(http, &mut digits));
+            block.common(b":status", &decimal(http));
             block.common(b"content-type", content_type);
             block.common(b"grpc-status", status.code.digits().as_bytes());
             block.unique(b"grpc-message", text.as_bytes());
@@ -384,18 +362,8 @@ impl Transport {
 
     /// Drops a call's unconsumed input and returns its flow-control credit.
     fn dismiss(&self, h2: &mut Connection<Receiving>, id: u32) {
-        if let Some(call) = h2.stream(id) {
-            call.held.resize(0);
-            call.messages.clear();
-            call.queued = 0;
-            call.plain = 0;
-            call.decoder = Decoder::new(0);
-            let closed = Status::new(Code::Internal, "the call has ended");
-            call.failed.get_or_insert(closed);
-            let owed = std::mem::take(&mut call.owed);
-            if owed > 0 {
-                h2.release(id, owed);
-            }
+        if let Some(owed @ 1..) = h2.stream(id).map(Receiving::close) {
+            h2.release(id, owed);
         }
     }
 }
@@ -404,10 +372,9 @@ fn canceled() -> Status {
     Status::new(Code::Canceled, "context canceled")
 }
 
-fn decimal(number: u16, digits: &mut [u8; 3]) -> &[u8] {
+fn decimal(number: u16) -> [u8; 3] {
     let n = number.min(999);
-    *digits = [n / 100, n / 10 % 10, n % 10].map(|d| b'0' + d as u8);
-    digits
+    [n / 100, n / 10 % 10, n % 10].map(|d| b'0' + d as u8)
 }
 
 /// The client is gone or has cancelled: nothing more can be sent.

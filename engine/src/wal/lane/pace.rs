@@ -11,23 +11,13 @@ use crate::env::task::sleep;
 /// On a disk of few operations a second, a frame waits long even for one write of zeros.
 const PAUSE_TIMES: u32 = 16;
 
-/// Paces the writes of one fill.
-pub(in crate::wal) struct Pacer<'a> {
-    lane: &'a Lane,
-    cycle: DutyCycle,
-}
-
-impl<'a> Pacer<'a> {
-    pub fn new(lane: &'a Lane) -> Self {
-        let cycle = DutyCycle::new(PAUSE_TIMES, lane.next().0);
-        Self { lane, cycle }
-    }
-
-    /// Waits until the next write of zeros is due, or until the fill is needed.
-    pub async fn pause(&mut self) {
-        let needed = (self.lane.0.upkeep).until(|| is_needed(self.lane).then_some(()));
+/// What a fill awaits before each write of zeros. A pause ends early once the fill is needed.
+pub(in crate::wal) fn pauses(lane: &Lane) -> impl AsyncFnMut() {
+    let mut cycle = DutyCycle::new(PAUSE_TIMES, lane.next().0);
+    async move || {
+        let needed = lane.0.upkeep.until(|| is_needed(lane).then_some(()));
         let pause = async |time| _ = select(pin!(needed), sleep(time)).await;
-        self.cycle.step(self.lane.next().0, pause).await;
+        cycle.step(lane.next().0, pause).await;
     }
 }
 
@@ -52,12 +42,12 @@ mod tests {
         let disk = MemoryDisk::new(1);
         let (lane, _) = disk.run(open(&disk, small(256))).unwrap().unwrap();
         lane.0.is_paced.set(true);
-        let mut pacer = Pacer::new(&lane);
+        let mut pause = pauses(&lane);
         let mut pauses_after = |index, bytes| {
             if bytes > 0 {
                 lane.append(head(index), &[&vec![0; bytes]], None).unwrap();
             }
-            disk.run(pacer.pause()).is_none()
+            disk.run(pause()).is_none()
         };
         assert!(!pauses_after(0, 0) && !pauses_after(0, 0), "it is idle");
         assert!(pauses_after(1, 1000));
