@@ -29,6 +29,9 @@ const HOST_SPARE_PARTS: u64 = 4;
 /// second, a loaded server releases and faults in hundreds of megabytes a second.
 const KEEP_FREED_MS: [i64; 2] = [10_000, 10];
 
+/// Freed memory counts against the cache. It goes back at once if it exceeds 1/N of the limit.
+const FREED_PARTS: u64 = 16;
+
 /// With plenty of memory, a thread collects at every Nth poll.
 const COLLECT_POLLS: u64 = 10;
 
@@ -155,8 +158,9 @@ pub(super) async fn release_freed(core: CoreId, ledger: Arc<Ledger>, evict: impl
     for poll in 1.. {
         next_period(POLL_INTERVAL, core).await;
         evict();
-        if ledger.limit() < LITTLE_BYTES || poll % COLLECT_POLLS == 0 {
-            collect(false);
+        let is_much = ledger.used() > ledger.allocated() + ledger.limit() / FREED_PARTS;
+        if is_much || ledger.limit() < LITTLE_BYTES || poll % COLLECT_POLLS == 0 {
+            collect(is_much);
             ledger.measure();
         }
     }
