@@ -6,10 +6,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use engine::limits::PAGE_BYTES;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use loadgen::client::calls::{self, Values, paths};
-use loadgen::client::{Channel, Slot, Status, frame, within};
+use loadgen::client::{Channel, Slot, Status, frame, metrics, within};
 use rand::seq::SliceRandom;
 use testkit::client::pb;
 use testkit::limit::WAIT_TIMEOUT;
@@ -163,6 +164,7 @@ async fn list(host: &Host) -> List {
             break;
         }
     }
+    let missed_before = missed_bytes(host).await;
     let (before, began) = (read_bytes(), Instant::now());
     let list = async {
         let request = frame(&mut BytesMut::new(), &all_pods());
@@ -170,12 +172,23 @@ async fn list(host: &Host) -> List {
         channel.count(paths::RANGE_STREAM, request).await
     };
     let listed = within(WAIT_TIMEOUT, list).await;
+    let (read, seconds) = (read_bytes() - before, began.elapsed().as_secs_f64());
+    // A rewrite of files pauses between its reads, so it can seem to have ended.
+    let missed = missed_bytes(host).await.zip(missed_before);
+    let missed = missed.and_then(|(now, before)| now.checked_sub(before));
     List {
         bytes: listed.as_ref().map_or(0, |bytes| *bytes as u64),
-        read_bytes: read_bytes() - before,
-        seconds: began.elapsed().as_secs_f64(),
+        read_bytes: read.min(missed.unwrap_or(u64::MAX)),
+        seconds,
         error: listed.err().map(|it| it.message),
     }
+}
+
+/// The most bytes that the pages can have which a Stoa has missed in its cache since its start.
+async fn missed_bytes(host: &Host) -> Option<u64> {
+    let page = metrics::page(&host.plain, 0).await?;
+    let misses = metrics::sum(&page, "stoa_core_page_misses_total")?;
+    Some(misses as u64 * PAGE_BYTES as u64)
 }
 
 fn all_pods() -> pb::RangeRequest {

@@ -16,8 +16,13 @@ pub async fn gauge(options: &Options, number: usize, name: &str) -> Option<f64> 
 /// The page cache's part of a Stoa's resident memory. `None` for the page of another server.
 pub fn cache_bytes(page: &str) -> Option<f64> {
     // Older releases have only a gauge for each core.
-    let of_cores = crate::shape::samples(page, "stoa_core_page_cache_bytes").map(|it| it.1);
-    value(page, "stoa_memory_cache_bytes").or(of_cores.reduce(|a, b| a + b))
+    value(page, "stoa_memory_cache_bytes").or_else(|| sum(page, "stoa_core_page_cache_bytes"))
+}
+
+/// The metric `name` of `page`, summed over its labels.
+pub fn sum(page: &str, name: &str) -> Option<f64> {
+    let values = crate::shape::samples(page, name).map(|it| it.1);
+    values.reduce(|a, b| a + b)
 }
 
 /// The metric `name` of `page`, if it has no labels.
