@@ -62,8 +62,10 @@ impl<T> LeastServed<T> {
     }
 
     /// Notes the turn that has just ended, of a task that is not in the queue. Adds it to
-    /// the task's `service_ns`.
-    pub fn note_turn(&mut self, service_ns: &mut u64, took_ns: u64) {
+    /// the task's `service_ns`. Returns whether that task was fresh, and the next is far from it.
+    pub fn note_turn(&mut self, service_ns: &mut u64, took_ns: u64) -> bool {
+        let next_ns = self.ready.first_key_value().map_or(0, |(it, _)| it.0);
+        let is_busy_next = self.was_fresh && next_ns + CREDIT_NS / 2 > self.fair_service_ns;
         *service_ns = match turn::has_stepped_back() {
             true => u64::MAX,
             // This clears that mark of a task that has run without queueing.
@@ -74,6 +76,7 @@ impl<T> LeastServed<T> {
         if std::mem::take(&mut self.was_fresh) {
             self.fair_service_ns += took_ns.min(CREDIT_NS) / (self.ready.len() as u64 + 1);
         }
+        is_busy_next
     }
 }
 
@@ -147,6 +150,25 @@ mod tests {
                 let (service_ns, flood) = run(&mut queue, |_| SLICE_NS);
                 queue.push(service_ns, flood);
             }
+        }
+    }
+
+    #[test]
+    fn only_the_last_small_task_before_a_flood_ends_a_round() {
+        let (mut queue, mut flood_ns) = (LeastServed::default(), 0);
+        for round in 0..10 {
+            queue.push(flood_ns, "flood");
+            queue.push(0, "small");
+            queue.push(0, "small");
+            let ends = [(); 3].map(|()| {
+                let (mut service_ns, task) = queue.pop().unwrap();
+                let took_ns = if task == "flood" { SLICE_NS } else { 1000 };
+                let ends = queue.note_turn(&mut service_ns, took_ns);
+                flood_ns = flood_ns.max(service_ns);
+                (task, ends)
+            });
+            let wanted = [("small", false), ("small", true), ("flood", false)];
+            assert!(round < 2 || ends == wanted, "{ends:?}");
         }
     }
 

@@ -131,8 +131,10 @@ impl RunQueues {
             let task = self.pop(class).expect("only a round takes tasks");
             let (label, turn_began_ns) = (*task.metadata(), self.scheduler.now_ns());
             self.scheduler.run(class, label.activity, || task.run());
-            if class == Class::Short {
-                self.charge(label, self.scheduler.now_ns() - turn_began_ns);
+            let took_ns = self.scheduler.now_ns() - turn_began_ns;
+            if class == Class::Short && self.charge(label, took_ns) && self.is_flooded.get() {
+                // What small tasks have for other members goes out before the flood's next slice.
+                return since_ns.set(self.scheduler.now_ns());
             }
             if self.scheduler.now_ns() - began_ns >= SLICE_NS {
                 break;
@@ -144,11 +146,13 @@ impl RunQueues {
         }
     }
 
-    /// Ends the turn of a short task.
-    fn charge(&self, label: Label, took_ns: u64) {
-        (self.short.borrow_mut()).note_turn(&mut self.services_ns.borrow_mut()[label.key], took_ns);
+    /// Ends the turn of a short task. Returns whether it was a small one, and a busy one is next.
+    fn charge(&self, Label { key, .. }: Label, took_ns: u64) -> bool {
+        let is_busy_next =
+            (self.short.borrow_mut()).note_turn(&mut self.services_ns.borrow_mut()[key], took_ns);
         if let Some(task) = self.unfinished.take() {
             self.push(task);
         }
+        is_busy_next
     }
 }
