@@ -49,7 +49,7 @@ const HEADER_BYTES_MAX: u32 = 1 << 20;
 // Writes.
 
 /// The least and the largest window of a member.
-pub(super) const WINDOW_BYTES_MIN: usize = 896 << 10;
+pub(super) const WINDOW_BYTES_MIN: usize = 1280 << 10;
 pub(super) const WINDOW_BYTES_MAX: usize = 64 << 20;
 
 /// What batching and a busy CPU may add to a write's latency without narrowing the window.
@@ -70,7 +70,7 @@ pub(super) const OVERDRAFT_WRITES: usize = 64;
 pub(super) const OVERDRAFT_PER_CALL: usize = 8;
 
 /// What stands for the CPU time of one operation in a transaction, far away and nearby.
-const OPERATION_BYTES: std::ops::RangeInclusive<u64> = 384..=768;
+const OPERATION_BYTES: std::ops::RangeInclusive<u64> = 384..=1280;
 
 /// A connection's turn in a queue goes on for this much after its first request. Writes that are
 /// let in together are answered with one send.

@@ -178,7 +178,7 @@ fn more_large_transactions_run_at_once_between_zones() {
             (0..64).map(|_| client.put(bytes, 0, &Model(base_ms, 0))),
         ))
     };
-    assert_eq!(running(1), WINDOW_BYTES_MIN.div_ceil(80_300));
+    assert_eq!(running(1), WINDOW_BYTES_MIN.div_ceil(131_500));
     assert!(running(20) > 40);
 }
 
