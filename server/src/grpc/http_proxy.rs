@@ -3,6 +3,7 @@
 use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::pin;
+use std::rc::Rc;
 
 use bytes::BytesMut;
 use client::http1::Response;
@@ -16,6 +17,7 @@ use super::http_request::{Page, Pages};
 use super::metadata::Metadata;
 use super::status::{Code, Status};
 use super::stream::{Inbound, Outbound};
+use super::transport::Transport;
 use crate::admission::account::Class;
 use crate::net::http_body::{Body, Framing};
 
@@ -40,8 +42,7 @@ pub(super) async fn run<S, T: Time>(context: &Context<S, T>, pages: &Pages, id: 
         }
         Err(poll_fn(|cx| link.poll_failed(id, cx)).await)
     };
-    let outbound = Outbound::new(link.clone(), id, Class::Streamed);
-    let told = tell(from, &outbound, page.wants_head);
+    let told = tell(from, link, id, page.wants_head);
     let answered = async {
         match select(pin!(told), select(pin!(served), pin!(asked))).await {
             Either::Left((told, _)) => told,
@@ -74,9 +75,11 @@ async fn ask(mut inbound: Inbound, mut to: WriteHalf<DuplexStream>) -> Result<()
 /// Reads the HTTP/1 response from the pipe and relays it to the client.
 async fn tell(
     mut from: ReadHalf<DuplexStream>,
-    outbound: &Outbound,
+    link: &Rc<Transport>,
+    id: u32,
     wants_head: bool,
 ) -> Result<(), Status> {
+    let outbound = Outbound::new(link.clone(), id, Class::Streamed);
     let mut buf = BytesMut::new();
     let framing = loop {
         let parsed = Response::parse(&buf).map_err(io::Error::other);
@@ -87,7 +90,7 @@ async fn tell(
                 false => length.map_or(Framing::Chunked, Framing::Length),
             };
             let is_whole = framing == Framing::Length(0);
-            outbound.send_http_head(head.code, &head.headers, is_whole)?;
+            link.send_http_head(id, head.code, &head.headers, is_whole)?;
             if is_whole {
                 return Ok(());
             }
@@ -104,9 +107,10 @@ async fn tell(
         let is_last = body.is_ended();
         if !piece.is_empty() || is_last {
             outbound.room().await;
-            outbound.send_http_body(piece.freeze(), is_last)?;
+            outbound.send_http_body(piece.freeze())?;
         }
         if is_last {
+            link.end_http_body(id);
             return Ok(());
         }
         read(&mut from, &mut buf).await?;

@@ -189,28 +189,9 @@ impl Outbound {
         Ok(())
     }
 
-    /// Sends the headers of a non-gRPC response. `is_whole` means that no body follows.
-    pub(super) fn send_http_head(
-        &self,
-        status: u16,
-        headers: &[httparse::Header<'_>],
-        is_whole: bool,
-    ) -> Result<(), Gone> {
-        let sending = &*self.0;
-        sending
-            .link
-            .send_http_head(sending.id, status, headers, is_whole)
-    }
-
     /// Sends part of the body of a non-gRPC response.
-    pub(super) fn send_http_body(&self, part: Bytes, is_last: bool) -> Result<(), Gone> {
-        let sending = &*self.0;
-        let part = part.into();
-        sending.link.send_pieces(sending.id, part, &sending.meter)?;
-        if is_last {
-            sending.link.end_http_body(sending.id);
-        }
-        Ok(())
+    pub(super) fn send_http_body(&self, part: Bytes) -> Result<(), Gone> {
+        (self.0.link).send_pieces(self.0.id, part.into(), &self.0.meter)
     }
 
     /// Returns an ID for the client's connection, unique among open connections.

@@ -274,6 +274,7 @@ impl Transport {
         Ok(())
     }
 
+    /// Sends the headers of a non-gRPC response. `is_whole` means that no body follows.
     pub fn send_http_head(
         &self,
         id: u32,
