@@ -13,8 +13,13 @@ const PAUSE_TIMES: u32 = 16;
 
 /// What a fill awaits before each write of zeros. A pause ends early once the fill is needed.
 pub(in crate::wal) fn pauses(lane: &Lane) -> impl AsyncFnMut() {
-    let mut cycle = DutyCycle::new(PAUSE_TIMES, lane.next().0);
+    let mut cycle = None;
     async move || {
+        // A lane that is not running yet, as in an upgrade, may have no clock.
+        if !lane.0.is_paced.get() {
+            return;
+        }
+        let cycle = cycle.get_or_insert_with(|| DutyCycle::new(PAUSE_TIMES, lane.next().0));
         let needed = lane.0.upkeep.until(|| is_needed(lane).then_some(()));
         let pause = async |time| _ = select(pin!(needed), sleep(time)).await;
         cycle.step(lane.next().0, pause).await;
@@ -24,8 +29,7 @@ pub(in crate::wal) fn pauses(lane: &Lane) -> impl AsyncFnMut() {
 /// Whether anything waits for the fill, or soon will.
 fn is_needed(lane: &Lane) -> bool {
     let state = lane.0.state.borrow();
-    let is_ample =
-        lane.0.is_paced.get() && state.left_bytes() > state.options.segment_bytes / 4 * 3;
+    let is_ample = state.left_bytes() > state.options.segment_bytes / 4 * 3;
     !is_ample || state.awaits_segment() || state.starved || state.releasable().is_some()
 }
 
