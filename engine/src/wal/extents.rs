@@ -17,7 +17,8 @@ pub(super) const EXTENT_BYTES: usize = 1 << 20;
 /// For the rest of a frame that begins in the extent.
 const OVERLAP_BYTES: usize = 64 << 10;
 
-const EXTENTS_MAX: usize = 64;
+/// How much of the logs is kept where memory is short, and where it is ample.
+const KEPT_BYTES: [usize; 2] = [16 << 20, 64 << 20];
 const KEPT_FOR: Duration = Duration::from_secs(2);
 
 /// No core can wake a task of another, so those that wait for its read look again.
@@ -41,9 +42,11 @@ impl Extents {
         }
     }
 
-    /// How much of the logs is kept at most, with the memory that is free now.
+    /// How much of the logs is kept at most, with the memory that is free now. The page cache pays
+    /// for each byte, so this takes less than a queue may.
     pub(crate) fn capacity_bytes(&self) -> usize {
-        (EXTENTS_MAX * EXTENT_BYTES).min(self.memory.spare_share())
+        let (share, [least, most]) = (self.memory.spare_share(), KEPT_BYTES);
+        (share / 4).clamp(least, most).min(share)
     }
 
     /// The bytes lack the frames that were written since they were read, and all if that failed.

@@ -20,7 +20,7 @@ const READ_INTERVALS: [Duration; 2] = [Duration::from_millis(100), Duration::fro
 const OTHERS_BYTES_PER_SECOND: f64 = 1e9;
 
 /// With a lower limit, what the heap has freed goes back to the kernel promptly.
-const LITTLE_BYTES: u64 = 1 << 30;
+const LITTLE_BYTES: u64 = 2 << 30;
 
 /// Without a memory limit, the page cache leaves 1/N of the host's memory available.
 const HOST_SPARE_PARTS: u64 = 4;
