@@ -1,10 +1,12 @@
 //! Node-wide checkpoints of all shards, and their transfer between members.
 
+mod catch_up;
 pub(crate) mod fetch;
 pub(crate) mod pace;
 mod renewal;
 pub(crate) mod send;
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::rc::Rc;
@@ -21,10 +23,11 @@ use crate::error::{Class, Error};
 use crate::format::checkpoint::INDEX_VERSION;
 use crate::format::identity::Identity;
 use crate::format::manifest::{LogEnd, Manifest, ShardImage};
-use crate::ids::{LaneId, MemberId, ShardId};
+use crate::ids::{LaneId, ShardId};
 use crate::level;
 use crate::limits::CHECKPOINT_WAL_BYTES;
 use crate::mvcc::checkpoint;
+use crate::node::cluster::checkpoints::catch_up::{CatchUp, Progress};
 use crate::node::cluster::checkpoints::pace::ReclaimPace;
 use crate::node::cluster::install::HELD;
 use crate::node::cluster::local_member::LocalMember;
@@ -93,6 +96,8 @@ pub(crate) struct Checkpoints {
     local: Rc<LocalMember>,
     /// Locked while a checkpoint is written, read or replaced, and while the reserve changes.
     state: Mutex<CheckpointState>,
+    /// A member has finished its copy, and none has asked for a part since.
+    is_copied: Cell<bool>,
     reserve: Reserve,
     reserve_shortage: SpaceShortage,
     pace: ReclaimPace,
@@ -103,6 +108,7 @@ impl Checkpoints {
         Self {
             local: local.clone(),
             state: Mutex::new(state),
+            is_copied: Cell::new(false),
             reserve: Reserve::new(local.disk.clone(), local.context.space.clone()),
             reserve_shortage: SpaceShortage::default(),
             pace: ReclaimPace::default(),
@@ -121,7 +127,7 @@ impl Checkpoints {
 
     /// Task that checkpoints once the log has grown enough.
     pub async fn run(self: Rc<Self>) {
-        let (context, mut replicated) = (&self.local.context, BTreeMap::new());
+        let (context, mut catch_up) = (&self.local.context, CatchUp::default());
         let (order, space, now) = (&context.order, &context.space, || context.clock.now_ns());
         loop {
             next_period(POLL_INTERVAL, context.core).await;
@@ -136,8 +142,9 @@ impl Checkpoints {
                 self.refill_reserve().await;
                 (state.held_until_ns > now(), state.meta_bytes)
             };
-            if is_held && self.is_member_catching_up(&mut replicated).await {
-                self.state.lock().await.hold(now());
+            match is_held {
+                true => self.follow(&mut catch_up).await,
+                false => catch_up = CatchUp::default(),
             }
             let times = if is_held && context.memory.room() > 0 {
                 HELD_TIMES
@@ -170,17 +177,17 @@ impl Checkpoints {
         }
     }
 
-    /// Whether a member has advanced since the last poll, but not to where the logs ended then.
-    /// `replicated` holds that poll's entry counts and is updated.
-    async fn is_member_catching_up(&self, replicated: &mut BTreeMap<MemberId, u64>) -> bool {
-        let now = self.local.shards.progress().await.unwrap_or_default();
-        let before = std::mem::replace(replicated, now);
-        let end = before.get(&self.local.about.member).copied().unwrap_or(0);
-        let is_on_its_way = |(member, had): (&MemberId, &u64)| {
-            let has = replicated.get(member);
-            has.is_some_and(|has| had < has && *has < end)
-        };
-        before.iter().any(is_on_its_way)
+    /// Holds the log while a member catches up from it, and ends the hold once the last member to
+    /// copy the checkpoint has caught up. Retired files stay on the disk for as long as it lasts.
+    async fn follow(&self, catch_up: &mut CatchUp) {
+        let logs = self.local.shards.progress_by_log().await;
+        let progress = catch_up.poll(self.local.about.member, logs.unwrap_or_default());
+        let mut state = self.state.lock().await;
+        match progress {
+            Progress::Advancing => _ = state.hold(self.local.context.clock.now_ns()),
+            Progress::Complete if self.is_copied.take() => state.held_until_ns = 0,
+            Progress::Complete | Progress::Stalled => {}
+        }
     }
 
     /// Writes a checkpoint, using the space reserve if the disk is full.

@@ -76,6 +76,7 @@ impl Sender {
     ) {
         let (context, now) = (&self.local.context, self.local.context.clock.now_ns());
         self.transfers().note_activity(to, now);
+        self.checkpoints.is_copied.set(false);
         // The peer asks again if a checkpoint is being written or the link is slow.
         let mut requests = self.part_requests.borrow_mut();
         if let Some(is_sent) = requests.get(&(to, token)) {
@@ -108,6 +109,7 @@ impl Sender {
         self.ahead.take();
         self.renewals.borrow_mut().note(outcome);
         if outcome == Outcome::Copied {
+            self.checkpoints.is_copied.set(true);
             let empty = PeerMessage::CheckpointPart {
                 token,
                 generation: 0,

@@ -22,7 +22,7 @@ pub(crate) mod files;
 pub(crate) mod merge;
 
 /// How long new checkpoints are deferred after the receiver's last progress. It restarts after the
-/// copy and then needs the log that follows this checkpoint.
+/// copy and then needs the log that follows this checkpoint, until it has caught up.
 pub(crate) const HELD: Duration = Duration::from_secs(30);
 
 /// Size of one transferred part. Entries queue behind each on the connection.

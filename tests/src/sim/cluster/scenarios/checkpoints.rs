@@ -98,33 +98,61 @@ fn checkpoint_install_survives_full_disk() {
     });
 }
 
+fn roomy(shape: &mut Shape) {
+    (shape.segment_bytes, shape.checkpoint_bytes) = (4 << 20, 1 << 20);
+}
+
+/// Large enough for a message of its own.
+fn large_put() -> Request {
+    Request::Put(PutRequest {
+        key: key_in(0).into(),
+        value: vec![1; 150 << 10].into(),
+        ..PutRequest::default()
+    })
+}
+
 /// Otherwise it would copy one checkpoint after another for as long as the load lasts.
 #[test]
 #[ignore = "tests/run system"]
 fn log_is_retained_while_receiver_catches_up() {
-    let roomy =
-        |shape: &mut Shape| (shape.segment_bytes, shape.checkpoint_bytes) = (4 << 20, 1 << 20);
-    // Large enough for a message of its own.
-    let put = Request::Put(PutRequest {
-        key: key_in(0).into(),
-        value: vec![1; 150 << 10].into(),
-        ..PutRequest::default()
-    });
     run_script(3, 0, roomy, |cluster| {
         let [leader, slow, _] = cluster.started();
         cluster.purge_logs();
+        // A put comes during the copy, so the member is behind from its restart on.
+        cluster.drop_if(|_, it| matches!(it, PeerMessage::CheckpointPart { .. }));
         cluster.wipe(slow);
-        cluster.wait(5);
+        cluster.wait(3);
         let allowed = Rc::new(Cell::new(group_0(leader).status().0));
+        assert!(cluster.request(large_put()).is_some());
         let (id, limit) = (slow.id, allowed.clone());
         cluster.drop_if(move |to, it| {
             to == id && extends(it).is_some_and(|(shard, len)| shard == 0 && len > limit.get())
         });
+        cluster.wait(5);
+        assert_eq!(cluster.summary.borrow().replaced, 1);
         for _ in 0..15 {
-            (0..3).for_each(|_| assert!(cluster.request(put.clone()).is_some()));
+            (0..3).for_each(|_| assert!(cluster.request(large_put()).is_some()));
             allowed.update(|len| len + 1);
         }
         assert_eq!(cluster.summary.borrow().replaced, 1);
+    });
+}
+
+/// Until its next checkpoint, the sender deletes no log and no page file that it has rewritten.
+#[test]
+#[ignore = "tests/run system"]
+fn sender_writes_checkpoints_again_once_the_receiver_has_caught_up() {
+    run_script(3, 0, roomy, |cluster| {
+        let [leader, wiped, _] = cluster.started();
+        cluster.purge_logs();
+        cluster.wipe(wiped);
+        cluster.wait(8);
+        assert_eq!(cluster.summary.borrow().replaced, 1);
+        let cores = cluster.net.serving(leader.id).unwrap();
+        let checkpoints = &cores[0].context().counts.checkpoints;
+        let before = checkpoints.get();
+        (0..10).for_each(|_| assert!(cluster.request(large_put()).is_some()));
+        assert!(checkpoints.get() > before, "the log is still held");
     });
 }
 
