@@ -13,7 +13,7 @@ use futures::future::LocalBoxFuture;
 use super::cost::ReadCost;
 use super::meter::Reserved;
 use crate::error::Error;
-use crate::limits::READ_ALLOWANCE_BYTES;
+use crate::limits::{GET_ALLOWANCE_BYTES, READ_ALLOWANCE_BYTES};
 
 /// What a request waits for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,6 +26,7 @@ pub struct Demand {
 
 impl Demand {
     pub const ALLOWANCE: Self = Self::response(READ_ALLOWANCE_BYTES);
+    pub const GET_ALLOWANCE: Self = Self::response(GET_ALLOWANCE_BYTES);
 
     pub const fn response(response_bytes: usize) -> Self {
         Self {

@@ -269,7 +269,8 @@ impl Budget for Account {
         request_bytes: usize,
     ) -> LocalBoxFuture<'static, Result<Admitted, Error>> {
         Box::pin(async move {
-            let (bytes, is_found) = (demand.response_bytes, demand != Demand::ALLOWANCE);
+            let bytes = demand.response_bytes;
+            let is_found = !matches!(demand, Demand::ALLOWANCE | Demand::GET_ALLOWANCE);
             let class = self.class_of(call, bytes + TINY_BYTES_MAX);
             if is_found {
                 self.wait(Need::Window, call, request_bytes).await?;

@@ -10,7 +10,7 @@ use crate::env::task::boxed;
 use crate::error::Error;
 use crate::ids::ShardId;
 use crate::keys::KeyRange;
-use crate::limits::{HELD_PAGES_BYTES, READ_ALLOWANCE_BYTES, RETRIES_MAX};
+use crate::limits::{GET_ALLOWANCE_BYTES, HELD_PAGES_BYTES, RETRIES_MAX};
 use crate::mvcc::pages::HeldPages;
 use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::{GetInShard, size};
@@ -160,7 +160,7 @@ impl Reads {
         &self,
         request: &RangeRequest,
     ) -> impl Future<Output = Result<Admitted, Error>> + use<> {
-        (self.context.caller()).take(Demand::ALLOWANCE, size::alone(&request.range))
+        (self.context.caller()).take(Demand::GET_ALLOWANCE, size::alone(&request.range))
     }
 
     /// Reads one key from any core's shard, and allocates nothing but the reply.
@@ -173,7 +173,7 @@ impl Reads {
             if let Some(Ok(it)) = self
                 .shards
                 .get(shard)
-                .map(|own| read::get(own, request, at, READ_ALLOWANCE_BYTES))
+                .map(|own| read::get(own, request, at, GET_ALLOWANCE_BYTES))
             {
                 return Ok(reply(current, [it.run], false, it.count));
             }
@@ -184,7 +184,7 @@ impl Reads {
                     GetInShard {
                         request: request.clone(),
                         at,
-                        bytes_max: READ_ALLOWANCE_BYTES,
+                        bytes_max: GET_ALLOWANCE_BYTES,
                     },
                 )
                 .await;
