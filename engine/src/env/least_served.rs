@@ -4,13 +4,22 @@
 //! This is start-time fair queueing. A task's *service* is the time that it has run, but never far
 //! from the *fair service*, which a task that was always ready would have had. So a task gains
 //! nothing by having been idle for long, and pays little if the thread was suspended in its turn.
+//!
+//! Tasks that have [stepped back](turn::step_back) take turns in a line of their own. It runs when
+//! no other task is ready, and has half of the time if others always are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::turn::{self, SLICE_NS};
 
 /// How far a task's service may lie behind the fair service, or ahead of it.
 const CREDIT_NS: u64 = SLICE_NS;
+
+/// How far the line's time may be ahead of the other tasks' time, or behind it.
+const LINE_LEAD_NS: i64 = 8 * SLICE_NS as i64;
+
+/// Stands for the service of a task that has stepped back.
+const STEPPED_BACK: u64 = u64::MAX;
 
 /// Ready tasks. Whoever runs them keeps the service of those that are not ready.
 pub struct LeastServed<T> {
@@ -18,8 +27,20 @@ pub struct LeastServed<T> {
     ready: BTreeMap<(u64, u64), T>,
     fair_service_ns: u64,
     arrivals: u64,
-    /// Whether the task that was taken last had the least service that a task can have.
-    was_fresh: bool,
+    line: VecDeque<T>,
+    /// How much more time the line has had than the other tasks.
+    line_lead_ns: i64,
+    last: Taken,
+}
+
+/// The task that was taken last, until its turn is noted.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Taken {
+    /// It had the least service that a task can have.
+    Fresh,
+    FromLine,
+    #[default]
+    Other,
 }
 
 impl<T> Default for LeastServed<T> {
@@ -28,22 +49,28 @@ impl<T> Default for LeastServed<T> {
             ready: BTreeMap::new(),
             fair_service_ns: CREDIT_NS,
             arrivals: 0,
-            was_fresh: false,
+            line: VecDeque::new(),
+            line_lead_ns: 0,
+            last: Taken::Other,
         }
     }
 }
 
 impl<T> LeastServed<T> {
     pub fn len(&self) -> usize {
-        self.ready.len()
+        self.ready.len() + self.line.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.ready.is_empty()
+        self.len() == 0
     }
 
     /// Returns the service with which the task waits. That of a new task is 0 before.
     pub fn push(&mut self, service_ns: u64, task: T) -> u64 {
+        if service_ns == STEPPED_BACK {
+            self.line.push_back(task);
+            return self.fair_service_ns;
+        }
         let service_ns = service_ns.clamp(
             self.fair_service_ns - CREDIT_NS,
             self.fair_service_ns + CREDIT_NS,
@@ -55,25 +82,49 @@ impl<T> LeastServed<T> {
 
     /// The next task and its service.
     pub fn pop(&mut self) -> Option<(u64, T)> {
+        let is_line_due = self.ready.is_empty() || self.line_lead_ns < 0;
+        if let Some(task) = self.line.pop_front_if(|_| is_line_due) {
+            self.last = Taken::FromLine;
+            return Some((self.fair_service_ns, task));
+        }
         let ((service_ns, _), task) = self.ready.pop_first()?;
-        self.was_fresh = service_ns + CREDIT_NS <= self.fair_service_ns;
+        self.last = match service_ns + CREDIT_NS <= self.fair_service_ns {
+            true => Taken::Fresh,
+            false => Taken::Other,
+        };
         self.fair_service_ns = self.fair_service_ns.max(service_ns);
         Some((service_ns, task))
     }
 
     /// Notes the turn that has just ended, of a task that is not in the queue. Adds it to
-    /// the task's `service_ns`. Returns whether that task was fresh, and the next is far from it.
+    /// the task's `service_ns`. Returns whether that task was a small one, and a busy one is next.
     pub fn note_turn(&mut self, service_ns: &mut u64, took_ns: u64) -> bool {
-        let next_ns = self.ready.first_key_value().map_or(0, |(it, _)| it.0);
-        let is_busy_next = self.was_fresh && next_ns + CREDIT_NS / 2 > self.fair_service_ns;
+        // A turn that steps back is the line's, or small tasks would pay for the start of a burst.
+        let last = match std::mem::take(&mut self.last) {
+            _ if turn::has_stepped_back() => Taken::FromLine,
+            last => last,
+        };
+        let is_busy_next = match self.ready.first_key_value() {
+            Some((next, _)) => {
+                last == Taken::Fresh && next.0 + CREDIT_NS / 2 > self.fair_service_ns
+            }
+            None => last != Taken::FromLine && !self.line.is_empty(),
+        };
+        let lead_ns = match last {
+            Taken::FromLine => self.line_lead_ns + took_ns as i64,
+            // An empty line gains no claim.
+            _ if self.line.is_empty() => (self.line_lead_ns - took_ns as i64).max(0),
+            _ => self.line_lead_ns - took_ns as i64,
+        };
+        self.line_lead_ns = lead_ns.clamp(-LINE_LEAD_NS, LINE_LEAD_NS);
         *service_ns = match turn::has_stepped_back() {
-            true => u64::MAX,
+            true => STEPPED_BACK,
             // This clears that mark of a task that has run without queueing.
             false => service_ns.wrapping_add(took_ns),
         };
         // The service of a fresh task does not raise the fair service, so an endless supply of
-        // those would starve the others.
-        if std::mem::take(&mut self.was_fresh) {
+        // those would starve the others. The line counts as one such task.
+        if last != Taken::Other {
             self.fair_service_ns += took_ns.min(CREDIT_NS) / (self.ready.len() as u64 + 1);
         }
         is_busy_next
@@ -109,6 +160,64 @@ mod tests {
                 services_ns[task as usize] = service_ns;
                 assert!(round == 0 || (task == 0) == (place == 0));
             }
+        }
+    }
+
+    /// Runs the next task for `took_ns`. Those from `first_in_line` on step back.
+    fn run_some_in_line(
+        queue: &mut LeastServed<u32>,
+        first_in_line: u32,
+        took_ns: impl Fn(u32) -> u64,
+    ) -> (u64, u32) {
+        run(queue, |task| {
+            turn::begin(turn::activity(), || 0, 0);
+            (task >= first_in_line).then(turn::step_back);
+            took_ns(task)
+        })
+    }
+
+    #[test]
+    fn small_task_passes_the_line_at_each_of_its_many_turns() {
+        let (mut queue, mut small_ns) = (LeastServed::default(), 0);
+        for task in 1..=100 {
+            queue.push(STEPPED_BACK, task);
+        }
+        for _ in 0..1000 {
+            for _ in 0..2 {
+                let (service_ns, task) = run_some_in_line(&mut queue, 1, |_| SLICE_NS / 4);
+                queue.push(service_ns, task);
+            }
+            queue.push(small_ns, 0);
+            let task;
+            (small_ns, task) = run_some_in_line(&mut queue, 1, |_| SLICE_NS / 4);
+            assert_eq!(task, 0);
+        }
+    }
+
+    #[test]
+    fn small_task_does_not_pay_for_the_turn_in_which_another_steps_back() {
+        let mut queue = LeastServed::default();
+        for (service_ns, task) in [(STEPPED_BACK, 1), (0, 2), (0, 0)] {
+            queue.push(service_ns, task);
+        }
+        let order = [(); 3].map(|()| run_some_in_line(&mut queue, 1, |_| SLICE_NS).1);
+        assert_eq!(order, [2, 0, 1]);
+    }
+
+    #[test]
+    fn line_and_busy_tasks_have_half_of_the_time_each() {
+        for (busy, in_line) in [(1, 1), (100, 1), (1, 100), (100, 100)] {
+            let (mut queue, mut time_ns) = (LeastServed::default(), [0; 2]);
+            let took_ns = |task| if task < busy { SLICE_NS } else { SLICE_NS / 10 };
+            for task in 0..busy + in_line {
+                queue.push(if task < busy { 0 } else { STEPPED_BACK }, task);
+            }
+            for _ in 0..11_000 {
+                let (service_ns, task) = run_some_in_line(&mut queue, busy, took_ns);
+                time_ns[usize::from(task < busy)] += took_ns(task);
+                queue.push(service_ns, task);
+            }
+            assert!(time_ns[0].abs_diff(time_ns[1]) <= SLICE_NS, "{time_ns:?}");
         }
     }
 

@@ -114,7 +114,12 @@ impl Scheduler {
         if is_urgent {
             self.urgent_until_ns.set(self.now_ns() + URGENT_NS);
         }
-        let weighted_ns = took_ns.min(CHARGE_MAX_NS) * FULL_SHARES / self.shares(class);
+        // A flood's connections give way to the consensus work that their writes wait for.
+        let charged_as = match turn::has_stepped_back() {
+            true => Class::Bulk,
+            false => class,
+        };
+        let weighted_ns = took_ns.min(CHARGE_MAX_NS) * FULL_SHARES / self.shares(charged_as);
         self.virtual_ns[class as usize].update(|ns| ns + weighted_ns);
         self.run_ns[class as usize].update(|ns| ns + took_ns);
         if took_ns >= LONG_TURN_NS {

@@ -119,7 +119,8 @@ pub fn hurry() {
 }
 
 /// Says that this turn works for a write that has had to queue, and so gains nothing by haste. For
-/// its next turn, the task lines up behind the short tasks that have no such writes.
+/// its next turn, the task lines up behind the short tasks that have no such writes. The turn costs
+/// its class as much as one of bulk work would.
 pub fn step_back() {
     TURN.with(|turn| turn.has_stepped_back.set(true));
 }

@@ -67,6 +67,23 @@ fn upkeep_gains_shares_while_it_is_urgent() {
 }
 
 #[test]
+fn turns_that_step_back_get_the_share_of_bulk_work() {
+    let (scheduler, mut counts) = (scheduler(), [0_u64; 4]);
+    for _ in 0..1500 {
+        let class = scheduler.choose([true, true, false, false]).unwrap();
+        scheduler.run(class, Activity::Request, || {
+            (class == Class::Short).then(turn::step_back);
+            work(SLICE_NS);
+        });
+        counts[class as usize] += 1;
+    }
+    assert!(
+        counts[Class::Short as usize].abs_diff(500) < 10,
+        "{counts:?}"
+    );
+}
+
+#[test]
 fn many_paced_futures_of_one_task_share_one_slice() {
     let scheduler = scheduler();
     let steps = async |_| {
