@@ -258,7 +258,7 @@ async fn streaming<S: Service, T: Time>(
     };
     let outbound = Outbound::new(context.link.clone(), id, class);
     let inbound = Inbound::new(context.link.clone(), id);
-    let received = inbound.received();
+    let received = inbound.received.clone();
     let begun_ns = context.deadlines.now();
     let result = {
         let mut stream = pin!(node.service.stream(method, inbound, outbound.clone(), meta));

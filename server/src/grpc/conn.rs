@@ -58,15 +58,13 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
     let now = time.now_ns();
     let limits = node.limits.clone();
     let connection = next_connection();
-    let link = Transport::new(&limits, &node.admission, connection);
-    let watch = drain.watch();
-    let deadlines = Deadlines::default();
+    let link = Transport::new(&node, connection);
     let context = Rc::new(Context {
         connection,
         waiting_writes: Meter::within(&node.admission.writes.waiting_weights),
         node,
         link,
-        deadlines,
+        deadlines: Deadlines::default(),
         drain,
         client,
         pages,
@@ -79,7 +77,7 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
         io,
         limits: &limits,
         time: &time,
-        watch,
+        watch: context.drain.watch(),
         calls: FuturesUnordered::new(),
         begin,
         life: Liveness::new(now),
@@ -95,10 +93,6 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
     drop(calls);
     linger(io, &time, Rest::LITTLE, &context.drain).await;
     Ok(())
-}
-
-fn protocol(broken: ConnectionError) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, broken)
 }
 
 fn has_read_enough(h2: &Connection<Receiving>) -> bool {
@@ -196,7 +190,6 @@ where
             // Calls are still runnable, or the socket was not polled and will not wake this task.
             cx.waker().wake_by_ref();
         }
-        self.take_counts();
         self.grant_credit();
         let sent = self.poll_send(cx);
         if self.is_held_back && link.h2.borrow().output().len() < UNSENT_BYTES {
@@ -204,8 +197,7 @@ where
             cx.waker().wake_by_ref();
         }
         match (read, sent) {
-            (Poll::Ready(result), _) => Poll::Ready(result),
-            (_, Poll::Ready(Err(e))) => Poll::Ready(Err(e)),
+            (Poll::Ready(result), _) | (_, Poll::Ready(result @ Err(_))) => Poll::Ready(result),
             (_, sent) => {
                 if sent.is_ready() && link.h2.borrow().is_finished() {
                     return Poll::Ready(Ok(()));
@@ -263,7 +255,7 @@ where
                 Ok(taken) => self.pace.keep(&bytes[taken..]),
                 Err(broken) => {
                     h2.go_away(broken.code);
-                    return Poll::Ready(Err(protocol(broken)));
+                    return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, broken)));
                 }
             }
             if self.pace.is_block_too_much(h2.block_held()) {
@@ -321,12 +313,6 @@ where
         large_requests::admit(&mut link.intake.large.borrow_mut(), h2, self.limits);
         let is_over = waiting > 0 && waiting > self.limits.connection_requests_max();
         h2.withhold_credit(is_over && !self.context.node.service.is_leader_missing());
-    }
-
-    fn take_counts(&self) {
-        let (counters, link) = (&self.context.node.counters, &self.context.link);
-        counters.received_bytes.add(link.received_bytes.take());
-        counters.sent_bytes.add(link.sent_bytes.take());
     }
 
     /// Carries out a pending eviction: drops this connection's buffered requests or stalled

@@ -22,10 +22,10 @@ use crate::admission::limits::{SMALL_BYTES_MAX, STREAM_QUEUED_BYTES, TINY_BYTES_
 pub struct Inbound {
     link: Rc<Transport>,
     id: u32,
-    received: Rc<Received>,
+    pub(super) received: Rc<Received>,
 }
 
-/// What a call has received, for the metrics.
+/// What a call has received, for the metrics. It outlives the stream.
 #[derive(Debug, Default)]
 pub(super) struct Received {
     pub messages: Cell<u64>,
@@ -40,11 +40,6 @@ impl Inbound {
             id,
             received: Rc::default(),
         }
-    }
-
-    /// Returns the record of received messages, which outlives the stream.
-    pub(super) fn received(&self) -> Rc<Received> {
-        self.received.clone()
     }
 
     /// Returns the next message, or `None` once the client has half-closed. Fails with Canceled if
@@ -213,12 +208,8 @@ impl Outbound {
         match (sending.state.replace(State::Closed), result) {
             (State::Closed, _) => {}
             (State::Fresh, Err(status)) => sending.link.refuse(sending.id, 200, status),
-            (State::Fresh, Ok(())) => {
-                if sending.link.send_head(sending.id).is_ok() {
-                    sending.link.end(sending.id, result);
-                }
-            }
-            (State::Open, _) => sending.link.end(sending.id, result),
+            (State::Fresh, Ok(())) if sending.link.send_head(sending.id).is_err() => {}
+            _ => sending.link.end(sending.id, result),
         }
     }
 }

@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use engine::request::connection::ConnectionId;
 use engine::request::meter::Meter;
 use http2::{Code as H2Code, Connection, Encoded, Pieces, Role};
 
+use super::context::Node;
 use super::fairness::Turn;
 use super::http_request::is_hop_by_hop;
 use super::message::{self, Reply};
@@ -18,9 +20,10 @@ use super::metadata::is_grpc_refusal;
 use super::receiving::{Intake, MESSAGE_BYTES_MIN, Receiving, set_waker, wake};
 use super::sending::SendClass;
 use super::status::{Code, Status};
+use crate::admission::Output;
 use crate::admission::account::Account;
 use crate::admission::requests::Held;
-use crate::admission::{Admission, Limits, Output};
+use crate::metrics::Counters;
 
 /// Budget for gzip compression and decompression per turn. One message may overshoot it. After
 /// that, compressed requests wait for the next turn and responses are sent uncompressed.
@@ -39,9 +42,7 @@ pub(super) struct Transport {
     pub h2: RefCell<Connection<Receiving>>,
     pub intake: Intake,
     pub account: Rc<Account>,
-    /// Byte counts that `conn` moves to the metrics each turn.
-    pub received_bytes: Cell<u64>,
-    pub sent_bytes: Cell<u64>,
+    counters: Arc<Counters>,
     /// Bytes compressed or decompressed in this turn.
     pub coded: Cell<usize>,
     pub turn: Turn,
@@ -86,18 +87,17 @@ impl Output for Transport {
 }
 
 impl Transport {
-    pub fn new(limits: &Limits, admission: &Admission, connection: ConnectionId) -> Rc<Self> {
+    pub fn new<S, T>(node: &Node<S, T>, connection: ConnectionId) -> Rc<Self> {
         Rc::new_cyclic(|link: &Weak<Self>| {
-            let held = Held::new(&admission.requests, connection, link.clone());
+            let held = Held::new(&node.admission.requests, connection, link.clone());
             Self {
-                h2: RefCell::new(Connection::new(Role::Server, limits.http2())),
-                account: Account::new(admission, &held, link.clone()),
+                h2: RefCell::new(Connection::new(Role::Server, node.limits.http2())),
+                account: Account::new(&node.admission, &held, link.clone()),
                 intake: Intake {
                     held,
                     large: RefCell::default(),
                 },
-                received_bytes: Cell::new(0),
-                sent_bytes: Cell::new(0),
+                counters: node.counters.clone(),
                 coded: Cell::new(0),
                 turn: Turn::default(),
                 send_class: SendClass::default(),
@@ -142,7 +142,7 @@ impl Transport {
                 Ok(message)
             };
             let bytes = message.as_ref().map_or(0, Bytes::len) as u64;
-            self.received_bytes.set(self.received_bytes.get() + bytes);
+            self.counters.received_bytes.add(bytes);
             if call.messages.is_empty() {
                 let owed = std::mem::take(&mut call.owed);
                 if !call.ended {
@@ -202,12 +202,10 @@ impl Transport {
     /// stream and hide protocol errors in the rest of the request.
     pub fn poll_request_end(&self, id: u32, cx: &Context<'_>) -> Poll<()> {
         match self.h2.borrow_mut().stream(id) {
-            Some(call) if !call.ended => {
-                set_waker(&mut call.reader, cx);
-                Poll::Pending
-            }
-            _ => Poll::Ready(()),
+            Some(call) if !call.ended => set_waker(&mut call.reader, cx),
+            _ => return Poll::Ready(()),
         }
+        Poll::Pending
     }
 
     /// Ready once the call is closed or its input has failed, for example on a buffer limit.
@@ -218,12 +216,10 @@ impl Transport {
 
     pub fn poll_gone(&self, id: u32, cx: &Context<'_>) -> Poll<()> {
         match self.h2.borrow_mut().stream(id) {
-            None => Poll::Ready(()),
-            Some(call) => {
-                set_waker(&mut call.watcher, cx);
-                Poll::Pending
-            }
+            Some(call) => set_waker(&mut call.watcher, cx),
+            None => return Poll::Ready(()),
         }
+        Poll::Pending
     }
 
     pub fn send_head(&self, id: u32) -> Result<(), Gone> {
@@ -243,7 +239,7 @@ impl Transport {
 
     /// Sends a message in the class of the caller, and charges what stays queued to `meter`.
     pub fn send(&self, id: u32, reply: Reply, meter: &Rc<Meter>) -> Result<(), Gone> {
-        let bytes = self.sent_bytes.get() + reply.len() as u64;
+        let bytes = reply.len() as u64;
         let gzip = self.h2.borrow_mut().stream(id).is_some_and(|c| c.gzip);
         let reply = if gzip && self.coded.get() < CODED_BYTES_MAX {
             self.coded.set(self.coded.get() + reply.len());
@@ -252,7 +248,7 @@ impl Transport {
             reply
         };
         self.send_pieces(id, reply.into_pieces(), meter)?;
-        self.sent_bytes.set(bytes);
+        self.counters.sent_bytes.add(bytes);
         Ok(())
     }
 
