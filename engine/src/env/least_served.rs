@@ -30,17 +30,9 @@ pub struct LeastServed<T> {
     line: VecDeque<T>,
     /// How much more time the line has had than the other tasks.
     line_lead_ns: i64,
-    last: Taken,
-}
-
-/// The task that was taken last, until its turn is noted.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Taken {
-    /// It had the least service that a task can have.
-    Fresh,
-    FromLine,
-    #[default]
-    Other,
+    /// Whether the task that was taken last had the least service that a task can have.
+    was_fresh: bool,
+    was_in_line: bool,
 }
 
 impl<T> Default for LeastServed<T> {
@@ -51,7 +43,8 @@ impl<T> Default for LeastServed<T> {
             arrivals: 0,
             line: VecDeque::new(),
             line_lead_ns: 0,
-            last: Taken::Other,
+            was_fresh: false,
+            was_in_line: false,
         }
     }
 }
@@ -83,15 +76,12 @@ impl<T> LeastServed<T> {
     /// The next task and its service.
     pub fn pop(&mut self) -> Option<(u64, T)> {
         let is_line_due = self.ready.is_empty() || self.line_lead_ns < 0;
-        if let Some(task) = self.line.pop_front_if(|_| is_line_due) {
-            self.last = Taken::FromLine;
-            return Some((self.fair_service_ns, task));
+        self.was_in_line = is_line_due && !self.line.is_empty();
+        if self.was_in_line {
+            return Some((self.fair_service_ns, self.line.pop_front()?));
         }
         let ((service_ns, _), task) = self.ready.pop_first()?;
-        self.last = match service_ns + CREDIT_NS <= self.fair_service_ns {
-            true => Taken::Fresh,
-            false => Taken::Other,
-        };
+        self.was_fresh = service_ns + CREDIT_NS <= self.fair_service_ns;
         self.fair_service_ns = self.fair_service_ns.max(service_ns);
         Some((service_ns, task))
     }
@@ -100,21 +90,17 @@ impl<T> LeastServed<T> {
     /// the task's `service_ns`. Returns whether that task was a small one, and a busy one is next.
     pub fn note_turn(&mut self, service_ns: &mut u64, took_ns: u64) -> bool {
         // A turn that steps back is the line's, or small tasks would pay for the start of a burst.
-        let last = match std::mem::take(&mut self.last) {
-            _ if turn::has_stepped_back() => Taken::FromLine,
-            last => last,
-        };
+        let is_of_line = std::mem::take(&mut self.was_in_line) || turn::has_stepped_back();
+        let was_fresh = std::mem::take(&mut self.was_fresh) && !is_of_line;
         let is_busy_next = match self.ready.first_key_value() {
-            Some((next, _)) => {
-                last == Taken::Fresh && next.0 + CREDIT_NS / 2 > self.fair_service_ns
-            }
-            None => last != Taken::FromLine && !self.line.is_empty(),
+            Some((next, _)) => was_fresh && next.0 + CREDIT_NS / 2 > self.fair_service_ns,
+            None => !is_of_line && !self.line.is_empty(),
         };
-        let lead_ns = match last {
-            Taken::FromLine => self.line_lead_ns + took_ns as i64,
+        let lead_ns = match is_of_line {
+            true => self.line_lead_ns + took_ns as i64,
             // An empty line gains no claim.
-            _ if self.line.is_empty() => (self.line_lead_ns - took_ns as i64).max(0),
-            _ => self.line_lead_ns - took_ns as i64,
+            false if self.line.is_empty() => (self.line_lead_ns - took_ns as i64).max(0),
+            false => self.line_lead_ns - took_ns as i64,
         };
         self.line_lead_ns = lead_ns.clamp(-LINE_LEAD_NS, LINE_LEAD_NS);
         *service_ns = match turn::has_stepped_back() {
@@ -124,7 +110,7 @@ impl<T> LeastServed<T> {
         };
         // The service of a fresh task does not raise the fair service, so an endless supply of
         // those would starve the others. The line counts as one such task.
-        if last != Taken::Other {
+        if was_fresh || is_of_line {
             self.fair_service_ns += took_ns.min(CREDIT_NS) / (self.ready.len() as u64 + 1);
         }
         is_busy_next

@@ -115,11 +115,9 @@ impl Scheduler {
             self.urgent_until_ns.set(self.now_ns() + URGENT_NS);
         }
         // A flood's connections give way to the consensus work that their writes wait for.
-        let charged_as = match turn::has_stepped_back() {
-            true => Class::Bulk,
-            false => class,
-        };
-        let weighted_ns = took_ns.min(CHARGE_MAX_NS) * FULL_SHARES / self.shares(charged_as);
+        let as_bulk = turn::has_stepped_back().then_some(Class::Bulk);
+        let shares = self.shares(as_bulk.unwrap_or(class));
+        let weighted_ns = took_ns.min(CHARGE_MAX_NS) * FULL_SHARES / shares;
         self.virtual_ns[class as usize].update(|ns| ns + weighted_ns);
         self.run_ns[class as usize].update(|ns| ns + took_ns);
         if took_ns >= LONG_TURN_NS {
