@@ -182,8 +182,8 @@ pub const WRITE_ATTEMPTS_MAX: usize = 1024;
 /// the smallest usual window of an HTTP/2 stream.
 pub const READ_ALLOWANCE_BYTES: usize = 60 << 10;
 
-/// The allowance of a get. A connection's gets reach another core in batches, and no batch is larger
-/// than the number of allowances that the connection may have. A larger pair is read as a list is.
+/// The allowance of a get. A connection's gets reach another core in batches of as many as it has
+/// allowances. A get of a larger key and value is read as a list is.
 pub const GET_ALLOWANCE_BYTES: usize = 16 << 10;
 
 /// Memory budget for concurrent heavy reads, estimated from counts. A lone read may exceed it.

@@ -58,7 +58,7 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
     let now = time.now_ns();
     let limits = node.limits.clone();
     let connection = next_connection();
-    let link = Transport::new(&node, connection);
+    let link = Transport::new(&node.admission, &node.counters, connection);
     let context = Rc::new(Context {
         connection,
         waiting_writes: Meter::within(&node.admission.writes.waiting_weights),

@@ -12,7 +12,6 @@ use engine::request::connection::ConnectionId;
 use engine::request::meter::Meter;
 use http2::{Code as H2Code, Connection, Encoded, Pieces, Role};
 
-use super::context::Node;
 use super::fairness::Turn;
 use super::http_request::is_hop_by_hop;
 use super::message::{self, Reply};
@@ -20,9 +19,9 @@ use super::metadata::is_grpc_refusal;
 use super::receiving::{Intake, MESSAGE_BYTES_MIN, Receiving, set_waker, wake};
 use super::sending::SendClass;
 use super::status::{Code, Status};
-use crate::admission::Output;
 use crate::admission::account::Account;
 use crate::admission::requests::Held;
+use crate::admission::{Admission, Output};
 use crate::metrics::Counters;
 
 /// Budget for gzip compression and decompression per turn. One message may overshoot it. After
@@ -87,17 +86,17 @@ impl Output for Transport {
 }
 
 impl Transport {
-    pub fn new<S, T>(node: &Node<S, T>, connection: ConnectionId) -> Rc<Self> {
+    pub fn new(admission: &Admission, counters: &Arc<Counters>, id: ConnectionId) -> Rc<Self> {
         Rc::new_cyclic(|link: &Weak<Self>| {
-            let held = Held::new(&node.admission.requests, connection, link.clone());
+            let held = Held::new(&admission.requests, id, link.clone());
             Self {
-                h2: RefCell::new(Connection::new(Role::Server, node.limits.http2())),
-                account: Account::new(&node.admission, &held, link.clone()),
+                h2: RefCell::new(Connection::new(Role::Server, held.limits().http2())),
+                account: Account::new(admission, &held, link.clone()),
                 intake: Intake {
                     held,
                     large: RefCell::default(),
                 },
-                counters: node.counters.clone(),
+                counters: counters.clone(),
                 coded: Cell::new(0),
                 turn: Turn::default(),
                 send_class: SendClass::default(),
