@@ -44,6 +44,10 @@ const OUTDATED_PARTS: usize = 4;
 const SAMPLED_KEYS_PER_HIT: u64 = 16;
 const SAMPLED_KEYS_MAX: u64 = 96;
 
+/// The last place in the order of trimming. Such a page would be trimmed at once, before other
+/// readers of the same history have it. So it stays whole unless that saves the current values.
+const LOADED_WHEN_FULL: u64 = u64::MAX;
+
 type ByPage<T> = HashMap<PageId, T, BuildHasherDefault<PageHasher>>;
 
 /// The queue that a page is about to enter, and the bytes that it adds.
@@ -104,7 +108,8 @@ struct Entry {
     /// Whether all other slots are current, as far as [`PageCache::outdate`] has come. Trimming
     /// then needs no search of the index.
     is_tracked: bool,
-    /// The page's place in the order of trimming, if it may be worth that. Loaded pages have 0.
+    /// The page's place in the order of trimming, if it may be worth that. Loaded pages have 0 or
+    /// [`LOADED_WHEN_FULL`].
     due: Option<u64>,
     /// The place that the page has earned since, by losing another value.
     last_due: u64,
@@ -180,13 +185,20 @@ impl PageCache {
         self.room().saturating_sub(self.limit() / FREE_PARTS)
     }
 
+    /// Whether it is further from keeping `current_bytes` of values than giving up the least could
+    /// take it.
+    fn is_far_too_small(&self, current_bytes: u64) -> bool {
+        let limit = self.limit();
+        current_bytes as usize > limit + limit / 4
+    }
+
     /// What it can give up and still keep `current_bytes` of values. That is unlimited if it is far
-    /// from keeping them: further than giving up the least could take it.
+    /// too small for them.
     pub(crate) fn spare_beside(&self, current_bytes: u64) -> usize {
-        let (limit, current_bytes) = (self.limit(), current_bytes as usize);
-        if current_bytes > limit + limit / 4 {
+        if self.is_far_too_small(current_bytes) {
             return usize::MAX;
         }
+        let (limit, current_bytes) = (self.limit(), current_bytes as usize);
         // Pages hold some history too, and are rounded up.
         let rest = limit.saturating_sub(current_bytes + current_bytes / 2);
         rest.max(limit / FREE_PARTS / 2)
@@ -339,6 +351,9 @@ impl PageCache {
 
     fn queue_for_trimming(&mut self, id: PageId, due: u64) {
         let entry = self.entries.get_mut(&id).expect("it is cached");
+        if let Some(last) = entry.due.take_if(|it| *it == LOADED_WHEN_FULL) {
+            self.outdated.remove(&(last, id));
+        }
         if entry.due.is_none() {
             entry.due = Some(due);
             self.outdated.insert((due, id));
@@ -347,10 +362,16 @@ impl PageCache {
 
     /// Trims the page whose last value was outdated longest ago, since the others may lose more and
     /// watchers may still need theirs. Returns whether there was a page to look at.
-    pub(crate) fn trim_next(&mut self, is_current: impl Fn(&Record<'_>) -> bool) -> bool {
-        let Some((due, id)) = self.outdated.pop_first() else {
+    pub(crate) fn trim_next(
+        &mut self,
+        current_bytes: u64,
+        is_current: impl Fn(&Record<'_>) -> bool,
+    ) -> bool {
+        let stays_whole = |due| due == LOADED_WHEN_FULL && self.is_far_too_small(current_bytes);
+        let Some(&(due, id)) = self.outdated.first().filter(|it| !stays_whole(it.0)) else {
             return false;
         };
+        self.outdated.pop_first();
         let entry = self.entries.get_mut(&id).expect("it is cached");
         entry.due = None;
         if let (1.., later) = (due, entry.last_due)
@@ -398,16 +419,18 @@ impl PageCache {
 
     /// Caches a copy of a page whose values may be outdated, if room can be made for it.
     pub(crate) fn insert(&mut self, id: PageId, page: &Page, access: Access) {
-        let is_doubted = self.doubts(access, page);
-        if self.add(id, page, access) && is_doubted {
-            self.queue_for_trimming(id, 0);
+        let due = self.due_of_loaded(access, page);
+        if self.add(id, page, access) {
+            self.queue_for_trimming(id, due);
         }
     }
 
-    /// Whether a loaded page is to be trimmed when room is needed. If the cache is full in spite of
-    /// trimming, that would come at once, before other readers of the same history have the page.
-    fn doubts(&self, access: Access, page: &Page) -> bool {
-        access == Access::List || self.room() >= size(page)
+    /// The place in the order of trimming for a page that is about to be added.
+    fn due_of_loaded(&self, access: Access, page: &Page) -> u64 {
+        match access == Access::List || self.room() >= size(page) {
+            true => 0,
+            false => LOADED_WHEN_FULL,
+        }
     }
 
     /// Caches a copy of a page whose values were in no page before. [`Self::outdate`] is yet to be
@@ -475,10 +498,11 @@ impl PageCache {
             // A queued page counts toward the limit, and grows if it was trimmed.
             self.evict_for((Access::Once, size(page).saturating_sub(size(&entry.page))));
         }
-        let is_doubted = self.peek_whole(id).is_none() && self.doubts(Access::Once, page);
+        let is_loaded = self.peek_whole(id).is_none();
+        let due = self.due_of_loaded(Access::Once, page);
         self.keep_whole(id, page);
-        if is_doubted {
-            self.queue_for_trimming(id, 0);
+        if is_loaded {
+            self.queue_for_trimming(id, due);
         }
         self.entries.get_mut(&id).expect("it is cached").pins += 1;
     }

@@ -187,7 +187,7 @@ fn trimmed_page_has_its_current_values_until_the_whole_one_is_loaded() {
     };
     cache.insert(id(0), &whole, Access::Once);
     cache.outdate(&slots[0]);
-    assert!(cache.trim_next(|it| it.main == 2));
+    assert!(cache.trim_next(0, |it| it.main == 2));
     assert_eq!(
         (found(&cache), cache.bytes() / 1000),
         ([false, true, false], 1)
@@ -195,7 +195,7 @@ fn trimmed_page_has_its_current_values_until_the_whole_one_is_loaded() {
     cache.insert(id(0), &whole, Access::List);
     assert_eq!((found(&cache), cache.bytes()), ([true; 3], BLOCK_BYTES));
     cache.outdate(&slots[1]);
-    assert!(cache.trim_next(|_| false) && cache.bytes() == 0);
+    assert!(cache.trim_next(0, |_| false) && cache.bytes() == 0);
 }
 
 #[test]
@@ -210,7 +210,7 @@ fn new_page_is_trimmed_without_the_index_and_pages_are_trimmed_in_the_order_of_t
         let is_cached = |it: PageSlot| it.value_in(cache.peek(it.page)?).map(drop);
         [0, 1, 2].map(|at| is_cached(slot(page, at)).is_some())
     };
-    let trim = |cache: &mut PageCache| cache.trim_next(|_| unreachable!("a search"));
+    let trim = |cache: &mut PageCache| cache.trim_next(0, |_| unreachable!("a search"));
     for page in [0, 1] {
         cache.insert_new(id(page), &page_of(&[[1; 4], [2; 4], [3; 4]]));
     }
@@ -227,6 +227,29 @@ fn new_page_is_trimmed_without_the_index_and_pages_are_trimmed_in_the_order_of_t
     assert!(trim(&mut cache) && !trim(&mut cache));
     cache.outdate(&slot(1, 1));
     assert!(trim(&mut cache) && cache.peek(id(1)).is_none());
+}
+
+/// A cache of 80 pages with 64 current ones, which has loaded 100 of history without trimming. Then
+/// it trims what it can, in a store with so many `current_pages`.
+fn trimmed_after_a_burst_of_history(current_pages: usize) -> PageCache {
+    let mut cache = PageCache::new(80 * BLOCK_BYTES, ShardShare::unlimited());
+    fill(&mut cache, 0..64, Access::List);
+    fill(&mut cache, 1000..1100, Access::Once);
+    let is_current = |it: &Record<'_>| u32::from_le_bytes(it.value.try_into().unwrap()) < 1000;
+    while cache.trim_next((current_pages * BLOCK_BYTES) as u64, is_current) {}
+    cache
+}
+
+#[test]
+fn history_that_has_filled_the_cache_makes_way_for_current_values() {
+    let cache = trimmed_after_a_burst_of_history(64);
+    assert!(has(&cache, 0..64));
+    assert_eq!(cache.room(), 16 * BLOCK_BYTES);
+}
+
+#[test]
+fn history_stays_for_other_readers_if_the_current_values_cannot_fit() {
+    assert!(has(&trimmed_after_a_burst_of_history(640), 1090..1100));
 }
 
 #[test]

@@ -67,7 +67,8 @@ impl Trimmer<'_> {
             next.set(Revision::new(by.main, by.sub + 1));
             slot.inspect(|slot| cache.outdate(slot));
         }
-        let pages = (0..STEP_PAGES).take_while(|_| cache.trim_next(is_current));
+        let current_bytes = index.stats().current_bytes;
+        let pages = (0..STEP_PAGES).take_while(|_| cache.trim_next(current_bytes, is_current));
         pages.count() > 0 || next.get() > from
     }
 }
