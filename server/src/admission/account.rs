@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use engine::error::Error;
+use engine::limits::READ_ALLOWANCE_BYTES;
 use engine::request::budget::{Admitted, Budget, Demand};
 use engine::request::cost::ReadCost;
 use engine::request::meter::{Meter, Reserved};
@@ -270,7 +271,7 @@ impl Budget for Account {
     ) -> LocalBoxFuture<'static, Result<Admitted, Error>> {
         Box::pin(async move {
             let bytes = demand.response_bytes;
-            let is_found = !matches!(demand, Demand::ALLOWANCE | Demand::GET_ALLOWANCE);
+            let is_found = bytes > READ_ALLOWANCE_BYTES || demand.permit.is_some();
             let class = self.class_of(call, bytes + TINY_BYTES_MAX);
             if is_found {
                 self.wait(Need::Window, call, request_bytes).await?;
