@@ -43,6 +43,9 @@ pub struct Args {
     /// Number of rounds, each on fresh servers
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..=1000))]
     rounds: u32,
+    /// Turns of each server at a neighbour in one round. Many short turns even out a noisy machine
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..=1000))]
+    turns: u32,
     /// Another build of Stoa to compare with; may be repeated
     #[arg(long)]
     before: Vec<PathBuf>,
@@ -112,7 +115,9 @@ pub fn run(args: &Args) -> Result<(), Failure> {
                     args.rounds,
                     neighbour.describe().0
                 );
-                for at in (0..servers.len()).map(|at| (at + round) % servers.len()) {
+                let turns = if neighbour.repeats() { args.turns } else { 1 };
+                for at in (round..).take(turns as usize * servers.len()) {
+                    let at = at % servers.len();
                     let cell = cells.entry((neighbour, at)).or_default();
                     measure(args, &mut sides[at], neighbour, cell)
                         .map_err(|why| format!("{}: {why}", servers[at].0))?;
@@ -120,7 +125,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
             }
         }
         println!("Members: {members}. The small client's p50 and p99, in ms.\n");
-        print!("{}", markdown::table(&table(&servers, cells)));
+        print!("{}", markdown::table(&table(&servers, &cells)));
     }
     Ok(())
 }
@@ -147,9 +152,9 @@ fn measure(
     Ok(())
 }
 
-fn table(servers: &[Server], cells: BTreeMap<(Neighbour, usize), Cell>) -> Table {
-    let median = |all: Vec<f64>| Spread::of(all).map_or(0.0, |it| it.median);
-    let row = |((neighbour, at), cell): ((Neighbour, usize), Cell)| {
+fn table(servers: &[Server], cells: &BTreeMap<(Neighbour, usize), Cell>) -> Table {
+    let median = |all: &[f64]| Spread::of(all.to_vec()).map_or(0.0, |it| it.median);
+    let row = |(&(neighbour, at), cell): (&(Neighbour, usize), &Cell)| {
         let (name, unit) = neighbour.describe();
         let mut row = vec![name.to_owned(), servers[at].0.clone()];
         let failures = cell.latencies.failures.to_string();
@@ -158,11 +163,14 @@ fn table(servers: &[Server], cells: BTreeMap<(Neighbour, usize), Cell>) -> Table
                 .percentiles_ms()
                 .map(|[p50, p99]| format!("{p50:.1}, {p99:.1}")),
         );
-        let done = unit.map(|unit| format!("{} {unit}/s", number::plain(median(cell.rates))));
+        let done = unit.map(|unit| format!("{} {unit}/s", number::plain(median(&cell.rates))));
+        let ratio = (at > 0 && unit.is_some())
+            .then(|| paired_ratio(&cells[&(neighbour, 0)].rates, &cell.rates));
         row.extend([
             failures,
             done.unwrap_or_default(),
-            format!("{:.2}", median(cell.loads)),
+            ratio.unwrap_or_default(),
+            format!("{:.2}", median(&cell.loads)),
         ]);
         row
     };
@@ -177,7 +185,38 @@ fn table(servers: &[Server], cells: BTreeMap<(Neighbour, usize), Cell>) -> Table
         heartbeat,
         "failed",
         "the neighbour got",
+        "times that with Stoa",
         "CPUs",
     ];
-    Table::new("", columns, cells.into_iter().map(row))
+    Table::new("", columns, cells.iter().map(row))
+}
+
+/// The geometric mean of the ratios of rates that were taken in the same turn, and its standard
+/// error. A machine's speed may drift by more than two servers differ.
+fn paired_ratio(rates: &[f64], others: &[f64]) -> String {
+    let logs = Vec::from_iter(rates.iter().zip(others).map(|(a, b)| (a / b).ln()));
+    let count = logs.len() as f64;
+    let mean = logs.iter().sum::<f64>() / count;
+    let squares: f64 = logs.iter().map(|it| (it - mean).powi(2)).sum();
+    let (ratio, error) = (mean.exp(), (squares / (count - 1.0) / count).sqrt());
+    match logs.len() {
+        1 => format!("{ratio:.2}"),
+        _ => format!("{ratio:.2} ± {:.2}", ratio * error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[ignore = "tests/run release"]
+    fn ratio_of_rates_leaves_out_the_drift_of_the_machine() {
+        assert_eq!(
+            paired_ratio(&[90.0, 900.0], &[100.0, 1000.0]),
+            "0.90 ± 0.00"
+        );
+        assert_eq!(paired_ratio(&[200.0, 50.0], &[100.0, 100.0]), "1.00 ± 0.69");
+        assert_eq!(paired_ratio(&[300.0], &[100.0]), "3.00");
+    }
 }

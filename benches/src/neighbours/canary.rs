@@ -46,8 +46,8 @@ impl Latencies {
     }
 
     /// The p50 and p99 of each call.
-    pub fn percentiles_ms(self) -> [[f64; 2]; CALLS.len()] {
-        self.samples.map(|mut all| {
+    pub fn percentiles_ms(&self) -> [[f64; 2]; CALLS.len()] {
+        self.samples.clone().map(|mut all| {
             all.sort();
             [50, 99].map(|percent| {
                 all.get(all.len() * percent / 100)

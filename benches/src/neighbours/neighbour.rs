@@ -67,6 +67,11 @@ impl Neighbour {
         (name, Some(unit))
     }
 
+    /// Whether a second run on the same store has as much to do as the first.
+    pub fn repeats(self) -> bool {
+        !matches!(self, Self::Defragment | Self::Delete)
+    }
+
     /// The part that is not measured.
     pub async fn prepare(self, args: &Args, side: &mut Side) -> Result<(), Failure> {
         match self {
