@@ -118,6 +118,10 @@ impl Cluster {
             settings.page_file_bytes = 64 << 10;
             self.kept_log_bytes.update(|bytes| bytes.min(128 << 10));
         }
+        if plan.grows_old {
+            // No call of the light load may fail, so a follower must be able to lag by a few puts.
+            self.kept_log_bytes.set(128 << 10);
+        }
         if !plan.is_slow && plan.trial.is_none() && random.one_in(8) {
             self.net.round_trip.set(Duration::from_millis(20));
         }
