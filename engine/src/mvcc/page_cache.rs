@@ -13,6 +13,7 @@
 //! A new page evicts about its own size at most. If the limit falls, a task trims the cache and
 //! then [shrinks](PageCache::shrink_step) it, so that history leaves before current values.
 
+mod evictions;
 mod memory;
 
 use std::cell::Cell;
@@ -20,6 +21,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::hash::BuildHasherDefault;
 use std::rc::Rc;
 
+use self::evictions::Evictions;
 use self::memory::{CREDIT_BYTES, CacheMemory};
 use super::list_place::{ListPlace, NextUse};
 use super::page_hasher::PageHasher;
@@ -78,6 +80,7 @@ pub(crate) struct PageCache {
     last_due: u64,
     trimmed: Trimmed,
     crowded: Rc<Notify>,
+    evictions: Rc<Evictions>,
 }
 
 /// What trimming has done since the start.
@@ -146,6 +149,7 @@ impl PageCache {
             last_due: 0,
             trimmed: Trimmed::default(),
             crowded: Rc::default(),
+            evictions: Rc::default(),
         }
     }
 
@@ -207,6 +211,10 @@ impl PageCache {
     /// Is signaled while it has no [ample room](Self::ample_room), or has segments to give back.
     pub(crate) fn crowded(&self) -> Rc<Notify> {
         self.crowded.clone()
+    }
+
+    pub(crate) fn evictions(&self) -> Rc<Evictions> {
+        self.evictions.clone()
     }
 
     /// Follows the ledger. To be called periodically.
@@ -291,6 +299,7 @@ impl PageCache {
             let Some(victim) = self.needed_last(list, limit) else {
                 break;
             };
+            self.evictions.note();
             if list.next_use(&self.entries[&victim].page) < own {
                 return;
             }
@@ -422,6 +431,13 @@ impl PageCache {
         let due = self.due_of_loaded(access, page);
         if self.add(id, page, access) {
             self.queue_for_trimming(id, due);
+        }
+    }
+
+    /// The same, unless that would evict another page.
+    pub(crate) fn insert_if_room(&mut self, id: PageId, page: &Page) {
+        if self.room() >= size(page) {
+            self.insert(id, page, Access::Once);
         }
     }
 
@@ -584,6 +600,7 @@ impl PageCache {
 
     /// Takes the next page that has no second chance off the queues, and returns its size.
     fn evict_next(&mut self, limit: usize, incoming: Incoming) -> Option<usize> {
+        self.evictions.note();
         loop {
             let victim = self.victim(limit, incoming)?;
             let queue = &mut self.queues[victim as usize];

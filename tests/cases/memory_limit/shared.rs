@@ -68,6 +68,33 @@ fn cache_gives_way_to_a_neighbour_and_returns() {
     cluster.assert_alive("the neighbour's life");
 }
 
+#[test]
+#[ignore = "tests/run system"]
+fn values_that_a_neighbour_has_displaced_return_before_a_list_asks() {
+    const VALUES_MIB: u64 = 100;
+    let cluster = Cluster::start(&[384]);
+    let cached_mib = async |holds: fn(u64) -> bool| {
+        let name = "stoa_core_page_cache_bytes";
+        steps::until_metric(&cluster, 0, name, |it| holds(it >> 20)).await;
+    };
+    let misses = || cluster.members[0].metric("stoa_core_page_misses_total");
+    run(async {
+        let count = LARGE.count_in(VALUES_MIB);
+        steps::write(&cluster, LARGE, 0..count).await;
+        // This seals what is still staged.
+        steps::defragment(&cluster, 0).await;
+        let mut neighbour = Neighbour::start(&cluster);
+        neighbour.take(220);
+        cached_mib(|it| it < VALUES_MIB / 2).await;
+        drop(neighbour);
+        cached_mib(|it| it >= VALUES_MIB).await;
+        let before = misses().unwrap();
+        let listed = steps::range(&cluster, LARGE.all()).await.unwrap();
+        assert_eq!(listed.kvs.len() as u64, count);
+        assert!(misses().unwrap() - before < count / 10, "{cluster}");
+    });
+}
+
 /// A cgroup below another, which is removed when dropped.
 struct Container(PathBuf);
 

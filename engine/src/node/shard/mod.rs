@@ -65,7 +65,7 @@ use crate::node::shard::upkeep::coverage::Coverage;
 use crate::node::shard::upkeep::dump::Dumps;
 use crate::node::shard::upkeep::reclaim::Reclaimer;
 use crate::node::shard::upkeep::repair::Repairer;
-use crate::node::shard::upkeep::{cache, sealing, verify};
+use crate::node::shard::upkeep::{cache, refill, sealing, verify};
 use crate::node::shard::writer::Writer;
 use crate::request::footprint::Footprint;
 
@@ -155,6 +155,7 @@ impl Shard {
         spawn_as(Activity::Compaction, self.reclaimer.clone().run());
         spawn(self.repairer.clone().run());
         spawn_as(Activity::Warming, cache::run(self.data.clone()));
+        spawn_as(Activity::Warming, refill::run(self.data.clone()));
     }
 
     /// Drops the parked writes, once the node has stopped.

@@ -107,6 +107,8 @@ pub struct CoreContext {
     pub(crate) pressure: Rc<Pressure>,
     /// Held by the rewrite of a page file, unless the shards of this core may rewrite at once.
     pub(crate) rewriting: futures::lock::Mutex<()>,
+    /// Held by the shard that reloads its evicted values.
+    pub(crate) refilling: futures::lock::Mutex<()>,
     /// Answers for the requests that have come over no gRPC connection of a client.
     other_caller: RefCell<Caller>,
 }
@@ -163,6 +165,7 @@ impl CoreContext {
             leader_changed: Signal::default(),
             fitness: Fitness::default(),
             rewriting: Default::default(),
+            refilling: Default::default(),
             other_caller: RefCell::new(Caller::UNLIMITED),
             group_traffic: Notify::default(),
             counts,

@@ -7,6 +7,7 @@ pub(crate) mod coverage;
 pub(crate) mod dump;
 mod garbage;
 pub(crate) mod reclaim;
+pub(crate) mod refill;
 pub(crate) mod repair;
 pub(crate) mod sealing;
 pub(crate) mod verify;
