@@ -299,7 +299,8 @@ impl<'a> Case<'a> {
         small.filter_map(of_series).collect()
     }
 
-    /// The longest time in which all floods run, and no other disturbance begins or ends.
+    /// The longest time in which all floods run, and no other disturbance begins or ends. A killed
+    /// member is down, starts and catches up within its disturbance, so that is never level.
     fn level_part(&self, floods: &Disturbance) -> Option<Span> {
         let span = Some(&floods.span).filter(|_| floods.kind == Kind::Floods)?;
         let full = span.start + length(span) * flood_start(FLOODS - 1)..span.end;
@@ -309,7 +310,13 @@ impl<'a> Case<'a> {
         cuts.extend([full.start, full.end]);
         cuts.sort_by(f64::total_cmp);
         let parts = cuts.windows(2).map(|it| it[0]..it[1]);
-        let longest = parts.max_by(|a, b| length(a).total_cmp(&length(b)));
+        let is_level = |part: &Span| {
+            let mut others = self.episode.disturbances.iter();
+            !others.any(|it| it.kind == Kind::KilledLeader && lies_in(part, &it.span))
+        };
+        let longest = parts
+            .filter(is_level)
+            .max_by(|a, b| length(a).total_cmp(&length(b)));
         longest.filter(|it| length(it) >= LEVEL_PART_MIN * length(span))
     }
 }

@@ -253,6 +253,13 @@ fn latency_beside_floods_may_be_high_but_not_keep_rising() {
     assert_eq!(missed(&flooded(&[], steps)), [[Rule::Flood]]);
     let causes = [(Kind::SlowCpu, 33.0..50.0), (Kind::Relists, 42.0..50.0)];
     assert_calm(&flooded(&causes, steps));
+
+    // A killed member is down, then starts, and then catches up. The time before that is judged.
+    let killed = [(Kind::KilledLeader, 37.0..50.0)];
+    let from_kill = |at: f64| 10.0 * ((at - 37.0).max(0.0) / 4.0).exp2();
+    assert_calm(&flooded(&killed, from_kill));
+    let until_kill = |at: f64| 10.0 * (at.min(37.0) / 4.0).exp2();
+    assert!(missed(&flooded(&killed, until_kill))[0].contains(&Rule::Flood));
 }
 
 #[test]
