@@ -32,8 +32,10 @@ impl Refiller<'_> {
     }
 
     /// Whether the page has live records, and is not cached.
-    pub fn lacks(&self, PageId { file, block }: PageId) -> bool {
-        !self.0.inner.lacking(file, block..block + 1).is_empty()
+    pub fn lacks(&self, id: PageId) -> bool {
+        let inner = &self.0.inner;
+        inner.cache.borrow().peek(id).is_none()
+            && !inner.live(id.file, id.block..id.block + 1).is_empty()
     }
 
     /// Loads those of the ascending `pages` that the cache lacks and has room for. A damaged page
