@@ -136,7 +136,7 @@ fn renewed_lease_outlives_an_expiry_from_an_earlier_leadership() {
     };
     // In one run of twenty, the revoke is proposed before the transfer, and rightly ends the lease.
     (0..8).for_each(|seed| run_script(3, seed, |_| (), script));
-    assert!(renewed.get() >= 4, "{renewed:?}");
+    assert!(renewed.get() >= 6, "{renewed:?}");
 }
 
 #[test]
