@@ -17,7 +17,7 @@ use crate::mvcc::PageId;
 use crate::mvcc::pages::{Pages, Refiller};
 use crate::node::shard::data::ShardData;
 
-/// A cache that has evicted nothing for this long is no longer short of room.
+/// Reloading waits until the cache has evicted nothing for this long.
 const CALM: Duration = Duration::from_secs(2);
 
 pub(crate) async fn run(shard: Rc<ShardData>) {
