@@ -149,7 +149,7 @@ fn felt(step: &str, canary: Option<Canary>) -> Result<Figures, Failure> {
     };
     let latencies = canary.stop()?;
     let failures = latencies.failures as f64;
-    let [[p50, p99], ..] = latencies.percentiles_ms();
+    let [p50, p99] = latencies.percentiles_ms()[0].ok_or("the small client sent no put")?;
     let figures = [
         ("a put's p50, ms", p50),
         ("a put's p99, ms", p99),

@@ -161,7 +161,7 @@ fn table(servers: &[Server], cells: &BTreeMap<(Neighbour, usize), Cell>) -> Tabl
         row.extend(
             cell.latencies
                 .percentiles_ms()
-                .map(|[p50, p99]| format!("{p50:.1}, {p99:.1}")),
+                .map(|it| it.map_or_else(String::new, |[p50, p99]| format!("{p50:.1}, {p99:.1}"))),
         );
         let done = unit.map(|unit| format!("{} {unit}/s", number::plain(median(&cell.rates))));
         let ratio = (at > 0 && unit.is_some())

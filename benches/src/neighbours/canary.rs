@@ -45,14 +45,12 @@ impl Latencies {
             .for_each(|(all, more)| all.extend(more));
     }
 
-    /// The p50 and p99 of each call.
-    pub fn percentiles_ms(&self) -> [[f64; 2]; CALLS.len()] {
+    /// The p50 and p99 of each call that was made.
+    pub fn percentiles_ms(&self) -> [Option<[f64; 2]>; CALLS.len()] {
         self.samples.clone().map(|mut all| {
             all.sort();
-            [50, 99].map(|percent| {
-                all.get(all.len() * percent / 100)
-                    .map_or(f64::NAN, |it| it.as_secs_f64() * 1e3)
-            })
+            let at = |percent: usize| Some(all.get(all.len() * percent / 100)?.as_secs_f64() * 1e3);
+            Some([at(50)?, at(99)?])
         })
     }
 }
