@@ -47,7 +47,15 @@ impl Packed {
     }
 
     pub fn is_boxed(&self) -> bool {
-        matches!(self, Self::Boxed { .. })
+        self.boxed().is_some()
+    }
+
+    #[inline]
+    pub fn boxed(&self) -> Option<&Version> {
+        match self {
+            Self::Inline { .. } => None,
+            Self::Boxed { version, .. } => Some(version),
+        }
     }
 
     #[inline]
@@ -97,12 +105,8 @@ impl Packed {
 
     /// The version, if its value is not in a page yet.
     pub fn staged(&self) -> Option<&Version> {
-        match self {
-            Self::Boxed { version, .. } if matches!(version.value, Value::Staged(_)) => {
-                Some(version)
-            }
-            _ => None,
-        }
+        self.boxed()
+            .filter(|it| matches!(it.value, Value::Staged(_)))
     }
 
     /// Puts the value in `slot`, and returns where it was.

@@ -13,7 +13,7 @@ use crate::mvcc::version::Key;
 /// A leaf with this many bytes of keys is full, since an insert moves them.
 pub(super) const LEAF_BYTES: usize = 64 << 10;
 /// Number of entries that a walk prefetches at a time.
-const PREFETCH_ENTRIES: usize = 16;
+pub(super) const PREFETCH_ENTRIES: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct Leaf {
@@ -73,6 +73,19 @@ impl Leaves {
     pub fn memory_bytes(&self) -> usize {
         let entries = self.entries.len() * size_of::<Entry>();
         self.leaves.len() * size_of::<Leaf>() + entries + self.key_bytes
+    }
+
+    /// Brings the newest versions of the first [`PREFETCH_ENTRIES`] of `ids` into the CPU's cache.
+    /// Each step to them is a tight loop over all, which lets their cache misses overlap.
+    pub fn prefetch(&self, ids: impl Iterator<Item = u32>) {
+        let mut newest = [None; PREFETCH_ENTRIES];
+        for (newest, id) in newest.iter_mut().zip(ids) {
+            *newest = self.entries.get(id).and_then(|it| it.versions().last());
+        }
+        let staged = std::hint::black_box(newest.map(|it| it.and_then(Packed::boxed)));
+        for version in staged.into_iter().flatten() {
+            std::hint::black_box((version.revision, version.value_len()));
+        }
     }
 
     /// The key of entry `id`, in two parts.

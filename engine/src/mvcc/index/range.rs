@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::entry::Entry;
-use super::leaves::successor;
+use super::leaves::{PREFETCH_ENTRIES, successor};
 use super::node::Subtree;
 use super::tree::Counts;
 use super::{Counter, Index};
@@ -149,10 +149,15 @@ impl Index {
             .front()
             .map_or(upto, |first| upto.min(first.main));
         let slot = |it: &Change| self.tree.leaves.entries.get(it.id)?.at(it.main - 1)?.slot();
-        let changes = self.history.iter_from(self.history.seek(from));
-        changes
-            .take_while(move |it| it.main <= upto)
-            .map(move |it| (it.revision(), slot(it)))
+        let start = self.history.seek(from);
+        let changes = (self.history.iter_from(start)).take_while(move |it| it.main <= upto);
+        changes.enumerate().map(move |(at, change)| {
+            if at.is_multiple_of(PREFETCH_ENTRIES) {
+                let next = self.history.iter_from(start + at);
+                self.tree.leaves.prefetch(next.map(|it| it.id));
+            }
+            (change.revision(), slot(change))
+        })
     }
 
     /// The key and version of a change, unless the version has been dropped.

@@ -4,6 +4,7 @@
 use std::ops::ControlFlow;
 
 use super::Index;
+use super::leaves::PREFETCH_ENTRIES;
 use crate::limits::READ_TURN_KEYS;
 use crate::mvcc::history::Change;
 use crate::mvcc::{Key, PageSlot, Value, Version};
@@ -28,11 +29,35 @@ impl Index {
         let upto = changes
             .range(start..)
             .take_while(|change| change.main <= upto);
-        for change in upto {
+        for (at, change) in upto.enumerate() {
+            if at.is_multiple_of(PREFETCH_ENTRIES) {
+                let next = changes.range(start + at..);
+                self.tree.leaves.prefetch(next.map(|it| it.id));
+            }
             if let Some(version) = self.staged(*change)
                 && take(Unsealed(*change), self.tree.leaves.key(change.id), version).is_break()
             {
                 return;
+            }
+        }
+    }
+
+    /// Calls [`Index::mark_sealed`] for each of `places` with its slot, and passes the slots that
+    /// are garbage to `dead`.
+    pub fn mark_all_sealed(
+        &mut self,
+        places: &[Unsealed],
+        slots: &[PageSlot],
+        mut dead: impl FnMut(&PageSlot),
+    ) {
+        assert_eq!(places.len(), slots.len(), "each version has a slot");
+        for (at, (place, slot)) in places.iter().zip(slots).enumerate() {
+            if at.is_multiple_of(PREFETCH_ENTRIES) {
+                let next = places[at..].iter();
+                self.tree.leaves.prefetch(next.map(|it| it.0.id));
+            }
+            if !self.mark_sealed(*place, *slot) {
+                dead(slot);
             }
         }
     }

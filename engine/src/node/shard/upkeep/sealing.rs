@@ -165,11 +165,7 @@ async fn recheck_free_space(shard: &ShardData) -> Result<(), PageError> {
 
 /// Points newly sealed versions at their page slots.
 fn relocate(shard: &ShardData, places: &[Unsealed], slots: &[PageSlot]) {
-    let mut store = shard.store.borrow_mut();
-    for (place, slot) in places.iter().zip(slots) {
-        if !store.index.mark_sealed(*place, *slot) {
-            store.pages.dead(slot);
-        }
-    }
-    store.index.prune_staged();
+    let Store { index, pages, .. } = &mut *shard.store.borrow_mut();
+    index.mark_all_sealed(places, slots, |slot| pages.dead(slot));
+    index.prune_staged();
 }
