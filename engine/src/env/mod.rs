@@ -10,6 +10,7 @@ pub(crate) mod duty_cycle;
 pub mod least_served;
 #[cfg(any(test, feature = "testing"))]
 pub mod memory;
+pub mod prefetch;
 pub mod raft_runtime;
 pub mod reader;
 pub mod scheduler;

@@ -7,6 +7,7 @@ use std::task::{Poll, ready};
 
 use bytes::Bytes;
 use engine::env::activity::Activity;
+use engine::env::prefetch::prefetched;
 use engine::env::task::boxed;
 use engine::env::turn;
 use engine::request::budget::Caller;
@@ -219,12 +220,11 @@ async fn answer<S: Service, T: Time>(
     context.check_deadline(meta)?;
     let mut ticket =
         (kind.write_operations).map(|it| writes::enter(context, meta, message.len(), it));
-    let mut queued = match ticket.as_mut().filter(|it| it.is_queued()) {
-        Some(it) => {
-            Some(boxed(|| Queued::wait(context, (id, method, meta), message.len(), it)).await?)
-        }
-        None => None,
-    };
+    let mut queued = None;
+    if let Some(ticket) = ticket.as_mut().filter(|it| it.is_queued()) {
+        let call = (id, method, meta);
+        queued = Some(prefetched(|| Queued::wait(context, call, message.len(), ticket)).await?);
+    }
     let mut answer = pin!(context.node.service.unary(method, message.clone(), meta));
     // A write that stalls is abandoned, and so keeps its room in the window.
     let answer = poll_fn(move |cx| match &mut queued {
@@ -233,11 +233,8 @@ async fn answer<S: Service, T: Time>(
     })
     .await?;
     if let Some(ticket) = ticket {
-        ticket.end(
-            answer.is_ok(),
-            context.deadlines.now(),
-            &context.node.service,
-        );
+        let now_ns = context.deadlines.now();
+        ticket.end(answer.is_ok(), now_ns, &context.node.service);
     }
     Ok((answer?, promise))
 }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
-use engine::env::task::boxed;
+use engine::env::prefetch::prefetched;
 use engine::env::turn;
 use engine::request::meter::Meter;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -69,7 +69,7 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
         client,
         pages,
     });
-    let begin = |id, head| boxed(|| call::run(context.clone(), id, head));
+    let begin = |id, head| prefetched(|| call::run(context.clone(), id, head));
     let mut pace = Pace::new(&context.node.kept);
     pace.keep(begun);
     let mut driver = Driver {
