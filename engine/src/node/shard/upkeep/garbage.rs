@@ -38,7 +38,7 @@ const BATCH_BYTES: usize = 8 * PAGE_BYTES;
 
 /// Rewrites that are not urgent leave the disk to the clients' writes for this many times as long
 /// as they use it.
-pub(super) const PAUSE_TIMES: u32 = 4;
+const PAUSE_TIMES: u32 = 8;
 
 /// A rewrite works for at least this long between two pauses.
 const STEP_MIN: Duration = Duration::from_millis(5);

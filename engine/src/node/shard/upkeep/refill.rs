@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::cache::make_room;
-use super::garbage::PAUSE_TIMES;
 use crate::env::duty_cycle::DutyCycle;
 use crate::env::task::sleep;
 use crate::keys::KeyRange;
@@ -19,6 +18,9 @@ use crate::node::shard::data::ShardData;
 
 /// Reloading waits until the cache has evicted nothing for this long.
 const CALM: Duration = Duration::from_secs(2);
+
+/// While clients write, reloading pauses for this many times as long as it reads.
+const PAUSE_TIMES: u32 = 4;
 
 pub(crate) async fn run(shard: Rc<ShardData>) {
     let pages = shard.pages();
