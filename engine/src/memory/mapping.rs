@@ -14,6 +14,9 @@ use crate::env::DirectBuf;
 pub unsafe trait Mapping: Send {
     fn start(&mut self) -> NonNull<u8>;
 
+    /// Says that the first `len` bytes are about to be in use.
+    fn prepare(&mut self, _len: usize) {}
+
     /// Gives back the kernel's pages that lie wholly within `range`, and returns their bytes.
     ///
     /// # Safety

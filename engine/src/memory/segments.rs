@@ -158,7 +158,7 @@ impl<Tag: Copy + Send + 'static> Segments<Tag> {
             state.map(segment_bytes.next_multiple_of(BLOCK_BYTES))
         });
         let start = state.occupy(hole, len, tag);
-        // The copy may fault pages in, for which other cores need not wait.
+        // Other cores need not wait for the copy.
         drop(state);
         // SAFETY: the extent has at least this length, and was free, so nothing else refers to it.
         unsafe {
@@ -236,6 +236,7 @@ impl<Tag> State<Tag> {
         segment.extents.insert(hole.offset, (len, tag));
         segment.occupied += len;
         segment.peak = segment.peak.max(segment.occupied);
+        segment.mapping.prepare(hole.offset + len);
         // SAFETY: a hole lies within its segment.
         unsafe { segment.mapping.start().add(hole.offset) }
     }

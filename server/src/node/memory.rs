@@ -87,9 +87,11 @@ fn cache_max(asked: Option<u64>, host: Option<Host>, own: u64) -> u64 {
         .min(asked.unwrap_or(u64::MAX))
 }
 
-/// `cache` is `--page-cache-bytes`.
-pub fn ledger(cache: Option<u64>) -> Arc<Ledger> {
-    let ledger = Ledger::new(Some(Box::new(Process(Supply::start()))));
+/// For a process with so many `executors`. `cache` is `--page-cache-bytes`.
+pub fn ledger(executors: u16, cache: Option<u64>) -> Arc<Ledger> {
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    let supply = Supply::start(cpus > executors.into());
+    let ledger = Ledger::new(Some(Box::new(Process(supply))));
     ledger.set_limit(sizing::memory::usable(), cache_max(cache, None, 0));
     read_budget(&ledger, cache);
     ledger.measure();

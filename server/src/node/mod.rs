@@ -146,7 +146,7 @@ fn skip_syncs_if_asked(config: &Config) {
 }
 
 fn shared_state(config: &Config, cores: u16) -> Shared {
-    let ledger = memory::ledger(config.flags.page_cache_bytes);
+    let ledger = memory::ledger(cores, config.flags.page_cache_bytes);
     Shared::new(cores, config.quota_bytes.unwrap_or(0), ledger)
 }
 

@@ -3,6 +3,7 @@
 
 use std::ops::Range;
 use std::ptr::{self, NonNull};
+use std::time::{Duration, Instant};
 
 use engine::memory::Mapping;
 use engine::memory::segments::SEGMENT_BYTES_MAX;
@@ -12,6 +13,13 @@ const EXCEPT_ADVISED: libc::c_ulong = 1 << 1;
 
 /// The huge segments that wait for an executor, beside the one in the thread's hands.
 const READY_SEGMENTS: usize = 2;
+
+/// Without a CPU of its own, the thread rests so many times as long as its last huge page took.
+const REST_TIMES: u32 = 32;
+const REST_MAX: Duration = Duration::from_secs(1);
+
+/// Small pages are made resident in steps of this size, which is cheaper than a fault for each.
+const POPULATE_BYTES: usize = 128 << 10;
 
 const HOST_SETTING: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 
@@ -39,12 +47,26 @@ pub(super) struct Supply {
 }
 
 impl Supply {
-    pub fn start() -> Self {
+    /// Unless it `has_spare_cpu`, the thread displaces an executor for as long as a huge page
+    /// takes. That is milliseconds in a virtual machine whose host has yet to back the page.
+    pub fn start(has_spare_cpu: bool) -> Self {
         let ((begin, begun), (offer, ready)) = (flume::bounded(1), flume::bounded(READY_SEGMENTS));
         let prepare = move || {
             let _ = begun.recv();
             drop(begun);
-            while Segment::huge().is_some_and(|segment| offer.send(segment).is_ok()) {}
+            loop {
+                let began = Instant::now();
+                let Some(segment) = Segment::huge() else {
+                    return;
+                };
+                let took = began.elapsed();
+                if offer.send(segment).is_err() {
+                    return;
+                }
+                if !has_spare_cpu {
+                    std::thread::sleep((REST_TIMES * took).min(REST_MAX));
+                }
+            }
         };
         let thread = std::thread::Builder::new().name("stoa-segments".to_owned());
         if let Err(error) = thread.spawn(prepare) {
@@ -70,6 +92,8 @@ pub(super) struct Segment {
     start: NonNull<u8>,
     /// A multiple of the kernel's page size.
     len: usize,
+    /// So many bytes from the start on have been made resident.
+    populated: usize,
     asks_for_huge_pages: bool,
 }
 
@@ -100,6 +124,7 @@ impl Segment {
         Some(Self {
             start: NonNull::new(start.cast()).filter(|_| start != libc::MAP_FAILED)?,
             len,
+            populated: 0,
             asks_for_huge_pages: false,
         })
     }
@@ -137,6 +162,15 @@ impl Segment {
 unsafe impl Mapping for Segment {
     fn start(&mut self) -> NonNull<u8> {
         self.start
+    }
+
+    fn prepare(&mut self, len: usize) {
+        if len > self.populated {
+            let end = len.next_multiple_of(POPULATE_BYTES).min(self.len);
+            // Before Linux 5.14 this fails, and the pages come by faults.
+            self.advise(self.populated..end, libc::MADV_POPULATE_WRITE);
+            self.populated = end;
+        }
     }
 
     // SAFETY: as in the trait.

@@ -158,7 +158,7 @@ async fn start(disk: Disk) -> Result<Rc<Core>, BootError> {
     let (outbox, mut inbox) = Mailboxes::new(1).remove(0).open();
     let outside = CoreEnv {
         disk,
-        shared: Shared::new(1, 0, memory::ledger(Some(0))),
+        shared: Shared::new(1, 0, memory::ledger(1, Some(0))),
         mail: Rc::new(outbox),
         peers: Rc::new(NoPeers),
         clock: Rc::new(StoppedClock),
