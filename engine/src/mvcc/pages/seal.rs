@@ -15,7 +15,7 @@ use crate::error::Class;
 use crate::format::checkpoint::FileImage;
 use crate::format::fault::{Fault, IoContext};
 use crate::format::page::{Page, PageDraft, Record, is_full, record_bytes};
-use crate::limits::{BLOCK_BYTES, PAGE_FILE_BYTES, WRITE_BYTES};
+use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_FILE_BYTES, WRITE_BYTES};
 use crate::mvcc::version::{PageId, PageSlot};
 
 const _: () = assert!(PAGE_FILE_BYTES / BLOCK_BYTES as u64 <= u32::MAX as u64 / 2);
@@ -316,22 +316,32 @@ impl Inner {
                 .map(|(slot, len)| PageSlot { page, slot, len }),
         );
         let done = draft.finish(&self.place(page));
-        self.cache_sealed(content, page, &done);
-        open.append(done.image().clone());
+        if done.image().len() > PAGE_BYTES {
+            // Each of its two copies may take a millisecond.
+            pace().await;
+        }
+        open.append(self.cache_sealed(content, page, done));
         while open.pending_bytes >= WRITE_BYTES {
             self.write(open).await?;
         }
         Ok(())
     }
 
-    fn cache_sealed(&self, content: Content, id: PageId, page: &Page) {
+    /// Returns the bytes to write: the cache's copy, if that is aligned for the disk. Unlike the
+    /// heap, a segment is mostly contiguous in physical memory, which a device takes faster.
+    fn cache_sealed(&self, content: Content, id: PageId, page: Page) -> Bytes {
         let mut cache = self.cache.borrow_mut();
         match content {
-            Content::Staged => cache.insert_new(id, page),
+            Content::Staged => cache.insert_new(id, &page),
             // Old values must not evict the history that watchers may need.
             Content::Run if cache.room() < page.image().len() => {}
-            Content::Moved | Content::Run => cache.insert(id, page, Access::Once),
+            Content::Moved | Content::Run => cache.insert(id, &page, Access::Once),
         }
+        let is_aligned = |it: &Page| it.image().as_ptr().addr().is_multiple_of(BLOCK_BYTES);
+        // The write pins that copy, so evicting it would make no room for the next pages.
+        let has_room = cache.room() >= WRITE_BYTES;
+        let cached = cache.peek_whole(id).filter(|it| has_room && is_aligned(it));
+        cached.unwrap_or(&page).image().clone()
     }
 
     async fn begin_file(&self, writer: &mut Writer) -> Result<(), PageError> {
