@@ -48,9 +48,11 @@ const HEADER_BYTES_MAX: u32 = 1 << 20;
 
 // Writes.
 
-/// The least and the largest window of a member.
-pub(super) const WINDOW_BYTES_MIN: usize = 1280 << 10;
+/// The bounds of a member's window. The lower one rises with the base latency, to the usual least.
+pub(super) const WINDOW_BYTES_MIN: usize = 832 << 10;
 pub(super) const WINDOW_BYTES_MAX: usize = 64 << 20;
+pub(super) const LEAST_BYTES_PER_NS: u64 = 5;
+pub(super) const LEAST_BYTES_USUAL: usize = 1280 << 10;
 
 /// What batching and a busy CPU may add to a write's latency without narrowing the window.
 pub(super) const WINDOW_SLACK_NS: u64 = 1_000_000;
@@ -66,7 +68,7 @@ pub(super) const WRITES_MIN: usize = 2;
 /// What a member's writes may have in flight outside the window. A write may overdraw if what is
 /// left would hold so many like it, or so many for each of its connection's open calls.
 pub(super) const OVERDRAFT_BYTES: usize = 256 << 10;
-pub(super) const OVERDRAFT_WRITES: usize = 64;
+pub(super) const OVERDRAFT_WRITES: usize = 96;
 pub(super) const OVERDRAFT_PER_CALL: usize = 8;
 
 /// What stands for the CPU time of one operation in a transaction, far away and nearby.
@@ -124,7 +126,7 @@ pub(super) const STALL_SCAN_INTERVAL_NS: u64 = 100_000_000;
 pub const STALLED_WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 
 const _: () = assert!(READ_ALLOWANCE_BYTES + TINY_BYTES_MAX < SMALL_BYTES_MAX);
-const _: () = assert!(OVERDRAFT_BYTES < WINDOW_BYTES_MIN && WINDOW_BYTES_MIN < WINDOW_BYTES_MAX);
+const _: () = assert!(OVERDRAFT_BYTES < WINDOW_BYTES_MIN && WINDOW_BYTES_MIN < LEAST_BYTES_USUAL);
 const _: () = assert!(2 * CONNECTION_REQUEST_BYTES <= CORE_BYTES);
 
 /// Whether a client that has made no progress since `since_ns` counts as stalled.

@@ -114,8 +114,7 @@ impl Drop for Share {
             let taken = &mut state.taken;
             let is_taken = taken.shares > 0 && taken.bytes >= self.bytes;
             assert!(is_taken, "a share is returned once");
-            taken.shares -= 1;
-            taken.bytes -= self.bytes;
+            (taken.shares, taken.bytes) = (taken.shares - 1, taken.bytes - self.bytes);
         }
         self.pool.admit(state);
     }

@@ -7,7 +7,8 @@
 //! themselves, so no queue can widen the window.
 
 use super::limits::{
-    BURST_LATENCY_MAX_NS, BURST_NS_PER_BYTE, WINDOW_BYTES_MAX, WINDOW_BYTES_MIN, WINDOW_SLACK_NS,
+    BURST_LATENCY_MAX_NS, BURST_NS_PER_BYTE, LEAST_BYTES_PER_NS, LEAST_BYTES_USUAL,
+    WINDOW_BYTES_MAX, WINDOW_BYTES_MIN, WINDOW_SLACK_NS,
 };
 
 #[derive(Debug, Default)]
@@ -64,6 +65,7 @@ impl WriteWindow {
         } else {
             1.0
         };
-        self.bytes = (self.bytes() as f64 * factor) as usize;
+        let least = LEAST_BYTES_USUAL.min((base_ns * LEAST_BYTES_PER_NS) as usize);
+        self.bytes = least.max((self.bytes() as f64 * factor) as usize);
     }
 }
