@@ -111,6 +111,8 @@ impl Segment {
         segment.asks_for_huge_pages = segment.advise(0..LEN, libc::MADV_HUGEPAGE);
         // SAFETY: the mapping is writable, and nothing else refers to it.
         unsafe { segment.start.write_volatile(0) };
+        // An executor then has nothing to populate, whether or not the kernel had a huge page.
+        segment.prepare(LEN);
         Some(segment)
     }
 
