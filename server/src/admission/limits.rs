@@ -48,11 +48,9 @@ const HEADER_BYTES_MAX: u32 = 1 << 20;
 
 // Writes.
 
-/// The bounds of a member's window. The lower one rises with the base latency, to the usual least.
-pub(super) const WINDOW_BYTES_MIN: usize = 832 << 10;
+/// The least and the largest window of a member.
+pub(super) const WINDOW_BYTES_MIN: usize = 1280 << 10;
 pub(super) const WINDOW_BYTES_MAX: usize = 64 << 20;
-pub(super) const LEAST_BYTES_PER_NS: u64 = 5;
-pub(super) const LEAST_BYTES_USUAL: usize = 1280 << 10;
 
 /// What batching and a busy CPU may add to a write's latency without narrowing the window.
 pub(super) const WINDOW_SLACK_NS: u64 = 1_000_000;
@@ -126,7 +124,7 @@ pub(super) const STALL_SCAN_INTERVAL_NS: u64 = 100_000_000;
 pub const STALLED_WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 
 const _: () = assert!(READ_ALLOWANCE_BYTES + TINY_BYTES_MAX < SMALL_BYTES_MAX);
-const _: () = assert!(OVERDRAFT_BYTES < WINDOW_BYTES_MIN && WINDOW_BYTES_MIN < LEAST_BYTES_USUAL);
+const _: () = assert!(OVERDRAFT_BYTES < WINDOW_BYTES_MIN && WINDOW_BYTES_MIN < WINDOW_BYTES_MAX);
 const _: () = assert!(2 * CONNECTION_REQUEST_BYTES <= CORE_BYTES);
 
 /// Whether a client that has made no progress since `since_ns` counts as stalled.

@@ -58,8 +58,10 @@ impl Unread {
 
     /// Has the connection drop what its client has stopped reading, and returns how much that is.
     pub(super) fn give_up_stalled(&self, now_ns: u64) -> usize {
-        let all = self.is_stalled(now_ns).then(|| self.counted_bytes.get());
-        let stalled = all.unwrap_or_else(|| self.output(|it| it.stalled_streams(now_ns)));
+        let stalled = match self.is_stalled(now_ns) {
+            true => self.counted_bytes.get(),
+            false => self.output(|it| it.stalled_streams(now_ns)),
+        };
         if stalled > 0 {
             self.losses.update(|losses| losses.saturating_add(1));
             self.is_given_up.set(true);

@@ -7,8 +7,7 @@
 //! themselves, so no queue can widen the window.
 
 use super::limits::{
-    BURST_LATENCY_MAX_NS, BURST_NS_PER_BYTE, LEAST_BYTES_PER_NS, LEAST_BYTES_USUAL,
-    WINDOW_BYTES_MAX, WINDOW_BYTES_MIN, WINDOW_SLACK_NS,
+    BURST_LATENCY_MAX_NS, BURST_NS_PER_BYTE, WINDOW_BYTES_MAX, WINDOW_BYTES_MIN, WINDOW_SLACK_NS,
 };
 
 #[derive(Debug, Default)]
@@ -65,7 +64,6 @@ impl WriteWindow {
         } else {
             1.0
         };
-        let least = LEAST_BYTES_USUAL.min((base_ns * LEAST_BYTES_PER_NS) as usize);
-        self.bytes = least.max((self.bytes() as f64 * factor) as usize);
+        self.bytes = (self.bytes() as f64 * factor) as usize;
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::*;
-use crate::admission::limits::{LEAST_BYTES_USUAL, WINDOW_BYTES_MIN};
+use crate::admission::limits::WINDOW_BYTES_MIN;
 
 const MS: u64 = 1_000_000;
 const MB: usize = 1_000_000;
@@ -92,8 +92,8 @@ fn flood(sizes: &[usize], round_trip_ms: impl Fn(u64) -> u64) -> (Vec<usize>, u6
     flood_with(&Client::many(sizes.len()), sizes, round_trip_ms)
 }
 
-/// What the usual least window takes at 100 MB/s.
-const WINDOW_MS: u64 = LEAST_BYTES_USUAL as u64 / 100_000 + 1;
+/// What the least window takes at 100 MB/s.
+const WINDOW_MS: u64 = WINDOW_BYTES_MIN as u64 / 100_000 + 1;
 
 #[test]
 fn floods_that_begin_apart_on_several_cores_stay_within_one_window() {
@@ -128,16 +128,6 @@ fn no_pod_of_a_flood_overdraws() {
     let client = Client::many(1).remove(0);
     let pods = Vec::from_iter((0..1000).map(|_| client.put(3000, 0, &NEAR)));
     assert_eq!(admitted(&pods), client.0.stats().running);
-}
-
-#[test]
-fn least_window_is_smaller_with_a_quick_disk_and_no_peers() {
-    let least = |base_ms| {
-        let clients = Client::many(1);
-        flood_with(&clients, &[100_000], |_| base_ms);
-        clients[0].0.stats().window_bytes
-    };
-    assert_eq!([least(0), least(1)], [WINDOW_BYTES_MIN, LEAST_BYTES_USUAL]);
 }
 
 #[test]

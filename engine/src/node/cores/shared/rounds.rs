@@ -11,7 +11,7 @@ use crate::group::distance::hold_max;
 const BUSY_REVISIONS: i64 = 8;
 
 /// Batches of this many revisions gain little by growing.
-const AMPLE_REVISIONS: i64 = 32;
+const AMPLE_REVISIONS: i64 = 16;
 
 /// The clients of a round write again once it has settled. The next one waits for them, for 1/N of
 /// the time that it took.
