@@ -51,7 +51,6 @@ pub(crate) enum Need {
     Stream(Class),
 }
 
-#[derive(Debug)]
 pub(crate) struct Account {
     held: Rc<Held>,
     pub unread: Rc<Unread>,

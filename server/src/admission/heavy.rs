@@ -17,7 +17,7 @@ use super::pool::{Pool, Share};
 /// The requests that come over no client's gRPC connection wait as those of one.
 const OTHERS: ConnectionId = ConnectionId(u64::MAX);
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct HeavyWork(Arc<Pool>);
 
 impl HeavyWork {

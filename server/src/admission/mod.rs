@@ -72,7 +72,7 @@ pub(crate) trait Output {
 }
 
 /// The part of admission that all cores of a member share.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct MemberAdmission {
     writes: Arc<WriteQueue>,
     heavy: HeavyWork,
@@ -88,7 +88,6 @@ impl MemberAdmission {
 }
 
 /// The admission of one core.
-#[derive(Debug)]
 pub struct Admission {
     pub requests: Rc<Requests>,
     pub writes: CoreWrites,

@@ -1,6 +1,5 @@
 //! Bytes that requests take for a while, and for which they wait in the [`FairQueue`].
 
-use std::fmt;
 use std::future::poll_fn;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -114,14 +113,9 @@ impl Drop for Share {
             let taken = &mut state.taken;
             let is_taken = taken.shares > 0 && taken.bytes >= self.bytes;
             assert!(is_taken, "a share is returned once");
-            (taken.shares, taken.bytes) = (taken.shares - 1, taken.bytes - self.bytes);
+            taken.shares -= 1;
+            taken.bytes -= self.bytes;
         }
         self.pool.admit(state);
-    }
-}
-
-impl fmt::Debug for Pool {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}, {} waiting", self.taken(), self.waiting())
     }
 }

@@ -21,7 +21,6 @@ use super::limits::{
 use super::pool::Pool;
 use super::unread::Unread;
 
-#[derive(Debug)]
 pub struct Responses {
     pub(super) limits: Limits,
     /// The medium and the large responses that are being read from the store.

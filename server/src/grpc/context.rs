@@ -20,7 +20,6 @@ use crate::admission::{Admission, Limits, MemberAdmission};
 use crate::metrics::Counters;
 use crate::net::drain::Drain;
 
-#[derive(Debug)]
 pub struct Node<S, T> {
     pub service: S,
     pub time: T,

@@ -18,7 +18,6 @@ use super::transport::Transport;
 use crate::admission::account::{Class, Need};
 use crate::admission::limits::{SMALL_BYTES_MAX, STREAM_QUEUED_BYTES, TINY_BYTES_MAX};
 
-#[derive(Debug)]
 pub struct Inbound {
     link: Rc<Transport>,
     id: u32,
@@ -82,10 +81,9 @@ pub(super) async fn only(
 }
 
 /// Sends messages to the client. Clones send on the same call.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Outbound(Rc<Sending>);
 
-#[derive(Debug)]
 struct Sending {
     link: Rc<Transport>,
     id: u32,

@@ -36,7 +36,6 @@ const UNCHARGED_BYTES_MAX: usize = 1 << 10;
 const NO_GRPC: &[u8] = b"This port serves gRPC: a call is a POST whose content-type begins with \
     application/grpc. Pages, and calls in JSON below /v3/, are served over HTTP/1.1.\n";
 
-#[derive(Debug)]
 pub(super) struct Transport {
     pub h2: RefCell<Connection<Receiving>>,
     pub intake: Intake,

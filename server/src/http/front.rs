@@ -23,7 +23,6 @@ pub enum Traffic {
 }
 
 /// The configuration and state shared by a listener's connections.
-#[derive(Debug)]
 pub struct Front<S, T, H> {
     pub node: Rc<Node<S, T>>,
     pub handler: Rc<H>,
