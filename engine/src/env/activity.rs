@@ -7,6 +7,8 @@ use crate::limits::STEP_BYTES;
 pub enum Class {
     Consensus,
     Short,
+    /// Short tasks that have [stepped back](super::turn::step_back).
+    Writers,
     Bulk,
     Upkeep,
 }
@@ -15,18 +17,25 @@ pub enum Class {
 pub type ByClass<T> = [T; Class::ALL.len()];
 
 impl Class {
-    pub const ALL: [Self; 4] = [Self::Consensus, Self::Short, Self::Bulk, Self::Upkeep];
+    pub const ALL: [Self; 5] = [
+        Self::Consensus,
+        Self::Short,
+        Self::Writers,
+        Self::Bulk,
+        Self::Upkeep,
+    ];
 
     /// Whether its throughput matters more than its latency.
     #[inline]
     pub fn is_background(self) -> bool {
-        matches!(self, Self::Bulk | Self::Upkeep)
+        self > Self::Short
     }
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Consensus => "consensus",
             Self::Short => "short",
+            Self::Writers => "writers",
             Self::Bulk => "bulk",
             Self::Upkeep => "upkeep",
         }

@@ -10,7 +10,7 @@ use super::turn::{self, SLICE_NS, TurnClock};
 /// The most shares of a class.
 pub const FULL_SHARES: u64 = 1000;
 
-const SHARES: ByClass<u64> = [FULL_SHARES, FULL_SHARES, 500, 200];
+const SHARES: ByClass<u64> = [FULL_SHARES, FULL_SHARES, 500, 500, 200];
 
 /// Upkeep has full shares for this long after it was last urgent.
 const URGENT_NS: u64 = 100_000_000;
@@ -114,10 +114,7 @@ impl Scheduler {
         if is_urgent {
             self.urgent_until_ns.set(self.now_ns() + URGENT_NS);
         }
-        // A flood's connections give way to the consensus work that their writes wait for.
-        let as_bulk = turn::has_stepped_back().then_some(Class::Bulk);
-        let shares = self.shares(as_bulk.unwrap_or(class));
-        let weighted_ns = took_ns.min(CHARGE_MAX_NS) * FULL_SHARES / shares;
+        let weighted_ns = took_ns.min(CHARGE_MAX_NS) * FULL_SHARES / self.shares(class);
         self.virtual_ns[class as usize].update(|ns| ns + weighted_ns);
         self.run_ns[class as usize].update(|ns| ns + took_ns);
         if took_ns >= LONG_TURN_NS {

@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker, ready};
 
-use super::activity::Activity;
+use super::activity::{Activity, Class};
 
 /// A turn should end after this long, and the kernel is polled as often.
 pub const SLICE_NS: u64 = 250_000;
@@ -118,15 +118,18 @@ pub fn hurry() {
     TURN.with(|turn| turn.is_urgent.set(true));
 }
 
-/// Says that this turn works for a write that has had to queue, and so gains nothing by haste. For
-/// its next turn, the task lines up behind the short tasks that have no such writes. The turn costs
-/// its class as much as one of bulk work would.
+/// Says that this short task has writes in or before the member's window, which gain nothing by
+/// haste. Its next turn is one of [`Class::Writers`].
 pub fn step_back() {
     TURN.with(|turn| turn.has_stepped_back.set(true));
 }
 
-pub(super) fn has_stepped_back() -> bool {
-    TURN.with(|turn| turn.has_stepped_back.get())
+/// The class in which the task of `activity`, whose turn has just ended, waits for its next one.
+pub fn next_class(activity: Activity) -> Class {
+    match activity.class() {
+        Class::Short if TURN.with(|turn| turn.has_stepped_back.get()) => Class::Writers,
+        class => class,
+    }
 }
 
 /// Names the RPC that runs now, in case it holds the core too long.

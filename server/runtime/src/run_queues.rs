@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use engine::env::activity::{Activity, ByClass, Class};
 use engine::env::least_served::LeastServed;
 use engine::env::scheduler::Scheduler;
-use engine::env::turn::SLICE_NS;
+use engine::env::turn::{self, SLICE_NS};
 
 pub(super) type Runnable = async_task::Runnable<Label>;
 
@@ -23,8 +23,8 @@ pub(super) struct RunQueues {
     /// In the order of waking. That of the short class stays empty.
     queues: ByClass<RefCell<VecDeque<Runnable>>>,
     short: RefCell<LeastServed<Runnable>>,
-    /// The service of each short task, by its key.
-    services_ns: RefCell<Vec<u64>>,
+    /// The class of each short task's next turn, and its service, by its key.
+    standings: RefCell<Vec<(Class, u64)>>,
     /// The short task that has just woken itself. It is queued once its turn has been charged.
     unfinished: Cell<Option<Runnable>>,
     /// Whether the last round of short work has used up its slice.
@@ -43,7 +43,7 @@ impl RunQueues {
             scheduler,
             queues: Default::default(),
             short: RefCell::default(),
-            services_ns: RefCell::default(),
+            standings: RefCell::default(),
             unfinished: Cell::new(None),
             is_flooded: Cell::new(false),
             is_ready: Cell::default(),
@@ -54,18 +54,20 @@ impl RunQueues {
     /// Labels a new task.
     pub fn label(&self, activity: Activity, key: usize) -> Label {
         if activity.class() == Class::Short {
-            let services_ns = &mut *self.services_ns.borrow_mut();
-            services_ns.resize(services_ns.len().max(key + 1), 0);
-            services_ns[key] = 0;
+            let standings = &mut *self.standings.borrow_mut();
+            standings.resize(standings.len().max(key + 1), (Class::Short, 0));
+            standings[key] = (Class::Short, 0);
         }
         Label { activity, key }
     }
 
     pub fn push(&self, task: Runnable) {
         let Label { activity, key } = *task.metadata();
-        let class = activity.class();
+        let (class, service_ns) = match activity.class() {
+            Class::Short => self.standings.borrow()[key],
+            class => (class, 0),
+        };
         if class == Class::Short {
-            let service_ns = self.services_ns.borrow()[key];
             self.short.borrow_mut().push(service_ns, task);
         } else {
             self.queues[class as usize].borrow_mut().push_back(task);
@@ -89,7 +91,7 @@ impl RunQueues {
             return self.queues[class as usize].borrow_mut().pop_front();
         }
         let (service_ns, task) = self.short.borrow_mut().pop()?;
-        self.services_ns.borrow_mut()[task.metadata().key] = service_ns;
+        self.standings.borrow_mut()[task.metadata().key].1 = service_ns;
         Some(task)
     }
 
@@ -132,7 +134,8 @@ impl RunQueues {
             let (label, turn_began_ns) = (*task.metadata(), self.scheduler.now_ns());
             self.scheduler.run(class, label.activity, || task.run());
             let took_ns = self.scheduler.now_ns() - turn_began_ns;
-            if class == Class::Short && self.charge(label, took_ns) && self.is_flooded.get() {
+            let is_short = label.activity.class() == Class::Short;
+            if is_short && self.charge(class, label, took_ns) && self.is_flooded.get() {
                 // What small tasks have for other members goes out before the flood's next slice.
                 return since_ns.set(self.scheduler.now_ns());
             }
@@ -146,10 +149,12 @@ impl RunQueues {
         }
     }
 
-    /// Ends the turn of a short task. Returns whether it was a small one, and a busy one is next.
-    fn charge(&self, Label { key, .. }: Label, took_ns: u64) -> bool {
+    /// Ends a short task's turn in `class`. Returns whether it was small, and a busy one is next.
+    fn charge(&self, class: Class, Label { activity, key }: Label, took_ns: u64) -> bool {
+        let (_, mut service_ns) = self.standings.borrow()[key];
         let is_busy_next =
-            (self.short.borrow_mut()).note_turn(&mut self.services_ns.borrow_mut()[key], took_ns);
+            class == Class::Short && self.short.borrow_mut().note_turn(&mut service_ns, took_ns);
+        self.standings.borrow_mut()[key] = (turn::next_class(activity), service_ns);
         if let Some(task) = self.unfinished.take() {
             self.push(task);
         }

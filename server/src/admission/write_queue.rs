@@ -144,6 +144,10 @@ impl Ticket<'_> {
         matches!(self.stage, Stage::Queued(..))
     }
 
+    pub fn is_overdrawing(&self) -> bool {
+        self.stage == Stage::Overdrawing
+    }
+
     /// Ready once the write may begin.
     pub fn poll_begin(&mut self, now_ns: u64, cx: &Context<'_>) -> Poll<()> {
         let Stage::Queued(entry, deadline_ns) = self.stage else {

@@ -202,37 +202,41 @@ async fn answer<S: Service, T: Time>(
     context.link.turn.begun();
     request.message = stream::only(|cx| context.link.poll_message(id, cx)).await?;
     request.kind = context.node.service.classify(method, &request.message);
-    let Request { message, kind } = &*request;
-    let need = match kind.returns {
+    let need = match request.kind.returns {
         Returns::Nothing | Returns::Found => Need::Room(Class::Small),
         Returns::Values | Returns::Ranges => Need::Promise,
     };
     if !context.link.account.is_met(need, id) {
-        let room = || context.link.account.wait(need, id, message.len());
+        let room = || context.link.account.wait(need, id, request.message.len());
         boxed(|| unless_refused(&context.node.service, meta, room().err_into())).await?;
     }
-    let promise = context.link.account.promise(kind.returns);
+    let promise = context.link.account.promise(request.kind.returns);
     if method.waits() || method.hashes_password() {
-        context.link.keep_request(id, message.len())?;
+        context.link.keep_request(id, request.message.len())?;
     }
     context.node.counters.method(method).received.inc();
     phases.restart(context.deadlines.now());
     context.check_deadline(meta)?;
-    let mut ticket =
-        (kind.write_operations).map(|it| writes::enter(context, meta, message.len(), it));
+    let mut ticket = (request.kind.write_operations)
+        .map(|it| writes::enter(context, meta, request.message.len(), it));
     let mut queued = None;
-    if let Some(ticket) = ticket.as_mut().filter(|it| it.is_queued()) {
+    if let Some((ticket, _)) = ticket.as_mut().filter(|it| it.0.is_queued()) {
         let call = (id, method, meta);
-        queued = Some(prefetched(|| Queued::wait(context, call, message.len(), ticket)).await?);
+        let wait = prefetched(|| Queued::wait(context, call, request.message.len(), ticket));
+        queued = Some(wait.await?);
     }
-    let mut answer = pin!(context.node.service.unary(method, message.clone(), meta));
+    if request.kind.write_operations > Some(0) {
+        // The usual number of polls between two looks would take milliseconds of such transactions.
+        context.link.turn.look();
+    }
+    let mut answer = pin!((context.node.service).unary(method, request.message.clone(), meta));
     // A write that stalls is abandoned, and so keeps its room in the window.
     let answer = poll_fn(move |cx| match &mut queued {
         Some(queued) => queued.unless_stalled(answer.as_mut().poll(cx), cx),
         None => answer.as_mut().poll(cx).map(Ok),
     })
     .await?;
-    if let Some(ticket) = ticket {
+    if let Some((ticket, _)) = ticket {
         let now_ns = context.deadlines.now();
         ticket.end(answer.is_ok(), now_ns, &context.node.service);
     }

@@ -54,14 +54,13 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
     drain: Drain,
     pages: Option<Pages>,
 ) -> io::Result<()> {
-    let time = node.time.clone();
-    let now = time.now_ns();
-    let limits = node.limits.clone();
+    let now = node.time.now_ns();
     let connection = next_connection();
     let link = Transport::new(&node.admission, &node.counters, connection);
     let context = Rc::new(Context {
         connection,
         waiting_writes: Meter::within(&node.admission.writes.waiting_weights),
+        window_writes: Rc::default(),
         node,
         link,
         deadlines: Deadlines::default(),
@@ -75,8 +74,8 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
     let mut driver = Driver {
         context: &context,
         io,
-        limits: &limits,
-        time: &time,
+        limits: &context.node.limits,
+        time: &context.node.time,
         watch: context.drain.watch(),
         calls: FuturesUnordered::new(),
         begin,
@@ -91,7 +90,7 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
     // Cancel the open calls now, or they would keep their memory while the socket lingers.
     let Driver { io, calls, .. } = driver;
     drop(calls);
-    linger(io, &time, Rest::LITTLE, &context.drain).await;
+    linger(io, &context.node.time, Rest::LITTLE, &context.drain).await;
     Ok(())
 }
 
@@ -148,6 +147,9 @@ where
 {
     fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
         let link = self.context.link.clone();
+        if Rc::strong_count(&self.context.window_writes) > 1 {
+            turn::step_back();
+        }
         link.in_turn.set(true);
         let result = self.turn(cx);
         link.in_turn.set(false);

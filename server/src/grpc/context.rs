@@ -70,6 +70,8 @@ pub(super) struct Context<S, T> {
     pub deadlines: Deadlines,
     /// The weights of the writes that wait for the window.
     pub waiting_writes: Rc<Meter>,
+    /// Each write that waits for the window or runs in it holds a clone.
+    pub window_writes: Rc<()>,
     pub drain: Drain,
     pub client: Client,
     /// Handler for non-gRPC requests, if this listener serves them.

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll, ready};
 
 use engine::env::turn;
@@ -15,13 +16,14 @@ use super::transport::Gone;
 use super::{Metadata, Method, Status};
 use crate::admission::write_queue::Ticket;
 
-/// Enters a write of `bytes`, with so many `operations` beyond the one of a put.
+/// Enters a write of `bytes`, with so many `operations` beyond the one of a put. Unless it
+/// overdraws the window, its connection steps back until the second result is dropped.
 pub(super) fn enter<'a, S: Service, T>(
     context: &'a Context<S, T>,
     meta: &Metadata,
     bytes: usize,
     operations: u32,
-) -> Ticket<'a> {
+) -> (Ticket<'a>, Option<Rc<()>>) {
     let node = &context.node;
     let base_latency_ns = || node.service.base_latency_ns();
     let weight = (node.limits).write_weight(bytes, operations as usize, base_latency_ns);
@@ -29,7 +31,12 @@ pub(super) fn enter<'a, S: Service, T>(
     let deadline = (meta.deadline_ns).map(|end_ns| end_ns - allowed_ns..end_ns);
     let size = (weight, context.link.intake.held.open_calls());
     let times = (context.deadlines.now(), deadline);
-    (node.admission.writes).enter(context.connection, size, times, &node.service)
+    let ticket = (node.admission.writes).enter(context.connection, size, times, &node.service);
+    let in_window = (!ticket.is_overdrawing()).then(|| {
+        turn::step_back();
+        context.window_writes.clone()
+    });
+    (ticket, in_window)
 }
 
 /// A write that has had to queue, from then until its end.
@@ -79,7 +86,6 @@ impl<'a, S: Service, T: Time> Queued<'a, S, T> {
         polled: Poll<R>,
         cx: &mut TaskContext<'_>,
     ) -> Poll<Result<R, Status>> {
-        turn::step_back();
         let (node, deadlines) = (&self.context.node, &self.context.deadlines);
         while polled.is_pending() {
             ready!(self.stall.poll(cx));

@@ -285,7 +285,8 @@ fn render_times(cores: &[&CoreMetrics], page: &mut Page) {
     };
     by_class(
         "stoa_core_class_run_seconds_total",
-        "Time that this core has given to a class of work: consensus, short, bulk or upkeep.",
+        "Time that this core has given to a class of work: consensus, short, writers, bulk or \
+         upkeep.",
         |core| &core.run_ns,
     );
     by_class(

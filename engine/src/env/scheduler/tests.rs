@@ -23,7 +23,7 @@ fn scheduler() -> Scheduler {
 
 /// Runs `turns` of `ns` each, and returns how many each class got.
 fn compete(scheduler: &Scheduler, ready: &[Class], turns: u64, ns: u64) -> ByClass<u64> {
-    let mut counts = [0; 4];
+    let mut counts = ByClass::default();
     for _ in 0..turns {
         let class = scheduler
             .choose(Class::ALL.map(|it| ready.contains(&it)))
@@ -39,7 +39,7 @@ fn busy_classes_get_their_shares_however_long_one_was_alone() {
     for alone in Class::ALL {
         let scheduler = scheduler();
         compete(&scheduler, &[alone], 100_000, SLICE_NS);
-        let counts = compete(&scheduler, &Class::ALL, 2700, SLICE_NS);
+        let counts = compete(&scheduler, &Class::ALL, 3200, SLICE_NS);
         let is_fair = counts
             .iter()
             .zip(SHARES)
@@ -52,35 +52,18 @@ fn busy_classes_get_their_shares_however_long_one_was_alone() {
 fn all_steps_of_a_short_request_run_before_bulk_work_resumes() {
     let scheduler = scheduler();
     for _ in 0..100 {
-        compete(&scheduler, &[Class::Bulk, Class::Upkeep], 10, SLICE_NS);
-        assert_eq!(compete(&scheduler, &Class::ALL, 30, 20_000)[2..], [0, 0]);
+        compete(&scheduler, &Class::ALL[2..], 10, SLICE_NS);
+        assert_eq!(compete(&scheduler, &Class::ALL, 30, 20_000)[2..], [0; 3]);
     }
 }
 
 #[test]
 fn upkeep_gains_shares_while_it_is_urgent() {
     let scheduler = scheduler();
-    let upkeep_of = |turns| compete(&scheduler, &[Class::Short, Class::Upkeep], turns, SLICE_NS)[3];
+    let upkeep_of = |turns| compete(&scheduler, &[Class::Short, Class::Upkeep], turns, SLICE_NS)[4];
     scheduler.run(Class::Upkeep, Activity::Sealing, turn::hurry);
     assert!(upkeep_of(400) > 190);
     assert!(upkeep_of(600) < 110);
-}
-
-#[test]
-fn turns_that_step_back_get_the_share_of_bulk_work() {
-    let (scheduler, mut counts) = (scheduler(), [0_u64; 4]);
-    for _ in 0..1500 {
-        let class = scheduler.choose([true, true, false, false]).unwrap();
-        scheduler.run(class, Activity::Request, || {
-            (class == Class::Short).then(turn::step_back);
-            work(SLICE_NS);
-        });
-        counts[class as usize] += 1;
-    }
-    assert!(
-        counts[Class::Short as usize].abs_diff(500) < 10,
-        "{counts:?}"
-    );
 }
 
 #[test]

@@ -266,3 +266,23 @@ fn bulk_tasks_take_equal_turns() {
         assert_eq!([0, 1, 2, 3].map(turns_of), [5; 4]);
     });
 }
+
+#[test]
+fn only_the_turn_after_a_step_back_is_one_of_the_writers() {
+    let run_ns = |class| crate::task::with_scheduler(|it| it.usage(class).run_ns);
+    on_each(async || {
+        let (done, classes) = oneshot::channel();
+        engine::env::task::spawn_as(Activity::Request, async move {
+            let mut classes = Vec::new();
+            for steps_back in [false, true, true, false, false] {
+                let before_ns = run_ns(Class::Writers);
+                steps_back.then(engine::env::turn::step_back);
+                while !engine::env::turn::is_over() {}
+                yield_now().await;
+                classes.push(run_ns(Class::Writers) > before_ns);
+            }
+            done.send(classes).unwrap();
+        });
+        assert_eq!(classes.await.unwrap(), [false, false, true, true, false]);
+    });
+}

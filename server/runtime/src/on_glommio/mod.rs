@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use engine::env::activity::{Activity, ByClass, Class};
 use engine::env::scheduler::{FULL_SHARES, Scheduler};
-use engine::env::turn::SLICE_NS;
+use engine::env::turn::{self, SLICE_NS};
 use glommio::task::JoinHandle;
 use glommio::timer::Timer;
 use glommio::{
@@ -71,6 +71,8 @@ pub(crate) struct State {
 /// What a task keeps between its turns.
 struct Task {
     activity: Activity,
+    /// That of its next turn.
+    class: Class,
     /// The time that a short task has had. It stays 0 for the others, which take turns.
     service_ns: u64,
     place: Option<Rc<Place>>,
@@ -80,6 +82,7 @@ impl Task {
     fn new(activity: Activity) -> Self {
         Self {
             activity,
+            class: activity.class(),
             service_ns: 0,
             place: None,
         }
@@ -137,7 +140,7 @@ impl State {
         future: Pin<&mut (impl Future<Output = T> + ?Sized)>,
         cx: &mut Context<'_>,
     ) -> Poll<T> {
-        let class = task.activity.class();
+        let class = task.class;
         let line = &self.lines[class as usize];
         match &task.place {
             Some(place) if place.is_called.get() => task.place = None,
@@ -157,6 +160,10 @@ impl State {
         self.spent_ns[class as usize].update(|ns| ns + took_ns.min(CYCLE_NS));
         if class == Class::Short {
             line.note_turn(&mut task.service_ns, took_ns);
+        }
+        task.class = turn::next_class(task.activity);
+        if task.class != class {
+            task.service_ns = 0;
         }
         self.call_next(class);
         polled

@@ -1,14 +1,17 @@
 //! Connection shutdown, timeouts and fairness.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 
 use http2::frame::{flag, kind};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use engine::env::activity::{Activity, Class};
 use engine::env::scheduler::Scheduler;
+use engine::env::turn;
 
 use super::*;
+use crate::admission::CallKind;
 use crate::grpc::{Inbound, Metadata, Outbound, Reply, Service, Status};
 
 #[test]
@@ -215,6 +218,96 @@ fn expensive_calls_yield_to_other_connections() {
             assert_eq!((more.status().0, begun.elapsed()), ("0", Duration::ZERO));
         });
     }
+}
+
+/// Answers gets at once, a put once it is told to, and no transaction, which costs 1 ms.
+struct HeldWrites(Rc<tokio::sync::Notify>);
+
+impl crate::admission::Cluster for HeldWrites {}
+
+impl Service for HeldWrites {
+    fn classify(&self, method: Method, _: &[u8]) -> CallKind {
+        CallKind {
+            write_operations: match method {
+                Method::KvPut => Some(0),
+                Method::KvTxn => Some(5),
+                _ => None,
+            },
+            ..CallKind::default()
+        }
+    }
+
+    async fn unary(&self, method: Method, _: Bytes, _: &Metadata) -> Result<Reply, Status> {
+        if method == Method::KvPut {
+            self.0.notified().await;
+        } else if method == Method::KvTxn {
+            WORKED_NS.set(WORKED_NS.get() + 1_000_000);
+            std::future::pending::<()>().await;
+        }
+        Ok(Reply::from_pieces([Bytes::new()]))
+    }
+
+    async fn stream(&self, _: Method, _: Inbound, _: Outbound, _: &Metadata) -> Result<(), Status> {
+        Ok(())
+    }
+}
+
+/// Serves one connection, and calls `after_turn` with the time that each of its turns has taken.
+fn serve_in_turns(service: HeldWrites, after_turn: impl Fn(u64) + 'static) -> DuplexStream {
+    let node = crate::grpc::context::Node::new(service, TestTime::new(), Limits::default());
+    let ((near, io), drain) = (tokio::io::duplex(1 << 20), crate::net::drain::Drain::new());
+    let served = crate::grpc::conn::serve(node, b"", io, None.into(), drain, None);
+    let (mut served, scheduler) = (Box::pin(served), Scheduler::new(|| WORKED_NS.get()));
+    tokio::task::spawn_local(std::future::poll_fn(move |cx| {
+        scheduler.resume();
+        let began_ns = WORKED_NS.get();
+        let polled = scheduler.run(Class::Short, Activity::Request, || served.as_mut().poll(cx));
+        after_turn(WORKED_NS.get() - began_ns);
+        polled
+    }));
+    near
+}
+
+/// A flood that a busy core slows down finds room in the window, and so never queues.
+#[test]
+fn connection_steps_back_only_while_it_has_a_write_in_the_window() {
+    for (put_bytes, class) in [(100, Class::Short), (40_000, Class::Writers)] {
+        run(async {
+            let (commit, next_class) = (Rc::default(), Rc::new(Cell::new(Class::Short)));
+            let noted = next_class.clone();
+            let note = move |_| noted.set(turn::next_class(Activity::Request));
+            let client = client(serve_in_turns(HeldWrites(Rc::clone(&commit)), note)).await;
+            let class_after_a_get = async || {
+                call(&client, RANGE, &[], framed(b"")).await.unwrap();
+                next_class.get()
+            };
+            let (writer, put) = (client.clone(), framed(&vec![0; put_bytes]));
+            let put = tokio::task::spawn_local(async move { call(&writer, PUT, &[], put).await });
+            settle().await;
+            assert_eq!(class_after_a_get().await, class);
+            commit.notify_one();
+            put.await.unwrap().unwrap();
+            assert_eq!(class_after_a_get().await, Class::Short);
+        });
+    }
+}
+
+#[test]
+fn turn_ends_soon_among_large_transactions_that_wait_for_their_commit() {
+    run(async {
+        let turns_ns = Rc::new(RefCell::new(Vec::new()));
+        let noted = turns_ns.clone();
+        let note = move |took_ns| noted.borrow_mut().push(took_ns);
+        let client = client(serve_in_turns(HeldWrites(Rc::default()), note)).await;
+        settle().await;
+        for writer in vec![client.clone(); 32] {
+            tokio::task::spawn_local(async move { call(&writer, TXN, &[], framed(b"")).await });
+        }
+        while turns_ns.borrow().iter().sum::<u64>() < 32_000_000 {
+            settle().await;
+        }
+        assert_eq!(turns_ns.borrow().iter().max(), Some(&2_000_000));
+    });
 }
 
 /// As with grpc-go, a client that pings too often gets a GOAWAY with `too_many_pings`.
