@@ -183,6 +183,15 @@ impl Process {
         Err(io::Error::last_os_error())
     }
 
+    /// Whether all threads have stopped. They run on for a while after SIGSTOP is sent.
+    pub fn is_stopped(&self) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid()));
+        threads.into_iter().flatten().flatten().all(|thread| {
+            let status = fs::read_to_string(thread.path().join("status"));
+            status.is_ok_and(|it| it.contains("\nState:\tT"))
+        })
+    }
+
     /// Stops the thread called `name` until the result is dropped. A signal would stop all threads.
     pub fn stop_thread(&self, name: &str) -> io::Result<StoppedThread<'_>> {
         let is_named = |thread: &fs::DirEntry| {
