@@ -58,8 +58,10 @@ pub enum Exit {
     NoSpace(String),
     /// Data read from disk differs from what was written.
     #[error(
-        "corruption: {0}; restore a snapshot or, if other members are healthy, move this \
-         member's data aside and restart it with --initial-cluster-state existing"
+        "corruption: {0}; if other members are healthy, move this member's data aside and \
+         restart it with --initial-cluster-state existing; otherwise restore a snapshot, or make \
+         one of what is sound with `stoa salvage FILE --data-dir DIR`, and restore that with \
+         --bump-revision 1000000000 --mark-compacted"
     )]
     Corruption(String),
     /// A read, write or sync failed. A failed sync is never retried.
@@ -77,6 +79,11 @@ pub enum Exit {
     /// A snapshot file is invalid, corrupt or otherwise unusable.
     #[error("cannot use the snapshot: {0}")]
     BadSnapshot(String),
+    /// A salvage has written a snapshot that is not the store's state at any revision.
+    #[error("{0} holds what is sound, but is not whole; read the report before you restore it")]
+    PartialSalvage(String),
+    #[error("{0}: no file of the store is sound; restore a snapshot")]
+    NothingSound(String),
     /// The process's file size limit is too low for log segments or page files.
     #[error(
         "{0}: raise the file size limit with `ulimit -f`, LimitFSIZE= in the systemd unit, \
@@ -118,6 +125,8 @@ impl Exit {
             Self::BadSnapshot(_) => (23, "BadSnapshot"),
             Self::MemberRemoved => (crate::log::MEMBER_REMOVED_CODE, "MemberRemoved"),
             Self::OutdatedRelease(_) => (25, "OutdatedRelease"),
+            Self::PartialSalvage(_) => (26, "PartialSalvage"),
+            Self::NothingSound(_) => (27, "NothingSound"),
             Self::CoreStalled { .. } => (30, "CoreStalled"),
             Self::CorePanicked { .. } => (31, "CorePanicked"),
             Self::StopTimedOut(_) => (41, "StopTimedOut"),

@@ -85,6 +85,12 @@ fn corruption() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
+fn salvage() {
+    run("salvage");
+}
+
+#[test]
 #[ignore = "tests/run release"]
 fn certificate_rotation() {
     run("certificate_rotation");

@@ -10,6 +10,7 @@ mod growth;
 mod log_store;
 mod pace;
 mod rewrites;
+mod salvage;
 mod txns;
 
 use std::cell::RefCell;

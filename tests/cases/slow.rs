@@ -44,6 +44,7 @@ mod reexec;
 mod refusals;
 mod regressions;
 mod restart;
+mod salvage;
 mod slow_client;
 mod snapshot;
 mod space;

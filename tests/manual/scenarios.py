@@ -330,6 +330,22 @@ def corruption(pages: Pages) -> None:
     check(c.get("damaged") == value, "the value is sound again")
 
 
+@covers("recovery#salvage")
+def salvage(pages: Pages) -> None:
+    (a,) = hosts = [installed(pages, "a")]
+    a.sh("echo ETCD_NAME=a >> /etc/default/stoa")
+    a.sh("echo ETCD_INITIAL_ADVERTISE_PEER_URLS=http://localhost:2380 >> /etc/default/stoa")
+    a.sh("echo ETCD_INITIAL_CLUSTER=a=http://localhost:2380 >> /etc/default/stoa")
+    a.run(pages["install#install"][1])
+    a.sh("etcdctl put kept value; etcdctl defrag; systemctl stop stoa")
+    a.sh("rm -r /var/lib/stoa/member/stoa/wal")
+    report = a.run(pages["recovery#salvage"][0])
+    check("whole at revision 2" in report, f"the checkpoint is whole: {report}")
+    for block in pages["recovery#set-data-aside"] + pages["recovery#restore-from-a-snapshot"]:
+        a.run(block)
+    check_cluster(hosts)
+
+
 @covers("security#set-up-tls", "security#rotate-certificates")
 def certificate_rotation(pages: Pages) -> None:
     show, trust_both, trust_new = pages["security#rotate-certificates"]

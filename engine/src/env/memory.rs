@@ -165,6 +165,26 @@ impl MemoryDisk {
         Self { world, handle }
     }
 
+    /// A disk with these paths and contents, which must be whole blocks.
+    pub fn with_files(files: &[(String, Vec<u8>)]) -> Self {
+        let disk = Self::new(0);
+        let written = disk.run(async {
+            for (path, bytes) in files {
+                if let Some((dir, _)) = path.rsplit_once('/') {
+                    disk.make_dir(dir).await?;
+                }
+                let file = disk.open(path, OpenMode::CREATE).await?;
+                if !bytes.is_empty() {
+                    file.write_pieces(0, vec![Bytes::copy_from_slice(bytes)])
+                        .await?;
+                }
+            }
+            io::Result::Ok(())
+        });
+        assert!(matches!(written, Some(Ok(()))), "{written:?}");
+        disk
+    }
+
     /// The handle that the engine takes.
     pub fn shared(&self) -> Disk {
         self.handle.clone()

@@ -29,6 +29,16 @@ impl IoFailure {
         }
     }
 
+    /// Whether a file is missing, cut or of the wrong type. The device is not at fault then.
+    pub fn is_damage(&self) -> bool {
+        use io::ErrorKind::{InvalidData, IsADirectory, NotADirectory, NotFound, UnexpectedEof};
+        let kind = self.source.kind();
+        matches!(
+            kind,
+            NotFound | IsADirectory | NotADirectory | InvalidData | UnexpectedEof
+        )
+    }
+
     /// Whether the disk is full or a disk quota is exceeded.
     pub fn is_no_space(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, StorageFull};

@@ -81,6 +81,18 @@ impl IndexHead {
         head
     }
 
+    /// The header that `bytes` are, if it is valid and of a known version.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let head = Self {
+            version: u16_at(bytes, 8),
+            identity: Identity::new(u64_at(bytes, 32), u64_at(bytes, 40)),
+            shard: ShardId(u16_at(bytes, 10)),
+            generation: u64_at(bytes, 16),
+            settled: u64_at(bytes, 24) as i64,
+        };
+        (head.version <= INDEX_VERSION && head.encode() == bytes).then_some(head)
+    }
+
     /// Checks that `bytes` starts with a valid header equal to `self`.
     pub fn check(&self, path: &str, bytes: &[u8]) -> Result<(), Fault> {
         let bad = |what: &str| Fault::corrupt(path, 0, what);

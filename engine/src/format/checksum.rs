@@ -16,6 +16,17 @@ pub fn crc(seed: u32, bytes: &[u8]) -> u32 {
     by_blocks(seed, bytes)
 }
 
+/// The seed from which [`crc`] of `bytes` is `sum`. It runs the division backwards, bit by bit.
+pub fn seed_for(sum: u32, bytes: &[u8]) -> u32 {
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
+    let undo_bit = |state: u32, _| match state >> 31 {
+        1 => (state ^ POLYNOMIAL) << 1 | 1,
+        _ => state << 1,
+    };
+    let undo_byte = |state, byte: &u8| (0..8).fold(state, undo_bit) ^ u32::from(*byte);
+    !bytes.iter().rev().fold(!sum, undo_byte)
+}
+
 fn by_blocks(seed: u32, bytes: &[u8]) -> u32 {
     if bytes.len() < LONG_BYTES {
         return crc32c::crc32c_append(seed, bytes);
@@ -43,6 +54,13 @@ fn by_words(seed: u32, bytes: &[u8]) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn seed_follows_from_the_sum() {
+        for seed in [0, 1, 0x8000_0000, 0xdead_beef] {
+            assert_eq!(seed_for(crc(seed, b"123456789"), b"123456789"), seed);
+        }
+    }
 
     #[test]
     fn has_the_standard_check_value() {

@@ -85,6 +85,16 @@ impl Kind {
     }
 }
 
+/// A copy of `image` with the length that its header gives, and zeros for all but the payload.
+pub fn with_padding(image: &[u8]) -> Vec<u8> {
+    let mut padded = image.to_vec();
+    if image.len() >= HEAD_BYTES {
+        padded.truncate(HEAD_BYTES + u32_at(image, 12) as usize);
+        padded.resize(padded.len().next_multiple_of(BLOCK_BYTES), 0);
+    }
+    padded
+}
+
 /// Atomically replaces `dir/name`: writes and syncs `dir/temp`, renames it, then syncs the
 /// directory. A crash leaves either the old or the new document.
 ///

@@ -100,6 +100,15 @@ impl Fault {
         }
     }
 
+    /// Whether the file is damaged, missing or misplaced, and not merely out of reach.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Corrupt { .. } | Self::Foreign { .. } => true,
+            Self::Io(failure) => failure.is_damage(),
+            Self::NoSpace { .. } | Self::Newer { .. } | Self::Older { .. } => false,
+        }
+    }
+
     pub fn class(&self) -> Class {
         match self {
             Self::NoSpace { .. } => Class::Retry,

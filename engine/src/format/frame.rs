@@ -24,7 +24,7 @@
 //! recycled file fail their checksums. The header has its own CRC, so a frame's length is known
 //! even if its payload is corrupt.
 
-use super::checksum::crc;
+use super::checksum::{crc, seed_for};
 use super::raw::{put, u16_at, u32_at, u64_at};
 use super::sector::{self, DATA_BYTES};
 use crate::env::DirectBuf;
@@ -184,6 +184,15 @@ pub fn parse(bytes: &[u8], segment: u64, seed: u32) -> Option<Frame> {
     let marked = crc(crc(0, &bytes[..8]), &bytes[12..16]) == u32_at(bytes, 8);
     let head_sum = crc(seed, &bytes[CRC_FROM..HEAD_CRC_AT]);
     (marked && crc(head_sum, payload) == frame.crc).then_some(frame)
+}
+
+/// The segment's seed, from the header of a write's first frame at the start of `bytes`. Its mark
+/// shows that it is one. Whether the rest of the header is sound shows in [`parse`].
+pub fn seed_of(bytes: &[u8], segment: u64) -> Option<u32> {
+    let head = bytes.get(..HEAD_BYTES)?;
+    let is_marked = crc(crc(0, &head[..8]), &head[12..16]) == u32_at(head, 8);
+    (is_marked && segment_named(head) == segment)
+        .then(|| seed_for(u32_at(head, HEAD_CRC_AT), &head[HEAD_CRC_FROM..HEAD_CRC_AT]))
 }
 
 /// Reads the segment number from the header at the start of `bytes`, without validation.

@@ -233,6 +233,13 @@ impl PageHead {
         Ok(head)
     }
 
+    /// The member that the header at the start of `bytes` names, if its checksum is right.
+    pub fn owner(bytes: &[u8]) -> Option<Identity> {
+        let head = bytes.get(..HEAD_BYTES)?;
+        let is_sound = head[..8] == MAGIC && checksum::crc(0, &head[..60]) == u32_at(head, 60);
+        is_sound.then(|| Identity::new(u64_at(head, 40), u64_at(head, 48)))
+    }
+
     /// Rewrites this header in `image` so that the page belongs to `owner`, at the same location.
     /// Verifies the page checksum first, but does not validate the records.
     pub fn sign(

@@ -3,6 +3,7 @@
 //!
 //! | part | question |
 //! |---|---|
+//! | [`salvage`] | What is left in the files of a member that cannot start? |
 //! | [`startup`] | How does a member start? |
 //! | [`frontend`] | What takes a request? |
 //! | [`cluster`] | What runs the cluster? |
@@ -20,6 +21,7 @@ pub mod execution;
 pub mod frontend;
 pub mod options;
 pub mod resources;
+pub mod salvage;
 pub mod shard;
 pub mod startup;
 

@@ -27,6 +27,7 @@ mod lane;
 mod names;
 mod reader;
 mod recover;
+mod remains;
 mod room;
 mod segment_files;
 mod segments;
@@ -43,6 +44,7 @@ pub use recover::{
     LaneImage, LaneTail, Recovered, TailSegment, any_lane, era_after, recover, recover_keeping,
     remove_lane, sync_lane,
 };
+pub use remains::{Gap, Remains, owner};
 pub use room::Room;
 
 pub use crate::format::frame::FrameHead;

@@ -109,6 +109,21 @@ impl Segment {
         (frame.lsn == cursor.lsn && frame.chain == cursor.chain).then_some((at, frame))
     }
 
+    /// Moves `cursor` to the next valid frame below the LSN `limit`, past any damage. Returns
+    /// whether there is one.
+    pub(super) fn skip_damage(&self, cursor: &mut Cursor, limit: u64) -> bool {
+        let offsets = (cursor.at..self.base + self.data.len()).step_by(frame::ALIGN);
+        let found = offsets
+            .filter(|at| frame::start(*at) == *at)
+            .find_map(|at| {
+                let Frame { lsn, chain, .. } = frame::parse(self.from(at), self.number, self.seed)?;
+                (cursor.lsn..limit)
+                    .contains(&lsn)
+                    .then_some(Cursor { lsn, chain, at })
+            });
+        found.map(|found| *cursor = found).is_some()
+    }
+
     /// The payload of the frame at `at`.
     pub(super) fn payload(&self, at: usize, frame: &Frame) -> &[u8] {
         &self.from(at)[HEAD_BYTES..][..frame.len]

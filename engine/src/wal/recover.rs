@@ -67,6 +67,20 @@ pub struct LaneTail {
     pub(super) segments: Vec<TailSegment>,
 }
 
+impl LaneTail {
+    /// The tail before anything is read of a lane whose first segment is `first`.
+    pub(super) fn before(lane: LaneId, first: u64) -> Self {
+        Self {
+            lane,
+            era: 0,
+            last_lsn: Lsn(0),
+            chain: 0,
+            next_segment: first,
+            segments: Vec::new(),
+        }
+    }
+}
+
 /// A recovered lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LaneImage {
@@ -88,7 +102,7 @@ pub async fn recover(
 }
 
 /// Says how many bytes to keep of a frame's payload, given its length.
-type Keep<'a> = dyn FnMut(&FrameHead, usize) -> usize + 'a;
+pub(super) type Keep<'a> = dyn FnMut(&FrameHead, usize) -> usize + 'a;
 
 /// As [`recover`], for a log that may not fit in memory.
 ///
@@ -116,7 +130,7 @@ pub async fn any_lane(disk: &Disk, dir: &str) -> Result<Option<String>, WalError
     Ok(lanes.first().map(|lane| names::lane_dir(dir, *lane)))
 }
 
-async fn lanes(disk: &Disk, dir: &str) -> Result<Vec<LaneId>, WalError> {
+pub(super) async fn lanes(disk: &Disk, dir: &str) -> Result<Vec<LaneId>, WalError> {
     let names = none_if_missing(disk.list(dir).await).io_context("list", dir)?;
     let names = names.iter().flatten();
     Ok(names.filter_map(|name| names::lane_of(name)).collect())
@@ -134,8 +148,7 @@ pub fn era_after(images: &[LaneImage]) -> u64 {
 /// `Io`.
 pub async fn sync_lane(disk: &Disk, dir: &str, lane: LaneId) -> Result<(), WalError> {
     let dir = names::lane_dir(dir, lane);
-    let names = disk.list(&dir).await.io_context("list", &dir)?;
-    for number in names.iter().filter_map(|name| names::segment_of(name)) {
+    for number in segment_numbers(disk, &dir).await? {
         let path = names::segment(&dir, number);
         let opened = disk.open(&path, OpenMode::WRITE).await;
         let file = opened.io_context("open", &path)?;
@@ -161,11 +174,22 @@ pub async fn remove_lane(disk: &Disk, dir: &str, lane: LaneId) -> Result<(), Wal
 }
 
 /// A begun segment's file.
-struct Begun {
-    path: String,
-    header: Header,
-    seed: u32,
-    file: DiskFile,
+pub(super) struct Begun {
+    pub path: String,
+    pub header: Header,
+    pub seed: u32,
+    pub file: DiskFile,
+}
+
+/// Takes the last valid frame before some damage, and the damage. Returns whether to go on.
+type OnDamage<'a> = dyn FnMut(Lsn, WalError) -> Result<(), WalError> + 'a;
+
+/// The numbers of the segment files in a lane's directory, ascending.
+pub(super) async fn segment_numbers(disk: &Disk, dir: &str) -> Result<Vec<u64>, WalError> {
+    let names = disk.list(dir).await.io_context("list", dir)?;
+    let mut numbers = Vec::from_iter(names.iter().filter_map(|name| names::segment_of(name)));
+    numbers.sort_unstable();
+    Ok(numbers)
 }
 
 async fn recover_lane(
@@ -176,23 +200,11 @@ async fn recover_lane(
     keep: &mut Keep<'_>,
 ) -> Result<Option<LaneImage>, WalError> {
     let dir = names::lane_dir(dir, lane);
-    let names = disk.list(&dir).await.io_context("list", &dir)?;
-    let mut numbers: Vec<u64> = names
-        .iter()
-        .filter_map(|name| names::segment_of(name))
-        .collect();
-    numbers.sort_unstable();
+    let numbers = segment_numbers(disk, &dir).await?;
     let Some(first) = numbers.first() else {
         return Ok(None);
     };
-    let mut tail = LaneTail {
-        lane,
-        era: 0,
-        last_lsn: Lsn(0),
-        chain: 0,
-        next_segment: *first,
-        segments: Vec::new(),
-    };
+    let mut tail = LaneTail::before(lane, *first);
     let mut begun: Vec<Begun> = Vec::new();
     let mut headless: Option<String> = None;
     for number in numbers {
@@ -221,13 +233,14 @@ async fn recover_lane(
     let mut frames = Vec::new();
     for (at, segment) in begun.iter().enumerate() {
         let next = begun.get(at + 1).map(|next| next.header);
-        read_segment(segment, next, &mut tail, &mut frames, keep).await?;
+        let stop = &mut |_, damage| Err(damage);
+        read_segment(segment, next, &mut tail, &mut frames, keep, stop).await?;
     }
     Ok(Some(LaneImage { lane, tail, frames }))
 }
 
 /// Opens a segment's file; `None` if it is not begun.
-async fn open(
+pub(super) async fn open(
     disk: &Disk,
     path: String,
     number: u64,
@@ -318,12 +331,13 @@ fn check_owner(path: &str, header: &Header, identity: Identity) -> Result<(), Wa
 }
 
 /// Reads one segment's frames. `next` is the header of the segment that follows.
-async fn read_segment(
+pub(super) async fn read_segment(
     begun: &Begun,
     next: Option<Header>,
     tail: &mut LaneTail,
     frames: &mut Vec<Recovered>,
     keep: &mut Keep<'_>,
+    on_damage: &mut OnDamage<'_>,
 ) -> Result<(), WalError> {
     let Begun {
         path,
@@ -331,21 +345,32 @@ async fn read_segment(
         seed,
         file,
     } = begun;
-    if header.era < tail.era {
-        return corrupt(path, 0, "the era is older than the previous segment's");
+    // A salvage does not know the era of a segment that has lost its header.
+    let era = header.era.max(tail.era);
+    if (1..era).contains(&header.era) {
+        let older = corrupt(path, 0, "the era is older than the previous segment's");
+        older.or_else(|damage| on_damage(tail.last_lsn, damage))?;
     }
     let mut segment = Segment::new(header.number, *seed);
     let mut cursor = Cursor::new(header.first_lsn, header.chain);
     let limit = next.map_or(u64::MAX, |next| next.first_lsn);
-    // What follows a segment's last frame matters only if it is the log's last.
-    while cursor.lsn < limit {
-        let Some((at, frame)) = segment.next(&mut cursor) else {
-            if segment.end() + SECTOR_BYTES as u64 > header.bytes {
-                break;
+    loop {
+        // What follows a segment's last frame matters only if it is the log's last.
+        let is_due = cursor.lsn < limit;
+        let Some((at, frame)) = is_due.then(|| segment.next(&mut cursor)).flatten() else {
+            if is_due && segment.end() + SECTOR_BYTES as u64 <= header.bytes {
+                let part = read_part(file, segment.end(), header.bytes).await;
+                segment.push(&part.io_context("read", path)?, &cursor);
+                continue;
             }
-            let part = read_part(file, segment.end(), header.bytes).await;
-            segment.push(&part.io_context("read", path)?, &cursor);
-            continue;
+            let Err(damage) = check_end(path, &segment, &cursor, next) else {
+                break;
+            };
+            on_damage(Lsn(cursor.lsn.saturating_sub(1)), damage)?;
+            match segment.skip_damage(&mut cursor, limit) {
+                true => continue,
+                false => break,
+            }
         };
         let place = FrameLocation {
             lane: header.lane,
@@ -357,7 +382,7 @@ async fn read_segment(
         if frame.head.kind != frame::CLOSING {
             let kept = keep(&frame.head, frame.len).min(frame.len);
             frames.push(Recovered {
-                era: header.era,
+                era,
                 lsn: Lsn(frame.lsn),
                 head: frame.head,
                 place,
@@ -365,9 +390,8 @@ async fn read_segment(
             });
         }
     }
-    check_end(path, &segment, &cursor, next)?;
-    tail.era = header.era;
-    tail.last_lsn = Lsn(cursor.lsn - 1);
+    tail.era = era;
+    tail.last_lsn = Lsn(cursor.lsn.saturating_sub(1));
     tail.chain = cursor.chain;
     tail.segments.push(TailSegment {
         number: header.number,

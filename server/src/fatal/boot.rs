@@ -15,11 +15,7 @@ fn io_exit(failure: &IoFailure) -> Exit {
     use std::io::ErrorKind;
     let (path, text) = (&*failure.path, failure.to_string());
     match failure.source.kind() {
-        ErrorKind::NotFound
-        | ErrorKind::IsADirectory
-        | ErrorKind::NotADirectory
-        | ErrorKind::InvalidData
-        | ErrorKind::UnexpectedEof => Exit::Corruption(text),
+        _ if failure.is_damage() => Exit::Corruption(text),
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => Exit::DataDirUnusable {
             dir: path.into(),
             why: text,

@@ -38,6 +38,8 @@ fn one_of_each() -> Vec<Exit> {
         Exit::Corruption(text()),
         Exit::DiskFailed(text()),
         Exit::BadSnapshot(text()),
+        Exit::PartialSalvage(text()),
+        Exit::NothingSound(text()),
         Exit::MemberRemoved,
         Exit::OutdatedRelease(text()),
         Exit::CoreStalled {
@@ -185,9 +187,11 @@ fn exit_prints_one_line_and_sets_code() {
         .unwrap();
     assert_eq!(output.status.code(), Some(21));
     let stderr = String::from_utf8(output.stderr).unwrap();
-    let expected = "stoa: Corruption (exit code 21): corruption: wal/3 at offset 4096; restore \
-                    a snapshot or, if other members are healthy, move this member's data aside and \
-                    restart it with --initial-cluster-state existing";
+    let expected = "stoa: Corruption (exit code 21): corruption: wal/3 at offset 4096; if other \
+                    members are healthy, move this member's data aside and restart it with \
+                    --initial-cluster-state existing; otherwise restore a snapshot, or make one of \
+                    what is sound with `stoa salvage FILE --data-dir DIR`, and restore that with \
+                    --bump-revision 1000000000 --mark-compacted";
     assert_eq!(
         stderr.lines().filter(|line| *line == expected).count(),
         1,

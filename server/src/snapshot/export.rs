@@ -11,9 +11,10 @@ use engine::auth::Accounts;
 use engine::env::turn;
 use engine::error::Error;
 use engine::group::types::Peer;
+use engine::ids::MemberId;
 use engine::level::LEVEL;
+use engine::mvcc::dump::DumpHead;
 use engine::node::frontend::dump::{Dump, NodeSnapshot};
-use engine::node::options::About;
 use ring::digest::{Context, SHA256};
 
 use super::bbolt::{TreeSize, Writer};
@@ -31,74 +32,106 @@ type Small = (&'static [u8], Vec<(Vec<u8>, Vec<u8>)>);
 /// file's SHA-256.
 pub async fn run<F: From<Error>>(
     core: &Rc<Core>,
-    mut send: impl AsyncFnMut(Vec<u8>, u64) -> Result<(), F>,
+    send: impl AsyncFnMut(Vec<u8>, u64) -> Result<(), F>,
 ) -> Result<(), F> {
     let mut dump = Dump::open(core).await?;
-    let small = buckets(dump.kept(), dump.compacted(), core.about());
-    let keys = count(&mut dump).await?;
-    let size = |name: &[u8]| match small.iter().find(|(small, _)| *small == name) {
-        Some((_, pairs)) => tree_pages(pairs),
-        None => keys,
-    };
-    let trees = etcd::BUCKETS.map(|name| (name, size(name)));
-    let mut writer = Writer::new(&trees);
-    let mut out = Out {
-        left: writer.file_bytes(),
-        hash: Context::new(&SHA256),
-    };
+    let mut size = KeysSize::default();
+    dump.rewind(false).await?;
+    while let Some((head, _)) = dump.next().await? {
+        size.add(head);
+    }
+    let member = core.about().member;
+    let mut export = Export::begin(dump.kept(), dump.compacted(), member, size, send);
     dump.rewind(true).await?;
-    writer.begin(etcd::KEY, etcd::REVISION_MAX);
     while let Some((head, bytes)) = dump.next().await? {
-        let (key, len) = etcd::revision_key(head.revision, head.is_delete);
-        writer.add(&key[..len], bytes);
-        out.drain(&mut writer, BLOB_BYTES, &mut send).await?;
+        export.add(head, bytes).await?;
     }
     // The rest is in memory, so the shards can resume sweeping.
     drop(dump);
-    writer.end();
-    for (name, pairs) in &small {
-        writer.begin(name, key_max(pairs));
-        for (key, value) in pairs {
-            writer.add(key, value);
-            out.drain(&mut writer, BLOB_BYTES, &mut send).await?;
-        }
-        writer.end();
-    }
-    let written = writer.finish();
-    written.map_err(|what| F::from(Error::Internal(what.to_owned())))?;
-    out.drain(&mut writer, 0, &mut send).await?;
-    send(out.hash.finish().as_ref().to_vec(), 0).await
+    export.finish().await
 }
 
-struct Out {
+/// The size of the bucket `key`, from the heads of its records.
+pub struct KeysSize(TreeSize);
+
+impl Default for KeysSize {
+    fn default() -> Self {
+        Self(TreeSize::new(etcd::REVISION_MAX))
+    }
+}
+
+impl KeysSize {
+    pub fn add(&mut self, head: DumpHead) {
+        self.0
+            .add(etcd::revision_len(head.is_delete), head.len as usize);
+    }
+}
+
+/// A snapshot file that is being written. `send` is as for [`run`].
+pub struct Export<S> {
+    writer: Writer,
+    small: Vec<Small>,
     left: u64,
     hash: Context,
+    send: S,
 }
 
-impl Out {
-    async fn drain<F>(
-        &mut self,
-        writer: &mut Writer,
-        least: usize,
-        send: &mut impl AsyncFnMut(Vec<u8>, u64) -> Result<(), F>,
-    ) -> Result<(), F> {
-        while let Some(blob) = writer.take(least, BLOB_BYTES) {
+impl<F: From<Error>, S: AsyncFnMut(Vec<u8>, u64) -> Result<(), F>> Export<S> {
+    pub fn begin(
+        kept: &NodeSnapshot,
+        compacted: i64,
+        member: MemberId,
+        keys: KeysSize,
+        send: S,
+    ) -> Self {
+        let (small, keys) = (buckets(kept, compacted, member), keys.0.pages());
+        let size = |name: &[u8]| match small.iter().find(|(small, _)| *small == name) {
+            Some((_, pairs)) => tree_pages(pairs),
+            None => keys,
+        };
+        let mut writer = Writer::new(&etcd::BUCKETS.map(|name| (name, size(name))));
+        writer.begin(etcd::KEY, etcd::REVISION_MAX);
+        Self {
+            left: writer.file_bytes(),
+            hash: Context::new(&SHA256),
+            writer,
+            small,
+            send,
+        }
+    }
+
+    /// Adds the next record, an encoded `mvccpb.KeyValue`.
+    pub async fn add(&mut self, head: DumpHead, bytes: &[u8]) -> Result<(), F> {
+        let (key, len) = etcd::revision_key(head.revision, head.is_delete);
+        self.writer.add(&key[..len], bytes);
+        self.drain(BLOB_BYTES).await
+    }
+
+    pub async fn finish(mut self) -> Result<(), F> {
+        self.writer.end();
+        for (name, pairs) in &std::mem::take(&mut self.small) {
+            self.writer.begin(name, key_max(pairs));
+            for (key, value) in pairs {
+                self.writer.add(key, value);
+                self.drain(BLOB_BYTES).await?;
+            }
+            self.writer.end();
+        }
+        let written = self.writer.finish();
+        written.map_err(|what| F::from(Error::Internal(what.to_owned())))?;
+        self.drain(0).await?;
+        (self.send)(self.hash.finish().as_ref().to_vec(), 0).await
+    }
+
+    async fn drain(&mut self, least: usize) -> Result<(), F> {
+        while let Some(blob) = self.writer.take(least, BLOB_BYTES) {
             self.hash.update(&blob);
             self.left = self.left.saturating_sub(blob.len() as u64);
-            send(blob, self.left).await?;
+            (self.send)(blob, self.left).await?;
             turn::pace().await;
         }
         Ok(())
     }
-}
-
-async fn count(dump: &mut Dump) -> Result<u64, Error> {
-    dump.rewind(false).await?;
-    let mut size = TreeSize::new(etcd::REVISION_MAX);
-    while let Some((head, _)) = dump.next().await? {
-        size.add(etcd::revision_len(head.is_delete), head.len as usize);
-    }
-    Ok(size.pages())
 }
 
 /// Length of the longest key.
@@ -114,7 +147,7 @@ fn tree_pages(pairs: &[(Vec<u8>, Vec<u8>)]) -> u64 {
     size.pages()
 }
 
-fn buckets(kept: &NodeSnapshot, compacted: i64, about: &About) -> Vec<Small> {
+fn buckets(kept: &NodeSnapshot, compacted: i64, own: MemberId) -> Vec<Small> {
     let others = etcd::BUCKETS.into_iter().filter(|name| *name != etcd::KEY);
     others
         .map(|name| {
@@ -128,8 +161,8 @@ fn buckets(kept: &NodeSnapshot, compacted: i64, about: &About) -> Vec<Small> {
                     .iter()
                     .map(|(id, ttl)| etcd::lease(*id, *ttl))
                     .collect(),
-                etcd::MEMBERS => vec![member(about.member.0, &kept.member)],
-                etcd::META => meta(kept, compacted, about),
+                etcd::MEMBERS => vec![member(own.0, &kept.member)],
+                etcd::META => meta(kept, compacted, own),
                 etcd::AUTH => auth(&kept.accounts),
                 etcd::AUTH_USERS => accounts::users(&kept.accounts),
                 etcd::AUTH_ROLES => accounts::roles(&kept.accounts),
@@ -150,8 +183,8 @@ fn auth(accounts: &Accounts) -> Vec<(Vec<u8>, Vec<u8>)> {
     ]
 }
 
-fn meta(kept: &NodeSnapshot, compacted: i64, about: &About) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let state = serde_json::json!({ "voters": [about.member.0], "auto_leave": false });
+fn meta(kept: &NodeSnapshot, compacted: i64, own: MemberId) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let state = serde_json::json!({ "voters": [own.0], "auto_leave": false });
     let mut pairs = vec![
         (etcd::CONF_STATE, state.to_string().into_bytes()),
         (

@@ -5,7 +5,7 @@ use server::config::Flags;
 use server::fatal::Exit;
 use server::gateway;
 
-use crate::{backup, kubeadm, migrate, snapshot, usage};
+use crate::{backup, kubeadm, migrate, salvage, snapshot, usage};
 
 /// The first argument that selects a subcommand, its description, and the function that runs it.
 type Entry = (
@@ -25,6 +25,7 @@ const SUBCOMMANDS: &[Entry] = &[
         snapshot::cli::Cli::command,
         snapshot::cli::run,
     ),
+    (salvage::WORD, salvage::Cli::command, salvage::run),
     (usage::WORD, usage::Cli::command, usage::run),
     (
         kubeadm::cli::WORD,

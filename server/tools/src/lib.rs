@@ -8,6 +8,7 @@ pub mod cli;
 mod kubeadm;
 mod migrate;
 mod remote;
+mod salvage;
 mod snapshot;
 mod subcommand;
 mod usage;

@@ -100,7 +100,7 @@ fn sealed_segment(bytes: &[u8]) -> Vec<u8> {
     sealed
 }
 
-fn sealed_document(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn sealed_document(bytes: &[u8]) -> Vec<u8> {
     let mut sealed = bytes.to_vec();
     if sealed.len() >= document::HEAD_BYTES {
         set_checksum(&mut sealed, 16, |it| crc32c(&it[document::HEAD_BYTES..]));

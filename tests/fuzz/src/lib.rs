@@ -10,6 +10,7 @@ mod callers;
 mod disk;
 mod network;
 mod operator;
+mod salvage;
 
 /// A fuzz target.
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +36,7 @@ targets! {
         peer_upgrade peer_hello peer_frames peer_messages peer_calls peer_replies;
     callers: gateway_json websocket gzip token certificate certificate_chain;
     operator: database backup_segment profile;
+    salvage: salvage;
 }
 
 /// Looks up a target by name.

@@ -41,6 +41,7 @@ pub mod network;
 pub mod node;
 mod pipe;
 pub mod run;
+pub mod salvage;
 mod scaled_heap;
 pub mod session;
 pub mod store;

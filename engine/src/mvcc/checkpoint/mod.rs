@@ -9,6 +9,7 @@
 mod entry;
 mod merge;
 mod reader;
+mod sections;
 mod writer;
 
 use std::collections::BTreeSet;
@@ -26,6 +27,7 @@ use crate::ids::{Revision, ShardId};
 use crate::limits::INDEX_SECTIONS_MAX;
 
 pub use merge::IndexReader;
+pub use sections::find_sections;
 pub use writer::IndexWriter;
 
 /// The checkpoint directory, relative to the disk's root.

@@ -35,6 +35,10 @@ impl<V: Copy> KeyMap<V> {
         self.len() == 0
     }
 
+    pub fn get(&self, key: &[u8]) -> Option<V> {
+        self.tree.find(key).map(|(id, _)| self.value(id))
+    }
+
     /// Returns the former value.
     pub fn insert(&mut self, key: &[u8], value: V) -> Option<V> {
         let (id, is_new) = self.tree.update(key, 0, |id, entry| {

@@ -54,7 +54,7 @@ pub(super) fn log_once(fault: &Fault) {
             tracing::error!(
                 what,
                 remedy = "check the device; a cluster repairs the page from a peer, and a \
-                          single node needs a restore from a snapshot",
+                          single node needs a restore from a snapshot, or `stoa salvage`",
                 "corrupt data page; reads of it fail"
             );
         }

@@ -1,7 +1,7 @@
 //! Tracks a shard's page files: their live bytes, open handles, and removal after a rewrite.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use futures::lock::Mutex;
@@ -197,6 +197,13 @@ pub(crate) fn path(shard: ShardId, number: u32) -> String {
 
 pub(super) fn name(number: u32) -> String {
     format!("{number:010}{SUFFIX}")
+}
+
+/// The numbers of a shard's page files.
+pub(crate) async fn numbers(disk: &Disk, shard: ShardId) -> Result<BTreeSet<u32>, Fault> {
+    let dir = join(DIR, &shard.to_string());
+    let names = disk.list(&dir).await.io_context("list", &dir)?;
+    Ok(names.iter().filter_map(|name| number(name)).collect())
 }
 
 /// A page file of any shard, if there is one.

@@ -58,7 +58,7 @@ pub use damage::Damage;
 pub use error::PageError;
 pub use fetch::{Fetch, HeldPages, Reading};
 pub use files::{DIR, any_file};
-pub(crate) use files::{path, remove_unknown};
+pub(crate) use files::{numbers, path, remove_unknown};
 pub use image::cached_image;
 pub use load::Pinned;
 pub use passes::{Pass, Passes, Survey, moving_bytes};

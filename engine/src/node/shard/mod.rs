@@ -19,7 +19,7 @@ pub(crate) mod hash;
 pub(crate) mod head;
 pub(crate) mod history;
 pub(crate) mod lane;
-mod large;
+pub(crate) mod large;
 mod lead;
 mod parked;
 pub(crate) mod proposer;

@@ -352,7 +352,7 @@ fn join_checkpoint(logs: &mut [GroupLog], manifest: Option<&Manifest>) -> Result
 }
 
 /// The last entry of `group` that the checkpoint covers.
-fn covered(manifest: Option<&Manifest>, group: usize) -> Option<LogId> {
+pub(crate) fn covered(manifest: Option<&Manifest>, group: usize) -> Option<LogId> {
     manifest?.groups.get(group)?.last.as_ref().map(position)
 }
 

@@ -5,13 +5,12 @@
 //! the member's files, and a file is copied before it is written.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
+use std::{fs, io};
 
 use engine::env::task::{sleep, spawn};
 use engine::env::{Clock, Disk, NoPeers};
@@ -35,11 +34,11 @@ use server::fatal::{Exit, lock};
 use server::node::memory;
 use server::sizing::memory::FileLimit;
 use server::snapshot::export;
-use server::snapshot::file::Progress;
 use server::store_dir::State;
 use server::store_dir::relocate::PARTS;
-use server::{Core, store_dir, whole_file};
+use server::{Core, store_dir};
 
+use super::output::Output;
 use crate::remote;
 
 /// The save fails once the log has not advanced for so many seconds, for lack of memory.
@@ -49,25 +48,8 @@ const EXHAUSTED_S_MAX: u32 = 30;
 pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
     check_has_store(dir)?;
     let _lock = lock::share(dir)?;
-    let cannot = |error: io::Error| Exit::cannot_create(path, &error);
-    if path.metadata().is_ok_and(|found| !found.is_file()) {
-        let what = format!("{} is not a regular file", path.display());
-        return Err(Exit::BadConfig(what));
-    }
-    let absolute = std::path::absolute(path).map_err(cannot)?;
-    let parent = absolute.parent().unwrap_or(&absolute);
-    let parent = parent.canonicalize().map_err(cannot)?;
-    let holds_file = |dir: &Path| dir.canonicalize().is_ok_and(|it| parent.starts_with(it));
-    if holds_file(dir) || wal.is_some_and(holds_file) {
-        let what = "is inside the member's directory; save it elsewhere";
-        return Err(Exit::BadConfig(format!("{} {what}", path.display())));
-    }
-    let scratch = tempfile::Builder::new()
-        .prefix(path.file_name().unwrap_or_default())
-        .suffix(".part")
-        .permissions(fs::Permissions::from_mode(0o700))
-        .tempdir_in(&parent)
-        .map_err(cannot)?;
+    let output = Output::beside(path, dir, wal)?;
+    let scratch = &output.scratch;
     let failed = |error| Exit::of_io(&path.display().to_string(), &error);
     link_store(dir, wal, scratch.path())
         .map_err(|error| Exit::of_io(&dir.display().to_string(), &error))?;
@@ -80,14 +62,14 @@ pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
     }
     // The node copies files and replays its log into pages, before it knows the snapshot's size.
     let store_bytes = used_bytes(&store_dir::of(dir)) + wal.map_or(0, used_bytes);
-    FileLimit::at(&parent).check(store_bytes).map_err(failed)?;
-    let part = scratch.path().join("snapshot");
-    let file = whole_file::create(&part).map_err(failed)?;
+    FileLimit::at(scratch.path())
+        .check(store_bytes)
+        .map_err(failed)?;
     remote::block_on(async {
         let disk = DirectDisk::open(scratch.path()).await.map_err(failed)?;
         let core = start(disk.with_copy_on_write().shared()).await;
         let core = core.map_err(|error| boot_exit(&error))?;
-        let written = write(&core, &file, FileLimit::left_in(scratch.path())).await;
+        let written = write(&core, &output).await;
         core.stop().await;
         written.map_err(|failure| match failure {
             Failure::Engine(error) => Exit::of_engine(dir, error),
@@ -97,9 +79,7 @@ pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
             }
         })
     })?;
-    fs::rename(part, path).map_err(cannot)?;
-    whole_file::sync(&parent).map_err(failed)?;
-    Ok(file.metadata().map_err(failed)?.len())
+    output.keep()
 }
 
 fn check_has_store(dir: &Path) -> Result<(), Exit> {
@@ -241,7 +221,7 @@ async fn exhausted(core: &Core) {
     }
 }
 
-async fn write(core: &Rc<Core>, mut file: &File, limit: FileLimit) -> Result<(), Failure> {
+async fn write(core: &Rc<Core>, output: &Output) -> Result<(), Failure> {
     if !core.context().status.is_recovered() {
         return Err(Failure::Joining);
     }
@@ -249,13 +229,6 @@ async fn write(core: &Rc<Core>, mut file: &File, limit: FileLimit) -> Result<(),
         Either::Left((caught_up, _)) => caught_up?,
         Either::Right(((), _)) => return Err(Failure::NoMemory),
     }
-    let (progress, mut bytes) = (Progress::new("saving", 0), 0);
-    let send = async |blob: Vec<u8>, left| {
-        bytes += blob.len() as u64;
-        limit.check(bytes + left)?;
-        progress.set(bytes, bytes + left);
-        file.write_all(&blob).map_err(Failure::Output)
-    };
-    export::run(core, send).await?;
-    Ok(file.sync_all()?)
+    let mut append = output.appender();
+    export::run(core, async |blob, left| Ok(append(&blob, left)?)).await
 }
