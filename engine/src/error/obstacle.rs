@@ -1,4 +1,4 @@
-//! Why a member knows that it cannot keep up with its cluster.
+//! What keeps a member from following its cluster, as far as it can tell.
 
 use thiserror::Error;
 
@@ -14,15 +14,18 @@ pub enum Obstacle {
     HungDisk,
     #[error("one of its cores does not respond")]
     HungCore,
+    #[error("it receives or applies entries more slowly than the cluster commits them")]
+    Slowness,
 }
 
 impl Obstacle {
     /// In the order of their discriminants.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::FullMemory,
         Self::FullDisk,
         Self::PurgedLog,
         Self::HungDisk,
         Self::HungCore,
+        Self::Slowness,
     ];
 }

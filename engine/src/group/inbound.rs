@@ -14,7 +14,7 @@ use super::raft::{Ballot, REQUESTS_MAX, Types};
 use super::replica::Replica;
 use super::stall::Standstill;
 use super::storage::MESSAGE_BYTES;
-use super::types::{Entry, LogId};
+use super::types::{Entry, LogId, Vote};
 use super::vacancy::Vacancy;
 use crate::env::activity::Activity;
 use crate::env::raft_runtime::Instant;
@@ -44,6 +44,8 @@ pub struct Inbound {
     heard_at: Cell<Option<Instant>>,
     /// The same for each leader, in group 0 only.
     leaders_heard_at: RefCell<BTreeMap<MemberId, Instant>>,
+    /// A leader of group 0 that this member hears but has not stored its vote for, and since when.
+    unfollowed: Cell<Option<(Ballot, Instant)>>,
     /// When openraft last saw a heartbeat.
     passed_on_at: Cell<Instant>,
     /// The last commit that openraft was told of that way.
@@ -71,6 +73,7 @@ impl Inbound {
             admitted_from: Cell::default(),
             heard_at: Cell::default(),
             leaders_heard_at: RefCell::default(),
+            unfollowed: Cell::default(),
             passed_on_at: Cell::default(),
             passed_committed: Cell::default(),
             asked_by: Cell::default(),
@@ -87,6 +90,30 @@ impl Inbound {
     pub fn is_silent(&self, leader: MemberId) -> bool {
         let heard_at = self.leaders_heard_at.borrow().get(&leader).copied();
         heard_at.is_some_and(|at| at.elapsed() >= self.replica.timing.retry())
+    }
+
+    /// The leader that this member has heard for a heartbeat interval without being able to follow
+    /// it, as when its disk hangs.
+    pub fn unfollowed_leader(&self) -> Option<Vote> {
+        let (leader, since) = self.unfollowed.get()?;
+        let is_current = leader.leader_id.term >= self.replica.ballot().leader_id.term;
+        let is_stuck = since.elapsed() >= self.replica.timing.heartbeat() && !self.follows(leader);
+        (is_current && is_stuck).then_some(leader.leader_id)
+    }
+
+    fn follows(&self, leader: Ballot) -> bool {
+        self.replica.ballot() == leader && !self.replica.is_voting()
+    }
+
+    fn note_leader(&self, leader: Ballot, now: Instant) {
+        let known = self.unfollowed.get();
+        let is_known = |it: &(Ballot, _)| it.0.leader_id.term >= leader.leader_id.term;
+        let unfollowed = known.filter(is_known).unwrap_or((leader, now));
+        self.unfollowed
+            .set(Some(unfollowed).filter(|it| !self.follows(it.0)));
+        if self.unfollowed_leader().is_some() {
+            self.replica.log.changed().notify();
+        }
     }
 
     /// The leader that asked this node to take over, unless one has been heard from since.
@@ -201,6 +228,7 @@ impl Inbound {
         if replica.id.0 == 0 {
             self.leaders_heard_at.borrow_mut().insert(from, now);
             self.vacancy.close();
+            self.note_leader(Ballot::new_committed(head.term, from), now);
             if before.is_none_or(|at| now - at >= replica.timing.election()) {
                 replica.log.changed().notify();
             }

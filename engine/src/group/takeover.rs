@@ -175,7 +175,8 @@ impl Takeover {
     }
 
     /// Campaigns, and waits until that term has a leader or this node has voted for another. The
-    /// voters have `wait` from when they are asked, and a quarter of it after one has refused.
+    /// voters have `wait` from when they are asked. Once one has refused, as it does if a deposed
+    /// leader has just sent it another entry, the others get little more time than it took.
     async fn run_for_leader(self: &Rc<Self>, reign: u64, members: &Arc<Members>, wait: Duration) {
         let (replica, changed) = (&self.replica, self.replica.log.changed());
         replica.log.wait_voted().await;
@@ -194,12 +195,15 @@ impl Takeover {
             let ballot = self.replica.ballot();
             (ballot.committed || ballot.leader_id.member != replica.member).then_some(())
         };
+        let asked = Instant::current();
         let is_refused = || (replica.network.refused_in.get() > before).then_some(());
         if within(wait, changed.until(|| is_over().or_else(is_refused)))
             .await
             .is_some()
         {
-            within(wait / 4, changed.until(is_over)).await;
+            // Unlike a refusal, a vote waits for the disk.
+            let more = wait / 40 + asked.elapsed() + 2 * replica.vote_time();
+            within(more.min(wait / 4), changed.until(is_over)).await;
         }
     }
 

@@ -23,6 +23,7 @@ pub struct Vacancy {
     /// The members that were found unreachable since the last word from a leader.
     unreachable: RefCell<BTreeSet<MemberId>>,
     stance: Cell<Stance>,
+    stood_for: Cell<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -39,6 +40,7 @@ impl Vacancy {
             replica: replica.clone(),
             unreachable: RefCell::default(),
             stance: Cell::new(Stance::Undecided),
+            stood_for: Cell::new(0),
         }
     }
 
@@ -54,9 +56,9 @@ impl Vacancy {
         has_opened
     }
 
-    /// Whether this node has stood early since the last word from a leader.
-    pub fn has_stood(&self) -> bool {
-        self.stance.get() == Stance::Candidate && !self.unreachable.borrow().is_empty()
+    /// The last term for which this node has stood early, or 0.
+    pub fn stood_for(&self) -> u64 {
+        self.stood_for.get()
     }
 
     /// Call it at each word from a leader.
@@ -72,13 +74,24 @@ impl Vacancy {
     /// Whether `candidate` need not wait for the leader's lease. One that was unreachable too shows
     /// that the fault lay in between, as when a proxy restarts, so the leader may be back soon.
     pub(super) fn admits(&self, candidate: MemberId) -> bool {
-        self.is_open() && !self.unreachable.borrow().contains(&candidate)
+        self.is_leader(candidate)
+            || self.is_open() && !self.unreachable.borrow().contains(&candidate)
+    }
+
+    /// Whether `candidate` is this member's leader in group 0. It has then left its term, and its
+    /// lease protects nobody.
+    fn is_leader(&self, candidate: MemberId) -> bool {
+        let ballot = self.replica.ballot();
+        self.replica.id.0 == 0 && ballot.committed && ballot.leader_id.member == candidate
     }
 
     /// Decides on a pre-vote that openraft has refused. Of two candidates, the one with the shorter
     /// log or else the higher ID gives way, so they do not split the vote.
     pub(super) async fn grants(&self, candidate: MemberId, term: u64, last: Option<LogId>) -> bool {
         let replica = &self.replica;
+        if self.is_leader(candidate) {
+            return term > replica.ballot().leader_id.term && last >= replica.log.last();
+        }
         let is_next = || replica.ballot().leader_id.term + 1 == term;
         if is_next() && replica.ballot().committed {
             // The candidate may merely have noticed first.
@@ -142,6 +155,7 @@ impl Vacancy {
             select(has_withdrawn, has_majority),
         );
         if decided.await.is_some() && stands() {
+            self.stood_for.set(ballot.leader_id.term + 1);
             // This fails only if openraft has stopped.
             let _ = replica.raft().trigger().elect(false).await;
         }

@@ -544,6 +544,7 @@ fn note_rare_states(member: &Member, book: &Recorder) {
             Obstacle::PurgedLog => Rare::BehindForLog,
             Obstacle::HungDisk => Rare::HungDisk,
             Obstacle::HungCore => Rare::HungCore,
+            Obstacle::Slowness => Rare::BehindForSlowness,
         };
         book.reach_if(true, state);
     }

@@ -185,7 +185,7 @@ impl Leader {
             }
             let _waiting = Wait::Election.begin();
             let leader = self.context.status.leader();
-            // A member that cannot store its vote learns of no new leader.
+            // A member that lags leaves the wait for a leader to the others.
             if let (None, Some(obstacle)) = (leader, self.context.fitness.obstacle()) {
                 return Err(Error::Behind(obstacle).into());
             }

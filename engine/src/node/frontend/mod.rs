@@ -10,6 +10,7 @@ mod heavy;
 pub mod leader;
 pub mod leases;
 
+mod lag;
 pub mod maintenance;
 mod obstacles;
 mod quota;
@@ -140,7 +141,13 @@ impl Core {
         spawn(self.watches.clone().notify_progress());
         spawn(self.clone().poll());
         spawn(self.clone().run_ticks());
-        self.services.iter().for_each(|it| it.run());
+        if let Some(services) = &self.services {
+            services.run();
+            spawn(lag::measure(
+                self.context.clone(),
+                self.shards.confirmation.clone(),
+            ));
+        }
     }
 
     /// Stops this core: fails all pending, queued and parked requests, and closes the log.

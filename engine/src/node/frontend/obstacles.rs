@@ -1,4 +1,5 @@
-//! Finds out, on one core, what keeps the member from following its leader.
+//! Finds out, on one core, what may keep the member from following its leader. That names the cause
+//! of a lag, which [`super::lag`] measures.
 
 use std::mem::replace;
 use std::pin::pin;

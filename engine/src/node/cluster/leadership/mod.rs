@@ -8,6 +8,7 @@ mod timer;
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures::future::select;
 
@@ -104,10 +105,20 @@ impl Leadership {
                 self.resign(term.clone(), resignation);
                 let due = Instant::current() + timeouts * context.timing.election();
                 timer.restart(self.seen(), due);
+            } else if term.asked().is_none() {
+                timer.shorten(self.time_for_a_winner());
             }
         }
         // Stop heartbeats so that the node does not retain leadership during shutdown.
         context.status.beat(0);
+    }
+
+    /// How long a deposed leader waits to hear of a successor. There is none if the candidate had
+    /// suspected it wrongly, and the others then wait for this node's lease.
+    fn time_for_a_winner(&self) -> Duration {
+        let (group, context) = (&self.local.group, &self.local.context);
+        let round_trip = context.distances.to_peer(group.ballot().leader_id.member);
+        context.timing.heartbeat() / 4 + 2 * round_trip.unwrap_or_default() + 2 * group.vote_time()
     }
 
     /// Returns once the node stops, or with the reason why it should no longer lead.
@@ -184,7 +195,8 @@ impl Leadership {
     /// Campaigns without waiting for the timer, if `member` is the leader and a quorum has lost it.
     pub fn on_unreachable(&self, member: MemberId) {
         let vacancy = &self.local.group.inbound.vacancy;
-        let is_fit = self.local.context.fitness.is_fit();
+        let context = &self.local.context;
+        let is_fit = context.fitness.is_fit() && context.vitals.obstacle().is_none();
         if vacancy.note_unreachable(member) && self.can_lead() && is_fit {
             spawn(vacancy.clone().stand());
         }
@@ -211,9 +223,13 @@ impl Leadership {
         // A vote is made known once it is durable. Until then a restart could go back on it.
         let term = match local.group.is_voting() {
             true => status.term(),
-            false => vote.term,
+            false => status.term().max(vote.term),
         };
-        let leader = leader.filter(|_| term == vote.term);
+        // A member that cannot store a vote still forwards calls to whoever sends the heartbeats.
+        let (term, leader) = match local.group.inbound.unfollowed_leader() {
+            Some(heard) if won.is_none() && is_heard => (heard.term, Some(heard.member)),
+            _ => (term, leader.filter(|_| term == vote.term)),
+        };
         if (term, leader) == (status.term(), status.leader()) {
             return;
         }
@@ -225,7 +241,7 @@ impl Leadership {
         let named = leader.or(previous).unwrap_or_default();
         let (id, leader_name) = (format!("{named:x}"), local.member_name(named));
         if let Some(term) = begins {
-            let cause = self.election_reason();
+            let cause = self.election_reason(term);
             tracing::info!(term, leader = id, leader_name, cause, "elected leader");
             self.begin_reign(term);
         } else if leader.is_some() {
@@ -264,14 +280,14 @@ impl Leadership {
         }
     }
 
-    fn election_reason(&self) -> String {
+    fn election_reason(&self, term: u64) -> String {
         match (self.local.group.inbound.asked_by(), self.last_led_at()) {
             (Some(leader), _) => format!("leadership transfer from member {leader:x}"),
-            (None, Some(at))
-                if self.local.group.inbound.vacancy.has_stood()
-                    && at.elapsed() < self.local.context.timing.election() =>
-            {
+            _ if self.local.group.inbound.vacancy.stood_for() == term => {
                 "the leader's connections were closed".to_owned()
+            }
+            (None, Some(at)) if at.elapsed() < self.local.context.timing.election() => {
+                "the previous election had no winner".to_owned()
             }
             (None, Some(at)) => format!("no leader heartbeat for {} ms", at.elapsed().as_millis()),
             (None, None) => "no leader since startup".to_owned(),

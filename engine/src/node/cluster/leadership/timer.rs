@@ -26,6 +26,8 @@ pub(super) struct ElectionTimer {
     has_waited: bool,
     /// The longest pause after a split vote. It doubles, since the other voters may just be slow.
     backoff: Duration,
+    /// Stands for the election timeout until the next campaign or the next leader.
+    short_timeout: Option<Duration>,
 }
 
 impl ElectionTimer {
@@ -37,12 +39,18 @@ impl ElectionTimer {
             due: now,
             has_waited: false,
             backoff: timing.heartbeat(),
+            short_timeout: None,
         }
     }
 
     /// Runs out at `due`, unless there is a candidate or a leader before.
     pub fn restart(&mut self, seen: Seen, due: Instant) {
         *self = Self::new(self.timing, Some(seen), due);
+    }
+
+    /// Runs out after `timeout` without a leader, once.
+    pub fn shorten(&mut self, timeout: Duration) {
+        (self.seen, self.short_timeout) = (None, Some(timeout));
     }
 
     /// Returns whether to campaign now. `random` spreads the members' timeouts.
@@ -61,7 +69,9 @@ impl ElectionTimer {
             self.due = since.unwrap_or(now) + timeout + jitter;
             self.has_waited = false;
             if seen.ballot.committed {
-                self.backoff = heartbeat;
+                (self.backoff, self.short_timeout) = (heartbeat, None);
+            } else if let Some(short) = self.short_timeout.filter(|_| !seen.is_voting) {
+                self.due = now + short.min(timeout);
             } else if seen.is_refused && self.backoff < timeout {
                 // The pre-vote protects a rival that has won meanwhile.
                 self.due = now + self.backoff * (25 + (random % 76) as u32) / 100;
@@ -72,6 +82,7 @@ impl ElectionTimer {
             // This core was stalled, and heartbeats may be waiting to be read.
             self.due = now + heartbeat;
         } else if now >= self.due {
+            self.short_timeout = None;
             // Try again sooner, since there is no leader to disrupt.
             self.due = now + timeout / 4 + jitter;
             return true;

@@ -275,8 +275,15 @@ impl CoreContext {
         }
     }
 
+    /// Publishes why this member lags too far, or that it does not.
+    pub(crate) fn report_lag(&self, cause: Option<Obstacle>) {
+        if self.vitals.report_lag(cause) {
+            Self::on_all_cores(&self.mailbox).notify(|context| context.update_fitness());
+        }
+    }
+
     fn update_fitness(&self) {
-        let obstacle = self.vitals.obstacle();
+        let obstacle = self.vitals.unfitness();
         if !self.fitness.set(obstacle) || self.core != CoreId(0) {
             return;
         }

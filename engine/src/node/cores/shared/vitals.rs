@@ -25,7 +25,11 @@ struct CoreVitals {
 }
 
 #[derive(Debug)]
-pub struct Vitals(Box<[CoreVitals]>);
+pub struct Vitals {
+    cores: Box<[CoreVitals]>,
+    /// While the member lags too far, the discriminant of the cause. Otherwise [`NEVER`].
+    lag: AtomicU64,
+}
 
 impl Vitals {
     pub(crate) fn new(cores: u16) -> Self {
@@ -34,12 +38,15 @@ impl Vitals {
             log_waits_since_ns: AtomicU64::new(NEVER),
             obstacle: AtomicU64::new(NEVER),
         };
-        Self((0..cores).map(core).collect())
+        Self {
+            cores: (0..cores).map(core).collect(),
+            lag: AtomicU64::new(NEVER),
+        }
     }
 
     /// `is_log_waiting` if the log has completed no write since the last report, but has one to do.
     pub(crate) fn report(&self, core: CoreId, is_log_waiting: bool, now_ns: u64) {
-        let vitals = &self.0[usize::from(core.0)];
+        let vitals = &self.cores[usize::from(core.0)];
         vitals.reported_ns.store(now_ns, SeqCst);
         let since = &vitals.log_waits_since_ns;
         let earliest = since.load(SeqCst).min(now_ns);
@@ -49,13 +56,35 @@ impl Vitals {
     /// Returns whether that differs from the core's last report.
     pub(crate) fn report_obstacle(&self, core: CoreId, obstacle: Option<Obstacle>) -> bool {
         let code = obstacle.map_or(NEVER, |it| it as u64);
-        self.0[usize::from(core.0)].obstacle.swap(code, SeqCst) != code
+        self.cores[usize::from(core.0)].obstacle.swap(code, SeqCst) != code
     }
 
     /// The first in order of those that the cores report.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
-        let code = self.0.iter().map(|core| core.obstacle.load(SeqCst)).min()?;
+        let code = self
+            .cores
+            .iter()
+            .map(|core| core.obstacle.load(SeqCst))
+            .min()?;
         Obstacle::ALL.get(code as usize).copied()
+    }
+
+    /// Returns whether that differs from the last report.
+    pub(crate) fn report_lag(&self, cause: Option<Obstacle>) -> bool {
+        let code = cause.map_or(NEVER, |it| it as u64);
+        self.lag.swap(code, SeqCst) != code
+    }
+
+    /// Why the member is unfit, if it is. A core that hangs falls behind without limit, and may be
+    /// the one that measures the lag.
+    pub(crate) fn unfitness(&self) -> Option<Obstacle> {
+        let sees_hang = |it: &CoreVitals| it.obstacle.load(SeqCst) == Obstacle::HungCore as u64;
+        let lag = Obstacle::ALL.get(self.lag.load(SeqCst) as usize).copied();
+        lag.or(self
+            .cores
+            .iter()
+            .any(sees_hang)
+            .then_some(Obstacle::HungCore))
     }
 
     /// A core whose report is overdue by more than `limit`.
@@ -75,7 +104,7 @@ impl Vitals {
         now_ns: u64,
     ) -> Option<CoreId> {
         let elapsed = |core| Duration::from_nanos(now_ns.saturating_sub(since(core).load(SeqCst)));
-        let at = self.0.iter().position(|core| elapsed(core) > limit)?;
+        let at = self.cores.iter().position(|core| elapsed(core) > limit)?;
         Some(CoreId(at as u16))
     }
 }

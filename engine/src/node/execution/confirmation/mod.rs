@@ -157,7 +157,13 @@ impl Confirmation {
             .await?
     }
 
-    async fn wait_applied(&self, position: Position) -> Result<(), Error> {
+    /// Asks `leader` for its position. `None` if it no longer leads. Core 0 only.
+    pub async fn position_of(&self, leader: MemberId) -> Option<Position> {
+        self.ask(leader, self.shard(ShardId(0))?).await
+    }
+
+    /// As [`Confirmation::reach`], however far behind this member is.
+    pub async fn wait_applied(&self, position: Position) -> Result<(), Error> {
         let context = &self.context;
         if let Some(group) = self.shard(ShardId(0)).map(|it| &it.group) {
             group.wait_applied(position.index).await;

@@ -24,13 +24,44 @@ fn member_without_memory_gets_out_of_the_way() {
 }
 
 #[test]
-fn member_whose_disk_hangs_gets_out_of_the_way() {
+fn member_whose_disk_hangs_serves_while_it_has_every_revision() {
     scenario(3, |cluster| {
+        cluster.kept_log_bytes.set(1 << 30);
         let [_, hung] = cluster.started();
         cluster.hang_disk(hung);
+        for _ in 0..8 {
+            assert!(cluster.request(cluster.put_to(0, 0)).is_some());
+            let read = cluster.outcome_of(hung, Request::Range(get()), DEADLINE);
+            assert_eq!((read, hung.is_fit()), (Ok(Ok(None)), true));
+        }
+    });
+}
+
+#[test]
+fn member_whose_disk_hangs_forwards_writes_to_a_new_leader() {
+    scenario(5, |cluster| {
+        let [leader, hung] = cluster.started();
+        cluster.hang_disk(hung);
         assert!(cluster.put(0).is_some());
-        cluster.wait(5);
+        cluster.crash(leader, false);
+        cluster.wait(8);
         assert_out_of_the_way(cluster, hung, Obstacle::HungDisk);
+    });
+}
+
+#[test]
+fn member_that_gets_entries_too_slowly_gets_out_of_the_way_and_comes_back() {
+    scenario(3, |cluster| {
+        let [_, slow] = cluster.started();
+        cluster.withhold(&[(slow, 1)]);
+        assert!(cluster.put(1).is_some());
+        cluster.wait(1);
+        assert!(slow.is_fit());
+        cluster.wait(2);
+        assert_out_of_the_way(cluster, slow, Obstacle::Slowness);
+        cluster.net.drops.take();
+        cluster.wait(2);
+        assert!(slow.is_fit());
     });
 }
 
@@ -49,7 +80,10 @@ fn member_whose_disk_is_full_gets_out_of_the_way() {
                     .unwrap()
                     .unwrap();
             }
+            // It holds those in memory, but gets no more once the leader has purged its log.
             cluster.wait(2);
+            assert!(cluster.put(0).is_some());
+            cluster.wait(1);
             assert_out_of_the_way(cluster, full, Obstacle::FullDisk);
             remedies::raise_limits(cluster);
         },

@@ -1,5 +1,7 @@
 //! A crashed leader is replaced at once, a reachable one stays, and a deposed one reads nothing.
 
+use engine::group::message::VoteKind;
+
 use super::*;
 use crate::sim::cluster::takeovers::read_everywhere;
 use crate::sim::tasks::now;
@@ -74,6 +76,75 @@ fn restart_of_a_proxy_between_all_members_deposes_no_leader() {
         cluster.wait(3);
         assert_eq!([leader, one, other].map(term), [before; 3]);
     });
+}
+
+#[test]
+fn blip_on_the_leaders_links_costs_no_election_timeout() {
+    for (nodes, round_trip_ms) in [(3, 1), (3, 20), (5, 20)] {
+        run_script(
+            nodes,
+            0,
+            |_| (),
+            |cluster| {
+                cluster.kept_log_bytes.set(1 << 30);
+                cluster
+                    .net
+                    .round_trip
+                    .set(Duration::from_millis(round_trip_ms));
+                cluster.net.has_jitter.set(false);
+                cluster.start_all();
+                for blip_ms in (5..100).step_by(7) {
+                    let [leader] = cluster.elected();
+                    let paused = pause_after_blip(cluster, leader, blip_ms);
+                    assert!(
+                        paused < cluster.election_timeout(),
+                        "{paused:?} after {blip_ms} ms"
+                    );
+                }
+            },
+        );
+    }
+}
+
+#[test]
+fn leader_that_a_losing_candidate_deposes_is_back_at_once() {
+    for nodes in [3, 5] {
+        scenario(nodes, |cluster| {
+            cluster.net.has_jitter.set(false);
+            let [leader] = cluster.started();
+            let raised = term(leader) + 1;
+            cluster.drop_if(move |_, message| {
+                matches!(message, PeerMessage::Log(_, LogMessage::AskVote { kind, term, .. })
+                    if *kind == VoteKind::Election && *term == raised)
+            });
+            let paused = pause_after_blip(cluster, leader, 30);
+            assert!(paused < cluster.election_timeout() / 2, "{paused:?}");
+            assert!(term(leader) > raised);
+        });
+    }
+}
+
+/// Resets the links of `leader`, refuses them for a while, and returns the pause that follows.
+fn pause_after_blip(cluster: &Cluster, leader: &Member, blip_ms: u64) -> Duration {
+    for follower in cluster.members().filter(|it| it.id != leader.id) {
+        cluster.refuse_connections(leader, follower, 0);
+    }
+    cluster.pass(Duration::from_millis(blip_ms)).unwrap();
+    cluster.resume_hosts();
+    longest_pause(cluster, leader)
+}
+
+/// The longest time without an acknowledged put at `member`, in the next one and a half seconds.
+fn longest_pause(cluster: &Cluster, member: &Member) -> Duration {
+    let (began, mut last, mut longest) = (now(), now(), Duration::ZERO);
+    while last < began + Duration::from_millis(1500) {
+        let put = cluster.outcome_of(member, cluster.put_to(1, 0), Duration::from_millis(100));
+        if put.unwrap().is_ok() {
+            longest = longest.max(now() - std::mem::replace(&mut last, now()));
+        }
+        cluster.pass(Duration::from_millis(10)).unwrap();
+    }
+    longest
 }
 
 #[test]
