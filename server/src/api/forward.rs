@@ -11,10 +11,14 @@ use engine::node::cores::message::Position;
 use engine::node::cores::shared::alarms::ALARM_NO_SPACE;
 use engine::node::frontend::leader::LeaderCall;
 use futures::future::{Either, select};
+use prost::Message;
 use proto::etcdserverpb as pb;
+use proto::v3electionpb::CampaignRequest;
+use proto::v3lockpb::LockRequest;
 
+use super::client::unknown;
 use super::relay::Relay;
-use super::{Api, cluster, decode};
+use super::{Api, cluster, decode, queue};
 use crate::grpc::{Code, Metadata, Method, Reply, Status};
 use crate::peer::call_head::CallHead;
 use crate::peer::connection::Answer;
@@ -151,6 +155,12 @@ impl Api {
         if method != Method::Status {
             self.check_not_learner()?;
         }
+        let message = match method {
+            _ if method.waits() => Box::pin(self.with_lease(method, message, meta)).await?,
+            _ => message,
+        };
+        // A waiter that is dropped gives up its place, so it stays until the leader has answered.
+        let mut _waiter = None;
         if !self.is_for_leader(method, &message)? {
             let mut here = boxed(|| self.dispatch(method, message.clone(), meta));
             if matches!(method.route(), Route::Local | Route::LeaderUnlessJwt) {
@@ -160,7 +170,7 @@ impl Api {
             match fitness.while_fit(here.as_mut()).await {
                 Ok(answer) if answer.is_ok() || fitness.is_fit() => return answer,
                 // The leader stands in.
-                _ => {}
+                _ => _waiter = method.waits().then_some(here),
             }
         }
         let message = match method {
@@ -196,6 +206,34 @@ impl Api {
         listed.alarms.retain(|it| *it != own);
         listed.alarms.push(own);
         Ok(Reply::encode(&listed))
+    }
+
+    /// Gives a Lock or Campaign without a lease a new one. Its key is named after the lease, and
+    /// must be the same if the leader stands in.
+    async fn with_lease(
+        &self,
+        method: Method,
+        message: Bytes,
+        meta: &Metadata,
+    ) -> Result<Bytes, Status> {
+        // A Lock has the same fields, but for the value.
+        let mut request: CampaignRequest = match method {
+            Method::LockLock => {
+                let LockRequest { name, lease } = decode(message.clone())?;
+                CampaignRequest {
+                    name,
+                    lease,
+                    value: Bytes::new(),
+                }
+            }
+            _ => decode(message.clone())?,
+        };
+        if request.lease != 0 || !self.core.context().fitness.is_fit() {
+            return Ok(message);
+        }
+        self.store(meta).await.map_err(unknown)?;
+        request.lease = queue::lease(&self.client(meta), 0).await.map_err(unknown)?;
+        Ok(request.encode_to_vec().into())
     }
 
     /// What to add to the leader's list of alarms, which leaves out a member that is full alone.
@@ -259,8 +297,6 @@ impl Api {
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
-
     use super::*;
 
     #[test]

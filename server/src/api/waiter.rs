@@ -117,10 +117,11 @@ impl Waiter {
                 // Its own retry may have overtaken it, and be waiting with this key.
                 return;
             }
-            let turn = match select(caller.cancellation(), pin!(self.wait(&joined))).await {
-                Either::Left(_) => Err(Status::new(Code::Canceled, "context canceled")),
-                Either::Right((turn, _)) => turn,
-            };
+            let turn =
+                match select(caller.cancellation(), pin!(self.wait_while_behind(&joined))).await {
+                    Either::Left(_) => Err(Status::new(Code::Canceled, "context canceled")),
+                    Either::Right((turn, _)) => turn,
+                };
             match turn {
                 Ok(None) => {}
                 Ok(Some(revision)) => {
@@ -177,6 +178,25 @@ impl Waiter {
         })
     }
 
+    /// As [`Waiter::wait`], but keeps the key in its place while this member has fallen behind. The
+    /// call then also waits at the leader, with the same key.
+    async fn wait_while_behind(&self, joined: &Joined) -> Result<Option<i64>, Status> {
+        loop {
+            match self.wait(joined).await {
+                Err(status) if matches!(status.error(), Some(Error::Behind(_))) => {
+                    self.client
+                        .api
+                        .core
+                        .context()
+                        .fitness
+                        .wait_for_change(false)
+                        .await;
+                }
+                turn => return turn,
+            }
+        }
+    }
+
     /// Waits for the key's turn. Returns the revision for the response, or `None` to join again.
     async fn wait(&self, joined: &Joined) -> Result<Option<i64>, Status> {
         let place = &joined.place;
@@ -188,8 +208,7 @@ impl Waiter {
         }
         let queues = &self.client.api.queues;
         let turn = queues.turn(&self.name, place, joined.revision).await?;
-        // As in etcd, a candidate does not look at the key that it has created.
-        if joined.found.is_none() && (turn == Turn::AtOnce || self.goal != Goal::Lock) {
+        if joined.found.is_none() && turn == Turn::AtOnce {
             return Ok(Some(joined.revision));
         }
         let revision = boxed(|| self.secure(joined)).await?;
@@ -208,7 +227,11 @@ impl Waiter {
         let kv = match queue::pairs(&reply)?.pop() {
             Some(kv) if kv.create_revision == place.created => kv,
             None if is_creator => {
-                return Err(Status::new(Code::Unknown, "mutex: session is expired"));
+                let text = match self.goal {
+                    Goal::Lock => "mutex: session is expired",
+                    Goal::Leadership(_) => "election: session is expired",
+                };
+                return Err(Status::new(Code::Unknown, text));
             }
             _ => return Ok(None),
         };
@@ -227,12 +250,9 @@ impl Waiter {
 
     /// Deletes the key as far as rule 1 allows. One that stays expires with its lease.
     async fn withdraw(&self, joined: &Joined) {
-        if joined.found.is_none() {
-            if self.clean_up(&removal_if_unwritten(&joined.place)).await != Some(false) {
-                return;
-            }
-        } else if self.goal != Goal::Lock {
-            // The candidate that created the key would not notice, and win without it.
+        if joined.found.is_none()
+            && self.clean_up(&removal_if_unwritten(&joined.place)).await != Some(false)
+        {
             return;
         }
         self.clean_up(&removal_if_behind(&self.name, &joined.place))

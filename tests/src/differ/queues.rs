@@ -147,13 +147,19 @@ impl Contest {
                 continue;
             };
             let oldest = self.oldest(&wait.name).await;
+            let has_key = oldest
+                .as_ref()
+                .is_some_and(|kv| kv.create_revision == wait.entered);
             if oldest.is_some_and(|kv| kv.create_revision < wait.entered) {
                 continue;
             }
             if let Some(wait) = self.queues.waits.remove(&number) {
                 self.saw("a wait that ends");
                 let answers = join_all(self.sessions.iter_mut().map(|s| s.end(number))).await;
-                self.compare(&wait.step, answers);
+                // etcd lets a candidate win whose key is gone (docs/reference/limits.md).
+                if has_key || !matches!(wait.step, Step::Call(Call::Campaign(_))) {
+                    self.compare(&wait.step, answers);
+                }
             }
         }
         let names: Vec<Bytes> = self.queues.followed.keys().cloned().collect();

@@ -32,6 +32,7 @@ mod leases;
 mod liveness;
 mod members;
 mod mistakes;
+mod queues;
 mod reads;
 mod resizes;
 mod shares;
