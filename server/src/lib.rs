@@ -11,6 +11,7 @@ pub mod discovery;
 pub mod fatal;
 pub mod gateway;
 pub mod grpc;
+mod healing;
 pub mod http;
 mod import;
 pub mod listen;

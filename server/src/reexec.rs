@@ -1,4 +1,5 @@
-//! Re-execution: the process replaces itself to install a checkpoint from another member.
+//! Re-execution: the process replaces itself to install a checkpoint from another member, or to
+//! heal its store.
 //!
 //! No operator asked for this start, so it must run as the first one did. It uses the same binary
 //! and settings even if their files have changed, and does not repeat `--force-new-cluster`. The
@@ -25,6 +26,9 @@ use crate::fatal::Exit;
 
 /// Set for the new process, to a [`Handover`] in JSON.
 const VARIABLE: &str = "STOA_REEXEC";
+
+/// A variable for [`request`] that only the next process gets, and no later one.
+pub const DAMAGE: &str = "STOA_DAMAGE";
 
 /// The process ID, the process name, and a descriptor from which to read the [`Files`].
 type Handover = (u32, Vec<u8>, Option<RawFd>);
@@ -144,6 +148,7 @@ fn exec(variable: Option<(&str, String)>) -> io::Error {
     Command::new("/proc/self/exe")
         .arg0(args.next().unwrap_or_default())
         .args(args)
+        .env_remove(DAMAGE)
         .envs(variable)
         .env(VARIABLE, handover)
         .exec()

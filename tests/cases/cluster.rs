@@ -27,6 +27,7 @@ mod faults;
 mod founders;
 mod go_client;
 mod hand_over;
+mod healing;
 mod hung;
 mod interrupted;
 mod late_network;

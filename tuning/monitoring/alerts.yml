@@ -152,9 +152,18 @@ groups:
           stoa_damaged_pages_found_total{job="stoa"} > 0
           unless stoa_damaged_pages_found_total{job="stoa"}
             == stoa_damaged_pages_found_total{job="stoa"} offset 60m
+          or stoa_damaged_files_found_total{job="stoa"} > 0
+          unless stoa_damaged_files_found_total{job="stoa"}
+            == stoa_damaged_files_found_total{job="stoa"} offset 60m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} found damaged pages in the last hour."
+          summary: "{{ $labels.instance }} found damaged pages or files in the last hour."
+
+      - alert: StoaStoreSetAside
+        expr: stoa_damaged_store_set_aside{job="stoa"} > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has set a damaged store aside. Check its device."
 
       - alert: StoaCertificateExpires
         expr: stoa_certificate_days_left{job="stoa"} < 30

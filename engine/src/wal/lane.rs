@@ -194,6 +194,26 @@ impl Lane {
         result
     }
 
+    /// Goes on in a spare segment, so that all earlier ones can be released. Returns the LSN of its
+    /// first frame, or `None` if there is no spare.
+    pub fn begin_segment(&self) -> Option<Lsn> {
+        self.bypass().close();
+        let mut state = self.0.state.borrow_mut();
+        let is_running = !state.stopping && state.failed.is_none();
+        let (number, file) = state.ready.pop_front_if(|_| is_running)?;
+        state.begin(number, Some(file));
+        drop(state);
+        self.publish_room();
+        self.0.work.notify();
+        self.0.upkeep.notify();
+        Some(self.next())
+    }
+
+    /// The LSN at which the oldest segment begins.
+    pub fn first(&self) -> Lsn {
+        Lsn(self.current().segments.front().map_or(0, |it| it.first_lsn))
+    }
+
     /// Checks whether a payload of `len` bytes could be appended now.
     ///
     /// # Errors

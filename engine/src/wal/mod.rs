@@ -31,6 +31,7 @@ mod remains;
 mod room;
 mod segment_files;
 mod segments;
+mod verify;
 mod writer;
 
 pub use bypass::FailedWrite;
@@ -46,6 +47,7 @@ pub use recover::{
 };
 pub use remains::{Gap, Remains, owner};
 pub use room::Room;
+pub use verify::verify;
 
 pub use crate::format::frame::FrameHead;
 pub use crate::format::identity::Identity;

@@ -1,4 +1,4 @@
-//! The flags of the hash checks and the scrubber.
+//! The flags of the hash checks, the scrubber and healing.
 
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -25,6 +25,10 @@ pub struct IntegrityFlags {
     /// Pause between the scrubber's passes over the data.
     #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "24h")]
     scrub_interval: Duration,
+    /// If this member's files are damaged and the other members have a quorum, set the files aside
+    /// and copy the data from them, instead of exiting with code 21.
+    #[arg(long, default_value = "true")]
+    pub heal_damage: bool,
 }
 
 impl IntegrityFlags {

@@ -90,6 +90,18 @@ pub struct Config {
 }
 
 impl Config {
+    /// Whether the configuration names other members.
+    pub fn is_cluster(&self) -> bool {
+        self.initial_cluster.members() > 1
+    }
+
+    /// Whether other members or a peer listen URL other than the default are configured. The peer
+    /// port must then be free at startup. A standalone node can start with the default port taken.
+    pub fn expects_members(&self) -> bool {
+        let mut listened = self.flags.listen_peer_urls.iter();
+        self.is_cluster() || listened.any(|url| url.as_str() != flags::PEER_URL)
+    }
+
     /// Timing from the flags or etcd's defaults. The tuning profile is ignored: all members need
     /// the same timing regardless of their disks, and a standalone node may gain members later.
     pub fn raft_timing(&self) -> Timing {

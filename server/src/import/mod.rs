@@ -39,7 +39,7 @@ use crate::shutdown::Signals;
 use crate::snapshot::file::SnapshotFile;
 use crate::snapshot::fingerprint::Fingerprint;
 use crate::snapshot::records::{self, Start};
-use crate::snapshot::{etcd, reshard, term};
+use crate::snapshot::{etcd, term};
 use crate::store_dir::State;
 use crate::tls::Tls;
 use crate::{sizing, store_dir, whole_file};
@@ -152,7 +152,7 @@ fn import_database(
                     .try_for_each(|(key, value)| visit(key, value))
             }));
             whole_file::remove(&work.join(store_dir::BEHIND)).map_err(failed)?;
-            whole_file::write(&work, reshard::PROPOSAL, &offer.shards.to_string())
+            whole_file::write(&work, store_dir::SHARDS_PROPOSAL, &offer.shards.to_string())
                 .map_err(failed)?;
             build(config, found, (&file, end), (&log, members), offer)?;
         }

@@ -1,6 +1,7 @@
 //! Metrics of damaged pages, the scrubber and the hash checks, and the feature gates.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use engine::node::cores::context::counts::CheckCounts;
@@ -12,6 +13,8 @@ use crate::config::Gates;
 #[derive(Debug, Default)]
 pub struct IntegrityMetrics {
     gates: OnceLock<Gates>,
+    /// Where a damaged store is set aside.
+    aside: OnceLock<PathBuf>,
     cores: Mutex<BTreeMap<u16, OfCore>>,
 }
 
@@ -25,6 +28,10 @@ struct OfCore {
 impl IntegrityMetrics {
     pub fn set_gates(&self, gates: &Gates) {
         self.gates.get_or_init(|| gates.clone());
+    }
+
+    pub fn set_aside_path(&self, path: PathBuf) {
+        self.aside.get_or_init(|| path);
     }
 
     pub fn publish(&self, core: &Core) {
@@ -55,6 +62,13 @@ impl IntegrityMetrics {
         page.gauge("stoa_damaged_pages", help, sum(|it| it.damaged));
         let help = "Damaged pages found by the scrubber or by a read.";
         page.counter("stoa_damaged_pages_found_total", help, sum(|it| it.found));
+        let help = "Damaged WAL segments, checkpoint files and superblocks found by the scrubber.";
+        let files = sum(|it| it.counts.damaged_files.get());
+        page.counter("stoa_damaged_files_found_total", help, files);
+        let help = "1 while the data directory holds a damaged store that this member has set \
+                    aside to heal itself.";
+        let is_set_aside = self.aside.get().is_some_and(|path| path.exists());
+        page.gauge("stoa_damaged_store_set_aside", help, u8::from(is_set_aside));
         let help = "Bytes of pages that the scrubber has read in search of damage.";
         let bytes = sum(|it| it.counts.scrubbed_bytes.get());
         page.counter("stoa_scrub_bytes_total", help, bytes);

@@ -1,7 +1,6 @@
 //! Ends or re-executes the process once the engine has stopped on a core.
 
 use std::future::pending;
-use std::path::PathBuf;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,10 +12,10 @@ use engine::ids::CoreId;
 use engine::node::cores::message::{Message, NodeEvent};
 use futures::future::select;
 
-use crate::Core;
-use crate::api::removal::Removal;
+use super::common::Common;
 use crate::fatal::{self, Exit};
 use crate::metrics::transfers;
+use crate::{Core, healing};
 
 /// Delay before exiting on a disk failure, so that the node can notify its peers.
 const ABDICATE_GRACE: Duration = Duration::from_millis(20);
@@ -24,15 +23,8 @@ const ABDICATE_GRACE: Duration = Duration::from_millis(20);
 /// Delay before a member that was asked to remove itself exits, so that its response gets out.
 const REMOVAL_GRACE: Duration = Duration::from_secs(1);
 
-/// Takes a fatal error to core 0, which alone can hand over the leadership.
-pub(super) type Failures = (flume::Sender<Error>, flume::Receiver<Error>);
-
-pub(super) async fn stop_when_broken(
-    core: Rc<Core>,
-    dir: PathBuf,
-    removal: Arc<Removal>,
-    failures: Failures,
-) {
+pub(super) async fn stop_when_broken(core: Rc<Core>, common: Arc<Common>) {
+    let (config, removal, failures) = (&common.config, &common.removal, &common.failures);
     let context = core.context();
     let is_first = context.core == CoreId(0);
     let of_another = async {
@@ -67,6 +59,7 @@ pub(super) async fn stop_when_broken(
             }
             fatal::exit(&Exit::MemberRemoved)
         }
-        other => fatal::exit(&Exit::of_engine(&dir, other)),
+        other if context.is_alone() => fatal::exit(&Exit::of_engine(&config.data_dir, other)),
+        other => healing::on_stop(config, &Exit::of_engine(&config.data_dir, other)),
     }
 }

@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, OnceLock};
 
+use engine::error::Error;
 use engine::node::cores::shared::Shared;
 use runtime::listen::LocalTime;
 use runtime::watchdog::StallCounts;
 use tuning::Profile;
 
-use super::broken::Failures;
 use super::endpoints::Endpoints;
 use crate::admission::{Limits, MemberAdmission};
 use crate::api::removal::Removal;
@@ -27,7 +27,8 @@ pub(super) struct Common {
     /// The limits of each core's clients.
     pub limits: Limits,
     pub admission: MemberAdmission,
-    pub failures: Failures,
+    /// Takes a fatal error to core 0, which alone can hand over the leadership.
+    pub failures: (flume::Sender<Error>, flume::Receiver<Error>),
     pub shared: Shared,
     /// The cores compare their times, so they share its origin.
     pub clock: LocalTime,

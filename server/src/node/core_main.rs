@@ -44,7 +44,7 @@ use crate::peer::home::Home;
 use crate::peer::link::Local;
 use crate::peer::split;
 use crate::tls::Tls;
-use crate::{Core, store_dir};
+use crate::{Core, healing, store_dir};
 
 /// Timeout for draining clients; slightly longer than a connection's grace period for its calls.
 const DRAIN_MAX: Duration = Duration::from_secs(7);
@@ -203,12 +203,14 @@ async fn start(
     id: CoreId,
     disk: Disk,
     options: &NodeOptions,
-    common: &Common,
+    common: &Arc<Common>,
     outside: Outside,
     handle: &CoreHandle,
 ) -> Result<(Rc<Core>, Serving), BootError> {
-    if let Some(coordinator) = &handle.coordinator {
-        distribute_shares(coordinator, &disk, options, common.founder).await?;
+    if let Some(coordinator) = &handle.coordinator
+        && let Err(error) = distribute_shares(coordinator, &disk, options, common.founder).await
+    {
+        healing::on_failed_start(&common.config, &boot_exit(&error));
     }
     let StartupMessage::Share(share) = handle.next().await else {
         unreachable!("the first startup message is always a share");
@@ -222,15 +224,18 @@ async fn start(
         clock: Rc::new(common.clock),
         entropy: Rc::new(ThreadEntropy),
     };
-    let core = prepare::prepare(*share, place, options).await?;
+    let core = match prepare::prepare(*share, place, options).await {
+        Ok(core) => core,
+        Err(error) => healing::on_failed_start(&common.config, &boot_exit(&error)),
+    };
     handle.meet(|| StartupMessage::Run).await;
-    let broken = stop_when_broken(
+    if id == CoreId(0) {
+        healing::on_opened();
+    }
+    drop(spawn_scheduled(stop_when_broken(
         core.clone(),
-        common.config.data_dir.clone(),
-        common.removal.clone(),
-        common.failures.clone(),
-    );
-    drop(spawn_scheduled(broken));
+        common.clone(),
+    )));
     connect(&core, &links, common, outside.accepted);
     if id == CoreId(0) {
         *core.context().counts.checkpoints_received.borrow_mut() = transfers::inherited();
@@ -267,13 +272,13 @@ async fn open_to_members(core: &Rc<Core>, common: &Common) {
     let addresses = addresses.map(|(addr, is_tls)| (addr.clone(), tls(is_tls)));
     let listening = listen_to_members(
         core.clone(),
-        options::expects_members(&common.config),
+        common.config.expects_members(),
         addresses.collect(),
         common.to_cores.clone().into(),
         common.founder,
     );
     drop(spawn_scheduled(listening));
-    let limit = match options::expects_members(&common.config) {
+    let limit = match common.config.expects_members() {
         true => split::call_interval(common.config.raft_timing(), true),
         false => Duration::ZERO,
     };

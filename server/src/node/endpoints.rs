@@ -8,8 +8,6 @@ use crate::fatal::Exit;
 use crate::net::endpoint::Endpoint;
 use crate::net::{TlsMode, port};
 
-use super::options;
-
 /// How long to retry an address that is in use. Like the data directory lock, it may be held by a
 /// dead process that the kernel has not torn down yet.
 const PATIENCE: Duration = crate::fatal::lock::PATIENCE;
@@ -101,7 +99,7 @@ pub(super) fn of_members(config: &Config) -> Result<Vec<(Destination, bool)>, Ex
             return Ok((Destination::File(path.into()), url.is_tls()));
         }
         let mut addr = url.bind_addr().map_err(Exit::BadConfig)?;
-        if options::expects_members(config) {
+        if config.expects_members() {
             let checked = port::check_with_retry(addr, PATIENCE);
             addr =
                 checked.map_err(|error| Exit::of_listener(addr, &error, "--listen-peer-urls"))?;

@@ -50,10 +50,11 @@ use crate::peer::{accept, join, split};
 use crate::shutdown::{self, Signals};
 use crate::snapshot::etcd;
 use crate::snapshot::reshard::{self, Reshard};
+use crate::store_dir::aside::Aside;
 use crate::store_dir::relocate::settle;
 use crate::store_dir::upgrade;
 use crate::tls::Tls;
-use crate::{discovery, import, sizing, store_dir};
+use crate::{discovery, healing, import, sizing, store_dir};
 
 const STOP_GRACE: Duration = Duration::from_secs(15);
 
@@ -75,6 +76,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     volume::discard_leftovers(&config)?;
     let _etcd = import::run(&mut config, peer_tls.as_ref(), &signals)?;
     skip_syncs_if_asked(&config);
+    signals.exit_on_signal_during(|| healing::run(&mut config, peer_tls.as_ref()))?;
     let founder = Founder::new(&config);
     join_cluster(&mut config, peer_tls.as_ref(), &signals)?;
     place_store(&config, &signals)?;
@@ -88,6 +90,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
             .map_err(|error| Exit::ExecutorsFailed(error.to_string()))?;
     let (to_cores, accepted) = accept::handoff_channels(cores);
     let metrics = Metrics::new(cores, config.member_id.0).with_gates(&config.flags.feature_gates);
+    metrics.integrity.set_aside_path(aside(&config).store());
     credentials::reload_on_change([&tls, &peer_tls], &metrics);
     let shared = shared_state(&config, cores);
     let limits = options::call_limits(&config).shared_by(cores.into(), shared.memory.clone());
@@ -153,6 +156,7 @@ fn shared_state(config: &Config, cores: u16) -> Shared {
 /// Marks the data directory as Stoa's, then tells the log and the supervisor that the node serves.
 fn announce_ready(config: &Config) {
     etcd::create_layout(&config.data_dir, config.wal_dir.as_deref());
+    aside(config).end_rejoin();
     tracing::info!("{READY}");
     let _ = shutdown::notify(shutdown::SERVING);
 }
@@ -198,6 +202,10 @@ fn place_store(config: &Config, signals: &Signals) -> Result<(), Exit> {
     settle(dir, wal)
 }
 
+fn aside(config: &Config) -> Aside {
+    Aside::of(&config.data_dir, config.wal_dir.as_deref())
+}
+
 fn is_new(config: &Config) -> bool {
     volume::is_new(&config.data_dir, config.wal_dir.as_deref())
 }
@@ -240,7 +248,7 @@ fn check_volume(config: &mut Config, signals: &Signals) -> Result<(), Exit> {
 
 /// Refuses to create a store if the flags say that one exists and no peer can provide it.
 fn check_has_source(config: &mut Config, signals: &Signals) -> Result<(), Exit> {
-    if options::is_cluster(config) {
+    if config.is_cluster() {
         return Ok(());
     }
     let state = config.flags.initial_cluster_state;
@@ -258,7 +266,7 @@ fn check_nobody_calls(
     signals: &Signals,
 ) -> Result<(), Exit> {
     let begins_alone = config.others.is_empty() && !config.flags.force_new_cluster;
-    if !begins_alone || !options::expects_members(config) || !is_new(config) {
+    if !begins_alone || !config.expects_members() || !is_new(config) {
         return Ok(());
     }
     signals.exit_on_signal_during(|| split::check_nobody_calls(config, tls, config.raft_timing()))

@@ -14,7 +14,6 @@ use engine::watch::Settings;
 use tuning::{DurableWrites, Profile};
 
 use crate::admission::limits::MESSAGE_OVERHEAD_BYTES;
-use crate::config::flags::PEER_URL;
 use crate::config::{AutoCompaction, ClusterState, Config, version};
 use crate::sizing;
 
@@ -104,18 +103,6 @@ pub(super) fn node_options(
         page_cache_bytes: u64::MAX,
         batch_delay: Duration::from_micros(u64::from(profile.wal.group_commit_delay_us)),
     }
-}
-
-/// Whether the configuration names other members.
-pub(super) fn is_cluster(config: &Config) -> bool {
-    config.initial_cluster.members() > 1
-}
-
-/// Whether the peer port must be free at startup: true if other members or a non-default peer
-/// listen URL are configured. A standalone node can start with the default port taken.
-pub(super) fn expects_members(config: &Config) -> bool {
-    let mut listened = config.flags.listen_peer_urls.iter();
-    is_cluster(config) || listened.any(|url| url.as_str() != PEER_URL)
 }
 
 pub(super) fn call_limits(config: &Config) -> crate::grpc::Limits {

@@ -1,13 +1,14 @@
 //! Joining an existing cluster. The new member's ID was generated when it was added, so it fetches
 //! the ID from its peers. Runs once, before any core starts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use client::http1::Response;
 use engine::error::Error;
+use engine::format::identity::Identity;
 use engine::group::types::Peer;
 use engine::ids::{ClusterId, MemberId};
 use serde::Deserialize;
@@ -60,8 +61,13 @@ pub struct Cluster {
 /// caller's peers for [`join`] to ask. Returns whether one called.
 pub fn learn_peers(config: &mut Config, tls: Option<&Arc<Tls>>) -> bool {
     tracing::info!("no data and no peers configured; waiting for a peer to connect");
+    take_peers_of_caller(config, tls, CALL_MAX)
+}
+
+/// The same without a word in the log, for at most `limit`.
+pub fn take_peers_of_caller(config: &mut Config, tls: Option<&Arc<Tls>>, limit: Duration) -> bool {
     let callers = Callers::listen(config, tls);
-    let Some(caller) = callers.find(CALL_MAX, |it| expects(it, config)) else {
+    let Some(caller) = callers.find(limit, |it| expects(it, config)) else {
         return false;
     };
     config.others = caller.members.peers;
@@ -80,7 +86,7 @@ pub(super) fn expects(caller: &Caller, config: &Config) -> bool {
 /// # Errors
 /// No peer responds, or the flags do not match the cluster.
 pub fn join(config: &mut Config, tls: Option<&Arc<Tls>>) -> Result<(), Exit> {
-    let (own, cluster) = find_cluster(config, tls)?;
+    let (own, cluster) = find_cluster(config, tls, false)?;
     if config.initial_cluster.members() != cluster.members.len() {
         tracing::info!(
             configured = config.initial_cluster.members(),
@@ -125,9 +131,35 @@ pub fn join(config: &mut Config, tls: Option<&Arc<Tls>>) -> Result<(), Exit> {
     Ok(())
 }
 
+/// Waits until a leader confirms a member list that has this member, which takes no part meanwhile.
+/// So the others alone are a quorum. Returns this member's ID and the peer URLs of the others.
+///
+/// # Errors
+/// Why no such list came, or why it is not that of the store with this `identity`.
+pub fn find_quorum(
+    config: &mut Config,
+    tls: Option<&Arc<Tls>>,
+    identity: Option<Identity>,
+) -> Result<(u64, BTreeMap<u64, Vec<String>>), &'static str> {
+    config.etcd_member_id = identity.map(|it| it.member);
+    let (own, cluster) = find_cluster(config, tls, true).map_err(|exit| match exit {
+        Exit::Unavailable(_) => "the other members have no quorum",
+        _ => "the cluster does not list it",
+    })?;
+    if identity.is_some_and(|it| it != Identity::new(cluster.id, own)) {
+        return Err("its data is of another cluster or member than its peers know");
+    }
+    let others = cluster.members.into_iter().filter(|it| it.id != own);
+    Ok((own, others.map(|it| (it.id, it.peer_urls)).collect()))
+}
+
 /// Returns this member's ID and the view that lists it. The flags may name only some members, or
 /// ones that lag or are gone, so it also asks those that they list and those that call.
-fn find_cluster(config: &Config, tls: Option<&Arc<Tls>>) -> Result<(u64, Cluster), Exit> {
+fn find_cluster(
+    config: &Config,
+    tls: Option<&Arc<Tls>>,
+    needs_leader: bool,
+) -> Result<(u64, Cluster), Exit> {
     let begun = Instant::now();
     let configured = config.others.values().flat_map(|peer| &peer.peer_urls);
     let mut urls: BTreeSet<String> = configured.cloned().collect();
@@ -145,8 +177,9 @@ fn find_cluster(config: &Config, tls: Option<&Arc<Tls>>) -> Result<(u64, Cluster
             let own = find_own(config, &cluster);
             // A stale view may list a predecessor that was removed. Waiting for a leader costs
             // nothing, unless the cluster needs this member to elect its first.
-            let is_usable =
-                |own: &Listed| !cluster.is_stale || is_late && own.client_urls.is_empty();
+            let is_usable = |own: &Listed| {
+                !cluster.is_stale || !needs_leader && is_late && own.client_urls.is_empty()
+            };
             if let Some(own) = own.filter(|own| is_usable(own)) {
                 return Ok((own.id, cluster));
             }

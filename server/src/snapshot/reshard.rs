@@ -26,9 +26,6 @@ use crate::store_dir::relocate::PARTS;
 use crate::whole_file::{self, create_dir, remove, sync};
 use crate::{sizing, store_dir};
 
-/// Exists while the count may change. It holds the one that was last wanted, if any.
-pub const PROPOSAL: &str = "member/stoa.shards";
-
 const BUILDING: &str = "member/stoa.building";
 
 /// Takes the new log in `--wal-dir`.
@@ -39,11 +36,11 @@ const READ_PARTS: u64 = 16;
 
 /// Leaves the count of the store in the data directory `dir` to its first start.
 pub fn allow(dir: &Path) -> io::Result<()> {
-    whole_file::write(dir, PROPOSAL, "")
+    whole_file::write(dir, store_dir::SHARDS_PROPOSAL, "")
 }
 
 pub fn is_allowed(dir: &Path) -> bool {
-    dir.join(PROPOSAL).exists()
+    dir.join(store_dir::SHARDS_PROPOSAL).exists()
 }
 
 /// The data directory, and the WAL directory if it is separate.
@@ -64,11 +61,13 @@ impl Reshard<'_> {
                 let disk = self.open(&store_dir::of(self.dir), self.wal).await?;
                 let store = match UnusedStore::open(disk).await {
                     Ok(Some(store)) => store,
-                    Ok(None) => return remove(&self.dir.join(PROPOSAL)).map_err(failed),
+                    Ok(None) => {
+                        return remove(&self.dir.join(store_dir::SHARDS_PROPOSAL)).map_err(failed);
+                    }
                     // The node reads the same files next, and reports the fault.
                     Err(_) => return Ok(()),
                 };
-                let last = fs::read_to_string(self.dir.join(PROPOSAL))
+                let last = fs::read_to_string(self.dir.join(store_dir::SHARDS_PROPOSAL))
                     .map_err(failed)?
                     .parse()
                     .ok();
@@ -99,7 +98,7 @@ impl Reshard<'_> {
         remove(&self.dir.join(BUILDING))?;
         self.wal.map_or(Ok(()), |wal| remove(&wal.join(NEW_WAL)))?;
         sync(&self.dir.join("member"))?;
-        whole_file::write(self.dir, PROPOSAL, &shards.to_string())
+        whole_file::write(self.dir, store_dir::SHARDS_PROPOSAL, &shards.to_string())
     }
 
     async fn build(&self, store: UnusedStore, shards: u16) -> Result<(), Exit> {

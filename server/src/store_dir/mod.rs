@@ -1,6 +1,7 @@
 //! The store's location in the data directory. It is under `member`, like all of etcd's data,
 //! because that is the directory that scripts copy, move and remove.
 
+pub mod aside;
 pub mod leftovers;
 pub mod relocate;
 mod state;
@@ -29,6 +30,9 @@ pub const IMPORT_WORK: &str = "member.import";
 
 /// Marks a member that was too far behind to import, until it has joined.
 pub const BEHIND: &str = "member/stoa.behind";
+
+/// Exists while the count may change. It holds the one that was last wanted, if any.
+pub const SHARDS_PROPOSAL: &str = "member/stoa.shards";
 
 /// Holds the parts of a store with another shard count, until they are in place.
 pub const BUILT: &str = "member/stoa.built";
@@ -65,15 +69,20 @@ pub fn is_default_wal(dir: &Path, wal_dir: &Path) -> bool {
         && (is_imported || State::of(dir, None).map_or(true, State::is_etcd_member))
 }
 
-/// The shard count of the store in `dir`. `None` if there is none, or for any fault, which the
-/// node reports when it opens the store.
+/// The shard count of the store in `dir`, as far as [`superblock`] tells.
 pub fn shards(dir: &Path) -> Option<u16> {
+    superblock(dir).map(|it| it.shards)
+}
+
+/// The superblock of the store in `dir`. `None` if there is none, or for any fault, which the node
+/// reports when it opens the store.
+pub fn superblock(dir: &Path) -> Option<Superblock> {
     let file = std::fs::File::open(of(dir).join(superblock::NAME)).ok()?;
     let mut image = Vec::new();
     file.take(SUPERBLOCK_BYTES_MAX)
         .read_to_end(&mut image)
         .ok()?;
-    Some(Superblock::decode(superblock::NAME, &image).ok()?.shards)
+    Superblock::decode(superblock::NAME, &image).ok()
 }
 
 /// Where etcd's files can be moved: a name that is unused in both the data and the WAL directory.

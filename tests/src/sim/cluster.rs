@@ -41,6 +41,7 @@ mod disturbances;
 mod expiries;
 mod forced;
 mod hangs;
+mod healing;
 mod hosts;
 mod leftovers;
 mod lives;
@@ -257,7 +258,7 @@ impl Cluster {
                 self.fill_disk();
             }
             if plan.disks_rot && !plan.reconfigures {
-                self.rot_disk();
+                self.damage_any();
             }
             if plan.releases {
                 self.change_releases();
@@ -296,6 +297,7 @@ impl Cluster {
     /// Ends all faults, and waits for the membership and for every request.
     fn heal_and_settle(&self, clients: Vec<JoinHandle<()>>) -> Result<(), String> {
         self.heal();
+        self.reveal_damage();
         self.start_all();
         self.settle_members()?;
         for client in clients {
@@ -406,6 +408,7 @@ impl Cluster {
         };
         loop {
             if self.has_stopped() {
+                self.heal_damaged();
                 self.end_failed();
                 self.start_replaced();
                 self.end_removed();
@@ -437,7 +440,8 @@ impl Cluster {
     /// Whether any node stopped or failed to start and needs handling.
     fn has_stopped(&self) -> bool {
         self.net.members.iter().any(|member| {
-            member.is_outdated.get() || member.has_failed.get() || member.has_stopped()
+            let has_ended = member.has_failed.get() || member.has_found_quorum.get();
+            member.is_outdated.get() || has_ended || member.has_stopped()
         })
     }
 

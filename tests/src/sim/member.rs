@@ -47,8 +47,10 @@ pub struct Member {
     pub clock: SimClock,
     /// The member lost its disk and has not caught up since.
     pub is_wiped: Cell<bool>,
-    /// A bit was flipped on this disk, so the member may refuse to start.
+    /// A file on this disk was damaged, so the member may refuse to start.
     pub is_rotten: Cell<bool>,
+    /// It has refused to, and the others are a quorum, so it is about to heal.
+    pub has_found_quorum: Cell<bool>,
     /// Whether the simulated operator considers it a member.
     pub is_member: Cell<bool>,
     /// Starts by joining an existing cluster, because it was added later or lost its disk.
@@ -95,6 +97,7 @@ impl Member {
             level: Cell::new(engine::level::LEVEL),
             is_wiped: Cell::default(),
             is_rotten: Cell::default(),
+            has_found_quorum: Cell::default(),
             joins: Cell::default(),
             is_outdated: Cell::default(),
             disk_hangs: Cell::default(),
@@ -116,6 +119,7 @@ impl Member {
     /// Drops what its process held. Its links refer back to the network.
     pub fn forget_process(&self) {
         self.serves.set(false);
+        self.has_found_quorum.set(false);
         drop((self.servers.take(), self.cores.take()));
     }
 

@@ -1,9 +1,8 @@
-//! Schedules the scrubber, and compares the members' data (protocol.md, "Hash checks"). Only two
-//! digests of the same versions can raise an alarm; a member that gives none is left out.
+//! Compares the members' data (protocol.md, "Hash checks"). Only two digests of the same versions
+//! can raise an alarm; a member that gives none is left out.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroU64;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,7 +15,6 @@ use crate::env::task::{sleep, spawn_as, within};
 use crate::error::Error;
 use crate::group::types::Members;
 use crate::ids::MemberId;
-use crate::node::cluster::checkpoints::Checkpoints;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cluster::reign::Reign;
 use crate::node::cores::context::counts;
@@ -28,9 +26,6 @@ use crate::node::shard::upkeep::verify::DIGEST_RATE;
 
 /// Shorter intervals are raised to this.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
-
-/// The first pass begins this soon, or a member that restarts daily would never be scrubbed.
-const FIRST_SCRUB: Duration = Duration::from_secs(600);
 
 /// The time for an unpaced check, and what a paced one has beyond [`SLOWDOWN_MAX`].
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -69,15 +64,8 @@ impl HashChecks {
     }
 
     /// Spawns the tasks of the checks that are enabled.
-    pub fn run(self: &Rc<Self>, checkpoints: &Rc<Checkpoints>) {
+    pub fn run(self: &Rc<Self>) {
         let checks = self.local.limits.checks;
-        if let Some(rate) = checks.scrub_rate {
-            spawn_as(
-                Activity::Check,
-                self.clone()
-                    .scrub_every(checkpoints.clone(), checks.scrub_interval, rate),
-            );
-        }
         for (interval, needs_compaction) in [(checks.periodic, false), (checks.compaction, true)] {
             if let Some(interval) = interval {
                 spawn_as(
@@ -85,28 +73,6 @@ impl HashChecks {
                     self.clone().compare_every(interval, needs_compaction),
                 );
             }
-        }
-    }
-
-    async fn scrub_every(
-        self: Rc<Self>,
-        checkpoints: Rc<Checkpoints>,
-        interval: Duration,
-        rate: NonZeroU64,
-    ) {
-        sleep(interval.min(FIRST_SCRUB)).await;
-        loop {
-            // One after the other, since the rate is the node's.
-            for shard in self.local.shards.ids() {
-                checkpoints.scrub_index(shard, rate).await;
-                let shard = self.local.shards.at(shard);
-                let scrubbed = shard.call(async move |it| verify::scrub(&it, rate, None).await);
-                if scrubbed.await.is_err() {
-                    return;
-                }
-            }
-            counts::add(&self.local.context.counts.checks.scrubs, 1);
-            sleep(interval.max(INTERVAL_MIN)).await;
         }
     }
 

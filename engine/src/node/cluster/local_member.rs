@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -12,8 +13,8 @@ use crate::env::raft_runtime::Instant;
 use crate::group::Group;
 use crate::group::types::{Members, Membership, Peer};
 use crate::ids::{LeaseId, MemberId};
-use crate::node::cores::context::CoreContext;
 use crate::node::cores::context::state::NodeState;
+use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::PeerMessage;
 use crate::node::execution::shards::Shards;
 use crate::node::execution::write::participant::Participant;
@@ -147,6 +148,12 @@ impl LocalMember {
         self.shards
             .cores()
             .notify(|core| core.context.leader_changed.notify());
+    }
+
+    /// Logs and counts damage in a file other than a page file.
+    pub fn report_damaged_file(&self, error: &dyn Display, is_replaced: bool) {
+        counts::add(&self.context.counts.checks.damaged_files, 1);
+        tracing::error!(%error, is_replaced, remedy = "check the device", "damaged file");
     }
 
     pub fn has_lease(&self, id: i64) -> bool {

@@ -19,4 +19,5 @@ pub(crate) mod local_member;
 pub mod markers;
 pub(crate) mod membership;
 pub(crate) mod reign;
+pub(crate) mod scrubber;
 pub(crate) mod services;

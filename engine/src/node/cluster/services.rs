@@ -25,6 +25,7 @@ use crate::node::cluster::leadership::epochs::Epochs;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cluster::membership::Roster;
 use crate::node::cluster::membership::joining::Joining;
+use crate::node::cluster::scrubber::Scrubber;
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::context::remote::Remote;
 use crate::node::cores::message::peer_requests::PeerRequests;
@@ -95,7 +96,8 @@ impl Services {
         });
         spawn(auto_compaction::run(self.local.clone()));
         spawn(self.checkpoints.clone().run());
-        self.hash_checks.run(&self.checkpoints);
+        Scrubber::spawn(&self.local, &self.checkpoints);
+        self.hash_checks.run();
     }
 
     /// To be called periodically.
@@ -157,6 +159,16 @@ impl Services {
                 select(select(open, others), pin!(context.wait_stopped())).await;
             } else if context.index_memory.is_full() && context.status.leader().is_some() {
                 tracing::warn!(remedy = REMEDY, "waiting for the memory to catch up");
+            } else if let Some(needed_bytes) = self.fetcher.lacked_space() {
+                tracing::warn!(
+                    needed_bytes,
+                    remedy = "the copy needs this much free space beside this member's data: \
+                              enlarge the volume, or set the data aside and rejoin",
+                    "waiting for disk space to copy another member's data"
+                );
+            } else if context.other_leader().is_some() {
+                let is_copying = context.counts.is_installing.get();
+                tracing::warn!(is_copying, "waiting to catch up with the leader");
             } else {
                 tracing::warn!(
                     %error,

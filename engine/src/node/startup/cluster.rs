@@ -25,6 +25,8 @@ pub(crate) struct Cluster {
     pub decreed: Option<Entry>,
     /// The data directory is new.
     pub is_joining: bool,
+    /// It is to copy its data from an existing cluster. A start that was told so has recorded it.
+    pub joins_existing: bool,
     /// The members at the time this one joined, if it has not caught up since.
     pub contacts: BTreeMap<MemberId, Peer>,
     /// The level ([`crate::level`]) required to read the data.
@@ -51,6 +53,7 @@ impl Cluster {
             true => markers::joined(disk).await?,
             false => None,
         };
+        let joins_existing = options.joins_existing || joined.is_some();
         let contacts = joined.clone().unwrap_or_default().peers;
         let first = Self::kept(manifest).or(joined);
         let first = Arc::new(first.unwrap_or_else(|| options.first_members()));
@@ -58,7 +61,7 @@ impl Cluster {
         let mut next_newest = || logged.next_back().unwrap_or(&first).clone();
         let (logged, committed) = (next_newest(), next_newest());
         // All founders write the same first entry, each by itself.
-        let founds = logs[0].last().is_none() && !(is_joining && options.joins_existing);
+        let founds = logs[0].last().is_none() && !(is_joining && joins_existing);
         let decreed = founds.then(|| Entry {
             id: LogId::default(),
             payload: Payload::Members(first.clone()),
@@ -68,6 +71,7 @@ impl Cluster {
             membership: Membership::new(committed, logged),
             decreed,
             is_joining,
+            joins_existing,
             contacts,
             level: 0,
             fetched: None,

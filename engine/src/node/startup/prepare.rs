@@ -104,7 +104,10 @@ async fn open_core(
         shards[id.0 as usize] = Some(Rc::new(shard));
     }
     let shards = Rc::new(Shards::new(context, shards));
-    let (about, limits) = (about(&superblock, options), options.limits.clone());
+    let (about, limits) = (
+        about(&superblock, &cluster, options),
+        options.limits.clone(),
+    );
     let checkpoints = CheckpointState::new(manifest, foreign);
     let participant = Rc::new(Participant::new(&shards));
     let local = LocalMember::new(participant.clone(), about.clone(), limits.clone());
@@ -120,7 +123,7 @@ async fn open_core(
     })))
 }
 
-fn about(superblock: &Superblock, options: &NodeOptions) -> About {
+fn about(superblock: &Superblock, cluster: &Cluster, options: &NodeOptions) -> About {
     About {
         cluster: superblock.cluster,
         member: MemberId(superblock.member),
@@ -128,7 +131,7 @@ fn about(superblock: &Superblock, options: &NodeOptions) -> About {
             level: options.level(),
             ..options.peer.clone()
         },
-        joins_existing: options.joins_existing,
+        joins_existing: cluster.joins_existing,
         is_reduced: options.is_reduced,
     }
 }

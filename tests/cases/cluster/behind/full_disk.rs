@@ -23,6 +23,13 @@ fn transfer_resumes_after_full_disk() {
     let mut member = Process::spawn(&mut targets[0].command(), &log).unwrap();
     let failed = member.wait_for_line("no space left on the device", 0, WAIT_TIMEOUT);
     failed.unwrap();
+    let cause = "waiting for disk space to copy";
+    member.wait_for_line(cause, 0, WAIT_TIMEOUT).unwrap();
+    let log = member.log_text();
+    assert!(!log.contains("--force-new-cluster"), "{log}");
+    let line = log.lines().find(|line| line.contains(cause)).unwrap();
+    let line: serde_json::Value = serde_json::from_str(line).unwrap();
+    assert!(line["needed_bytes"].as_u64() > Some(85 << 20), "{line}");
     volume.resize(400).unwrap();
     member.wait_for_line(INSTALLED, 0, WAIT_TIMEOUT).unwrap();
     run(caught_up(&targets[0], &all));

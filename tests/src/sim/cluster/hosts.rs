@@ -1,5 +1,5 @@
 //! Host faults: a process pauses, a clock jumps, the number of cores changes, or a disk stalls,
-//! fails, fills or rots.
+//! fails or fills.
 
 use std::time::Duration;
 
@@ -88,28 +88,6 @@ impl Cluster {
         self.summary.borrow_mut().filled += u64::from(free < PLENTY);
     }
 
-    /// Restarts a random member with one bit flipped. It must either refuse to start or be
-    /// unaffected. Pages are left alone: they are verified when read, not at startup.
-    pub(super) fn rot_disk(&self) {
-        let member = self.any_member();
-        if !member.serves.get() || !self.can_lose(member) {
-            return;
-        }
-        self.crash(member, false);
-        let (disk, mut fate) = (member.disk.borrow().clone(), self.fate.borrow_mut());
-        let mut files = disk.contents();
-        files.retain(|(path, bytes)| {
-            !path.starts_with("pages/") && bytes.iter().any(|byte| *byte != 0)
-        });
-        let (path, bytes) = &files[fate.below(files.len() as u64) as usize];
-        // Most of a file is padding, so aim at a byte that is not zero.
-        let used: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
-        disk.flip_bit(path, fate.pick(&used) as u64, fate.below(8) as u8);
-        member.is_rotten.set(true);
-        self.summary.borrow_mut().flipped += 1;
-        self.start(member);
-    }
-
     /// Gives each host a random clock offset, as if booted at different times.
     pub(super) fn set_clocks(&self) {
         let mut clocks = self.clocks.borrow_mut();
@@ -160,10 +138,7 @@ impl Cluster {
             let is_of_disk = |error: &Error| matches!(error, Error::Io(_));
             let has_failed = member.stopped().iter().any(is_of_disk);
             let was_refused = member.has_failed.replace(false);
-            if was_refused && member.is_rotten.get() {
-                self.end(member, false);
-                self.replace_disk(member, self.fate.borrow_mut().bits());
-            } else if was_refused || has_failed && member.disk_fails.get() {
+            if was_refused || has_failed && member.disk_fails.get() {
                 member.disk_fails.set(false);
                 self.end(member, false);
                 member.disk.borrow().repair();

@@ -10,7 +10,7 @@ use engine::ids::{MemberId, ShardId};
 use engine::node::startup::BootError;
 
 use super::settings::delay_syncs;
-use super::{Cluster, ClusterPlan, logged_members};
+use super::{Cluster, ClusterPlan, healing, logged_members};
 use crate::sim::boot::boot;
 use crate::sim::links;
 use crate::sim::member::Member;
@@ -42,12 +42,13 @@ impl Cluster {
             level: member.level.get(),
             ..named(id)
         };
-        options.learners.extend(member.joins.get().then_some(id));
+        let joins = member.joins.get() || healing::is_due_to_rejoin(member);
+        options.learners.extend(joins.then_some(id));
         let book = self.book.clone();
         if let Some(bytes) = member.volume_bytes.get() {
             member.disk.borrow().set_capacity(bytes);
         }
-        options.joins_existing = member.joins.get();
+        options.joins_existing = joins;
         options.is_reduced = self.forces.take();
         options.limits.kept_log_bytes = self.kept_log_bytes.get();
         options.limits.checks = self.checks.get();
@@ -70,8 +71,12 @@ impl Cluster {
                     return member.has_failed.set(true);
                 }
                 Err(BootError::Outdated(_)) => return member.is_outdated.set(true),
-                Err(_) if member.disk_fails.get() || member.is_rotten.get() => {
-                    return member.has_failed.set(true);
+                Err(_) if member.disk_fails.get() => return member.has_failed.set(true),
+                Err(_) if member.is_rotten.get() => {
+                    return match healing::find_quorum(&net, id).await {
+                        true => member.has_found_quorum.set(true),
+                        false => member.has_failed.set(true),
+                    };
                 }
                 Err(error) => {
                     return book.check(Err(format!("node {id} did not start: {error}")));
@@ -147,12 +152,22 @@ impl Cluster {
 
     /// Starts a stopped member on an empty disk.
     pub(super) fn replace_disk(&self, member: &Member, seed: u64) {
-        self.net.votes.borrow_mut().forget(member.id);
+        member.joins.set(true);
+        self.start_on(member, MemoryDisk::new(seed));
+    }
+
+    /// The same with the flags that the member has.
+    pub(super) fn start_on(&self, member: &Member, empty: MemoryDisk) {
+        let running = self.members().filter_map(|it| self.net.running(it.id));
+        let shards = Vec::from_iter(running).into_iter().flat_map(|cores| {
+            let shards = cores.iter().flat_map(|core| core.owned());
+            Vec::from_iter(shards.map(|it| (it.id, it.group.committed_index())))
+        });
+        self.net.votes.borrow_mut().forget(member.id, shards);
         member.is_wiped.set(true);
         member.is_rotten.set(false);
-        member.joins.set(true);
         member.named.take();
-        *member.disk.borrow_mut() = MemoryDisk::new(seed);
+        *member.disk.borrow_mut() = empty;
         self.summary.borrow_mut().wiped += 1;
         self.start(member);
     }

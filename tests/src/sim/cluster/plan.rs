@@ -68,7 +68,7 @@ pub struct ClusterPlan {
     pub resizes: bool,
     /// Fill disks, and free them again.
     pub disks_fill: bool,
-    /// Flip bits in the logs and checkpoints of one member at a time. Ignored if the membership
+    /// Damage the files of any minority, which has to heal itself. Ignored if the membership
     /// changes: the damage may surface after the cluster has become too small to repair it.
     pub disks_rot: bool,
     /// Run the scrubber and the hash checks, which must find no difference.
@@ -158,7 +158,7 @@ impl ClusterPlan {
             resizes: seed % 31 % 3 == 1,
             disks_fill,
             checks: seed % 37 % 2 == 1 && !is_slow,
-            disks_rot: seed % 8 < 4 && matches!(seed % 19, 1..=3),
+            disks_rot: seed % 8 < 4 && matches!(seed % 19, 1..=6),
             is_slow,
             has_small_limits: random.one_in(if ends_forced { 2 } else { 4 }),
             parts_hang: random.one_in(6),

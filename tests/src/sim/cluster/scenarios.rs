@@ -27,6 +27,7 @@ mod damage;
 mod fail_over;
 mod forced;
 mod hangs;
+mod healing;
 mod lease_checkpoints;
 mod leases;
 mod liveness;

@@ -48,7 +48,7 @@ pub struct ClusterSummary {
     pub transfers: u64,
     /// Terms in which a leader assigned revisions.
     pub leaders: u64,
-    /// Disks that were filled, and bits that were flipped on one.
+    /// Disks that were filled, and files that were damaged.
     pub filled: u64,
     pub flipped: u64,
     /// Revisions dropped as void, counted on each node that had them.
@@ -79,7 +79,7 @@ pub fn summarize(runs: &[ClusterSummary]) -> String {
         ("disks lost", |run| run.wiped),
         ("disks failed", |run| run.failed),
         ("disks filled", |run| run.filled),
-        ("bits flipped", |run| run.flipped),
+        ("files damaged", |run| run.flipped),
         ("pauses", |run| run.pauses),
         ("hangs", |run| run.hangs),
         ("hangs outlasted", |run| run.outlasted),

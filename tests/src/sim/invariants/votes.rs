@@ -1,5 +1,6 @@
 //! A member keeps its vote in each group, also through restarts: it votes for one candidate in a
-//! term, and then supports no leader of an earlier term.
+//! term, and then supports no leader of an earlier term. One that has lost its disk votes only once
+//! it has the entries that were committed by then.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +8,13 @@ use engine::group::message::{LogMessage, VoteKind};
 use engine::ids::{MemberId, ShardId};
 use engine::node::cores::message::PeerMessage;
 
-/// The term and the candidate of the latest vote that each member has sent in each group.
 #[derive(Default)]
-pub struct Votes(BTreeMap<(MemberId, ShardId), (u64, MemberId)>);
+pub struct Votes {
+    /// The term and the candidate of the latest vote that each member has sent in each group.
+    latest: BTreeMap<(MemberId, ShardId), (u64, MemberId)>,
+    /// The index that was committed in each group when a member lost its disk.
+    owed: BTreeMap<(MemberId, ShardId), u64>,
+}
 
 impl Votes {
     /// Checks a message that `member` sends, whether or not it arrives.
@@ -25,6 +30,7 @@ impl Votes {
                 kind: VoteKind::Election | VoteKind::Transfer(_),
                 is_granted: true,
                 ballot,
+                last,
                 ..
             },
         ) = message
@@ -32,7 +38,13 @@ impl Votes {
             return Ok(());
         };
         let term = ballot.leader_id.term;
-        let vote = self.0.entry((member, *shard)).or_insert((term, to));
+        let owed = self.owed.get(&(member, *shard)).copied().unwrap_or(0);
+        if last.map_or(0, |it| it.index) < owed {
+            return Err(format!(
+                "node {member} lost its disk, and voted in log {shard} without entry {owed}"
+            ));
+        }
+        let vote = self.latest.entry((member, *shard)).or_insert((term, to));
         if vote.0 == term && vote.1 != to {
             let other = vote.1;
             return Err(format!(
@@ -45,7 +57,7 @@ impl Votes {
 
     /// Checks the term that `member` is in.
     pub fn observe(&self, member: MemberId, shard: ShardId, term: u64) -> Result<(), String> {
-        match self.0.get(&(member, shard)) {
+        match self.latest.get(&(member, shard)) {
             Some((voted, _)) if term < *voted => Err(format!(
                 "node {member} voted in term {voted} of log {shard} and is back in term {term}"
             )),
@@ -54,8 +66,13 @@ impl Votes {
     }
 
     /// Releases a member that lost its disk. Rule 12 keeps its earlier votes from doing harm.
-    pub fn forget(&mut self, member: MemberId) {
-        self.0.retain(|(voter, _), _| *voter != member);
+    /// `committed` has indexes that members know to be committed.
+    pub fn forget(&mut self, member: MemberId, committed: impl Iterator<Item = (ShardId, u64)>) {
+        self.latest.retain(|(voter, _), _| *voter != member);
+        for (shard, index) in committed {
+            let owed = self.owed.entry((member, shard)).or_default();
+            *owed = index.max(*owed);
+        }
     }
 }
 
@@ -67,7 +84,7 @@ mod tests {
     use crate::sim::invariants::examples::assert_violation;
 
     #[test]
-    fn double_vote_and_term_regression_are_detected() {
+    fn double_vote_early_vote_and_term_regression_are_detected() {
         let vote = |shard| {
             let voted = LogMessage::Voted {
                 token: 0,
@@ -87,6 +104,11 @@ mod tests {
         assert_violation(
             votes.sent(MemberId(11), MemberId(13), &vote(0)),
             "for 12 and 13",
+        );
+        votes.forget(MemberId(11), [(ShardId(0), 3)].into_iter());
+        assert_violation(
+            votes.sent(MemberId(11), MemberId(13), &vote(0)),
+            "without entry 3",
         );
     }
 }

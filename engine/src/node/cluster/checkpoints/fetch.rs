@@ -98,6 +98,10 @@ pub(crate) struct Fetcher {
     inherited: Cell<Option<Fetched>>,
     /// Bytes of pages that were fetched since the progress was saved.
     unsaved: Cell<u64>,
+    /// The size of the last checkpoint that was fetched, as far as that became known.
+    copy_bytes: Cell<u64>,
+    /// The last fetch ran out of disk space.
+    lacks_space: Cell<bool>,
 }
 
 impl Fetcher {
@@ -118,6 +122,8 @@ impl Fetcher {
             replies: Cell::new(0),
             inherited: Cell::new(inherited),
             unsaved: Cell::new(0),
+            copy_bytes: Cell::new(0),
+            lacks_space: Cell::new(false),
         }
     }
 
@@ -151,6 +157,11 @@ impl Fetcher {
         self.offered_at
             .get()
             .is_some_and(|at| at.elapsed() < timeout)
+    }
+
+    /// The size of the copy that this member needs, if its disk had no room for it.
+    pub fn lacked_space(&self) -> Option<u64> {
+        (self.lacks_space.get() && self.is_needed()).then(|| self.copy_bytes.get())
     }
 
     /// Starts fetching the checkpoint of `from`, whose log no longer has the entries this member
@@ -217,6 +228,9 @@ impl Fetcher {
         self.local.context.counts.is_installing.set(true);
         let copied = self.copy_and_count(from).await;
         self.local.context.counts.is_installing.set(copied.is_ok());
+        let fault = copied.as_ref().err().and_then(FetchError::own_fault);
+        self.lacks_space
+            .set(matches!(fault, Some(Fault::NoSpace { .. })));
         match copied {
             Ok(settled) => {
                 tracing::warn!(settled, "checkpoint fetched; restarting to install it");
@@ -227,6 +241,7 @@ impl Fetcher {
                     from = from_id,
                     from_name,
                     %error,
+                    needed_bytes = self.lacks_space.get().then(|| self.copy_bytes.get()),
                     "failed to fetch checkpoint"
                 );
                 self.clear().await;
@@ -350,11 +365,21 @@ impl Fetcher {
         let is_kept =
             |path: &str| path == adopt::PROGRESS || source.copied.borrow().files.contains_key(path);
         adopt::remove_parts(&self.local.disk, shards, is_kept).await?;
-        let mut named = BTreeSet::new();
+        // The indexes come first, since they tell the size of the rest.
+        let (mut named, mut files) = (BTreeSet::new(), Vec::new());
+        self.copy_bytes
+            .set(manifest.shards.iter().map(ShardImage::index_bytes).sum());
         for shard in self.local.shards.ids() {
             let image = &mut manifest.shards[usize::from(shard.0)];
-            self.fetch_shard(source, shard, image, &mut named).await?;
+            named.insert(CheckpointFile::Index(shard).path(&source.shards));
+            for file in self.fetch_index(source, shard, image).await?.files {
+                self.copy_bytes
+                    .update(|all| all + u64::from(file.blocks) * BLOCK_BYTES as u64);
+                named.insert(pages::path(shard, file.number));
+                files.push((shard, file));
+            }
         }
+        self.fetch_page_files(source, files).await?;
         adopt::remove_parts(&self.local.disk, shards, |path| named.contains(path)).await?;
         manifest.member = self.local.about.member.0;
         // These positions refer to the peer's log.
@@ -408,15 +433,14 @@ impl Fetcher {
         }
     }
 
-    /// Copies index and pages of a shard, and adds their paths to `named`. Gives `image` the
-    /// checksums of the copy.
-    async fn fetch_shard(
+    /// Copies the index of a shard, and returns its last footer. Gives `image` the checksums of the
+    /// copy.
+    async fn fetch_index(
         &self,
         source: &Source<'_>,
         shard: ShardId,
         image: &mut ShardImage,
-        named: &mut BTreeSet<String>,
-    ) -> Result<(), FetchError> {
+    ) -> Result<Footer, FetchError> {
         let file = CheckpointFile::Index(shard);
         let (path, mut footer, mut at) = (file.path(&source.shards), Footer::default(), 0);
         for section in &mut image.sections {
@@ -431,14 +455,15 @@ impl Fetcher {
             footer = sound.ok_or_else(|| Fault::corrupt(&path, at, "file checksum mismatch"))?;
             (section.checksum, at) = (checksum, at + section.bytes);
         }
-        named.insert(path);
-        let paths = footer
-            .files
-            .iter()
-            .map(|file| pages::path(shard, file.number));
-        named.extend(paths);
-        let files = stream::iter(footer.files);
-        let files = files.map(|file| self.fetch_pages(source, shard, file));
+        Ok(footer)
+    }
+
+    async fn fetch_page_files(
+        &self,
+        source: &Source<'_>,
+        files: Vec<(ShardId, FileImage)>,
+    ) -> Result<(), FetchError> {
+        let files = stream::iter(files).map(|(shard, file)| self.fetch_pages(source, shard, file));
         let mut files = pin!(files.buffer_unordered(self.unless_scarce(FILES_AT_ONCE)));
         while let Some(fetched) = files.next().await {
             fetched?;

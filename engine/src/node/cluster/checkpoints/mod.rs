@@ -21,6 +21,8 @@ use crate::env::task::{next_period, sleep};
 use crate::env::turn;
 use crate::error::{Class, Error};
 use crate::format::checkpoint::INDEX_VERSION;
+use crate::format::document;
+use crate::format::fault::Fault;
 use crate::format::identity::Identity;
 use crate::format::manifest::{LogEnd, Manifest, ShardImage};
 use crate::ids::{LaneId, ShardId};
@@ -224,6 +226,20 @@ impl Checkpoints {
         self.make().await
     }
 
+    /// Reads the manifest back.
+    pub async fn verify_manifest(&self) -> Result<(), Fault> {
+        let (state, path) = (self.state.lock().await, checkpoint::manifest_path());
+        let Some(generation) = state.in_force else {
+            return Ok(());
+        };
+        let image = document::read(&self.local.disk, &path).await?;
+        let manifest = image.map(|it| Manifest::decode(&path, &it)).transpose()?;
+        match manifest.is_some_and(|it| it.generation == generation) {
+            true => Ok(()),
+            false => Err(Fault::corrupt(&path, 0, "the file is missing or outdated")),
+        }
+    }
+
     /// Reads a shard's index file at about `rate` bytes per second, and replaces it if it is
     /// damaged. Otherwise only the next start would notice, and fail.
     pub async fn scrub_index(&self, shard: ShardId, rate: NonZeroU64) {
@@ -245,7 +261,7 @@ impl Checkpoints {
                 .is_some_and(|it| it.file_generation() == image.file_generation())
         {
             let is_replaced = self.make_whole().await.is_ok();
-            tracing::error!(%error, is_replaced, remedy = "check the device", "damaged index file");
+            self.local.report_damaged_file(&error, is_replaced);
         }
     }
 

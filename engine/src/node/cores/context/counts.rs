@@ -34,6 +34,8 @@ pub struct CheckCounts {
     pub scrubbed_bytes: Cell<u64>,
     /// Completed passes.
     pub scrubs: Cell<u64>,
+    /// Damaged files other than pages that the scrubber has found.
+    pub damaged_files: Cell<u64>,
     /// Hash checks by their result.
     pub agreed: Cell<u64>,
     pub differed: Cell<u64>,

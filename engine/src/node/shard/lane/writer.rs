@@ -2,6 +2,7 @@
 //! cover, and keeping it writable.
 
 use std::cell::Cell;
+use std::num::NonZeroU64;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use crate::node::options::Limits;
 use crate::node::resources::space::log::{LogSpace, Stage};
 use crate::node::resources::space::shortage::SpaceShortage;
 use crate::node::shard::lane::remote_appends::RemoteAppends;
-use crate::wal::{FrameHead, Lane, Lsn, WalError};
+use crate::wal::{self, FrameHead, Lane, Lsn, WalError};
 
 /// This many segments never count toward the checkpoint threshold by their size on disk.
 const SEGMENTS_SPARED: u64 = 3;
@@ -63,6 +64,8 @@ pub(crate) struct LaneWriter {
     excess_left: Cell<u64>,
     /// The first frame that this process has logged.
     first: Lsn,
+    /// The segments before this frame include a damaged one, so none of them is retained.
+    abandoned: Cell<Lsn>,
     /// Shortage of space for a segment.
     shortage: SpaceShortage,
 }
@@ -75,6 +78,7 @@ impl LaneWriter {
             released: Cell::new(lane.next()),
             excess_left: Cell::new(0),
             first: lane.next(),
+            abandoned: Cell::default(),
             space: LogSpace {
                 lane: lane.clone(),
                 disk,
@@ -125,7 +129,10 @@ impl LaneWriter {
         if self.context.is_alone() || self.context.space.is_short() {
             return Retention::Nothing;
         }
-        let kept_from = self.lane.start_of_last(self.kept_bytes);
+        let kept_from = self
+            .lane
+            .start_of_last(self.kept_bytes)
+            .max(self.abandoned.get());
         // A recovered entry holds all segments of earlier runs, however empty, and each start adds
         // one. A quiet member would never log enough to release them.
         if kept_from >= self.first || self.excess_bytes() > 0 {
@@ -133,6 +140,26 @@ impl LaneWriter {
         } else {
             Retention::Everything
         }
+    }
+
+    /// Reads the lane back, at about `rate` bytes per second.
+    pub async fn verify(&self, rate: NonZeroU64) -> Result<(), WalError> {
+        let pause = async |bytes: usize| {
+            self.context.pace(false).await;
+            sleep(Duration::from_nanos(bytes as u64 * 1_000_000_000 / rate)).await;
+        };
+        wal::verify(&self.lane, pause).await
+    }
+
+    /// Has the next checkpoints release all present segments. Returns false if the lane has no
+    /// spare one to go on in.
+    pub fn abandon_segments(&self) -> bool {
+        let first_kept = self.lane.begin_segment();
+        first_kept.map(|lsn| self.abandoned.set(lsn)).is_some()
+    }
+
+    pub fn has_abandoned_segments(&self) -> bool {
+        self.lane.first() < self.abandoned.get()
     }
 
     /// Writes a group's vote and purge point again. Returns when they and all frames before them

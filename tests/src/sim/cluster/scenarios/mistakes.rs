@@ -59,7 +59,11 @@ fn wiped_member_with_state_new_is_rejected() {
         assert!(cluster.put(0).is_some());
         cluster.crash(wiped, true);
         wiped.disk.replace(MemoryDisk::new(0));
-        cluster.net.votes.borrow_mut().forget(wiped.id);
+        cluster
+            .net
+            .votes
+            .borrow_mut()
+            .forget(wiped.id, std::iter::empty());
         cluster.start(wiped);
         let refusal = cluster.pass(Duration::from_secs(10)).unwrap_err();
         assert!(refusal.contains("has served in cluster"), "{refusal}");
