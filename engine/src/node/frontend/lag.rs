@@ -42,10 +42,14 @@ pub(super) async fn measure(context: Rc<CoreContext>, confirmation: Rc<Confirmat
 /// has kept up: an unfit one must do clearly better than the limit, or it would come and go.
 async fn reach(context: &CoreContext, confirmation: &Confirmation, position: Position) -> bool {
     let (asked, step) = (Instant::current(), context.timing.retry());
+    let mut unhindered_since = asked;
     let mut reached = pin!(confirmation.wait_applied(position));
     while within(step, reached.as_mut()).await.is_none() && context.stopped().is_none() {
-        let is_late = asked.elapsed() >= LAG_TIMEOUTS_MAX * context.timing.election();
         let cause = context.vitals.obstacle();
+        if cause.is_some() {
+            unhindered_since = Instant::current();
+        }
+        let is_late = unhindered_since.elapsed() >= LAG_TIMEOUTS_MAX * context.timing.election();
         if let Some(cause) = cause.or(is_late.then_some(Obstacle::Slowness)) {
             context.report_lag(Some(cause));
         }

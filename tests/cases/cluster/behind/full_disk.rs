@@ -29,7 +29,7 @@ fn transfer_resumes_after_full_disk() {
     assert!(!log.contains("--force-new-cluster"), "{log}");
     let line = log.lines().find(|line| line.contains(cause)).unwrap();
     let line: serde_json::Value = serde_json::from_str(line).unwrap();
-    assert!(line["needed_bytes"].as_u64() > Some(85 << 20), "{line}");
+    assert!(line["needed-bytes"].as_u64() > Some(85 << 20), "{line}");
     volume.resize(400).unwrap();
     member.wait_for_line(INSTALLED, 0, WAIT_TIMEOUT).unwrap();
     run(caught_up(&targets[0], &all));

@@ -80,6 +80,8 @@ impl Vitals {
     pub(crate) fn unfitness(&self) -> Option<Obstacle> {
         let sees_hang = |it: &CoreVitals| it.obstacle.load(SeqCst) == Obstacle::HungCore as u64;
         let lag = Obstacle::ALL.get(self.lag.load(SeqCst) as usize).copied();
+        // Once an obstacle is gone, a call had better wait for the member than be refused.
+        let lag = lag.filter(|it| *it == Obstacle::Slowness || self.obstacle().is_some());
         lag.or(self
             .cores
             .iter()
