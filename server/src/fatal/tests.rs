@@ -190,8 +190,8 @@ fn exit_prints_one_line_and_sets_code() {
     let expected = "stoa: Corruption (exit code 21): corruption: wal/3 at offset 4096; if other \
                     members are healthy, move this member's data aside and restart it with \
                     --initial-cluster-state existing; otherwise restore a snapshot, or make one of \
-                    what is sound with `stoa salvage FILE --data-dir DIR`, and restore that with \
-                    --bump-revision 1000000000 --mark-compacted";
+                    what is sound with `stoa salvage FILE --data-dir DIR` and any --wal-dir, and \
+                    restore that with --bump-revision 1000000000 --mark-compacted";
     assert_eq!(
         stderr.lines().filter(|line| *line == expected).count(),
         1,

@@ -52,7 +52,13 @@ impl Aside {
     /// Returns why the store may not be set aside, if so.
     pub fn check(&self) -> Result<(), String> {
         let store = super::of(&self.dir);
-        let taken = |path: &Path| Err(format!("{} was set aside before", path.display()));
+        let taken = |path: &Path| {
+            let remedy = "check the device, remove that copy and start again";
+            Err(format!(
+                "{} was set aside before ({remedy})",
+                path.display()
+            ))
+        };
         let empty = |dir: &Path| Err(format!("{} is empty, and may be unmounted", dir.display()));
         let parts = [superblock::NAME, checkpoint::DIR, pages::DIR];
         if self.store().exists() {

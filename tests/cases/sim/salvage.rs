@@ -2,6 +2,7 @@
 
 use engine::auth::{Change, ROOT, User};
 use engine::env::MemoryDisk;
+use engine::format::segment::{Found, Header};
 use engine::keys::KeyRange;
 use engine::node::salvage::{Authentication, Preference, Salvage};
 use engine::request::{DeleteRequest, PutRequest};
@@ -240,4 +241,31 @@ fn revision_from_before_authentication_was_enabled_is_not_preferred() {
     let (found, _) = salvaged(&files, Preference::Whole);
     assert_eq!(found.report.authentication, Authentication::On);
     assert!(!found.report.is_whole);
+}
+
+#[test]
+fn missing_checkpoint_is_listed_though_the_log_makes_up_for_it() {
+    let report = assert_whole(&without(young(), "checkpoint/"), SAVED + LOGGED).report;
+    assert_eq!(
+        report.damage.first,
+        ["checkpoint/MANIFEST: the file is missing"]
+    );
+}
+
+#[test]
+fn log_of_another_member_is_refused() {
+    let mut files = young();
+    for (_, bytes) in files.iter_mut().filter(|it| it.0.starts_with("wal/")) {
+        if let Found::Header(mut header, _) = Header::parse(bytes) {
+            header.identity.member.0 += 1;
+            header.write(bytes);
+        }
+    }
+    let refusal = read(&MemoryDisk::with_files(&files), Preference::Whole)
+        .err()
+        .unwrap();
+    assert!(
+        refusal.to_string().contains("belongs to member"),
+        "{refusal}"
+    );
 }

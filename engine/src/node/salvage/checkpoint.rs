@@ -69,10 +69,17 @@ impl Checkpoint {
         if superblock.is_none() {
             found.note_missing(superblock::NAME);
         }
-        if found.manifest.is_none() && checkpoint::any_file(disk).await?.is_some() {
-            found.note_missing(&path);
+        if checkpoint::any_file(disk).await?.is_some() {
+            found.expect_manifest();
         }
         Ok(Some(found))
+    }
+
+    /// Lists the manifest as missing if it is. Call it on any sign that there was a checkpoint.
+    pub fn expect_manifest(&mut self) {
+        if self.manifest.is_none() {
+            self.note_missing(&manifest_path());
+        }
     }
 
     /// The newest revision that the manifest or an index has, or 1.

@@ -13,7 +13,7 @@ use crate::ids::LaneId;
 use crate::limits::{SHARDS_MAX, WAL_FILL_BYTES};
 use crate::node::options::WAL_DIR;
 use crate::node::startup::{BootError, covered};
-use crate::wal::{FrameLocation, FrameReader, Gap, Lsn, Recovered, Remains};
+use crate::wal::{FrameLocation, FrameReader, Gap, Lsn, Recovered, Remains, WalError};
 
 pub(super) struct Log {
     reader: FrameReader,
@@ -32,6 +32,8 @@ pub(super) struct GroupRemains {
     /// The lane of its last frame.
     lane: Option<LaneId>,
     has_vote: bool,
+    /// It records a completed checkpoint.
+    pub was_purged: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -68,6 +70,16 @@ impl Log {
             log.join(manifest, group);
         }
         let is_missing = remains.images.is_empty();
+        let is_foreign = |it: &&Gap| {
+            matches!(
+                it.cause,
+                WalError::OtherCluster { .. } | WalError::OtherMember { .. }
+            )
+        };
+        if let (true, Some(foreign)) = (is_missing, remains.gaps.iter().find(is_foreign)) {
+            // The wrong directory was named, and the right one may have the whole log.
+            return Err(foreign.cause.clone().into());
+        }
         let ends = manifest.map(|it| &it.lanes[..]);
         if !is_missing {
             remains.check_ends(WAL_DIR, ends.unwrap_or_default());
@@ -153,6 +165,7 @@ impl GroupRemains {
         self.lane = Some(frame.place.lane);
         match frame.head.kind {
             codec::VOTE => self.has_vote = true,
+            codec::PURGED => self.was_purged = true,
             codec::TRUNCATED => self.truncate_to(index.saturating_add(1)),
             codec::EMPTIED => self.entries.clear(),
             kind if codec::is_entry(kind) => {

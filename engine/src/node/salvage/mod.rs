@@ -64,10 +64,13 @@ pub fn salvage(
 }
 
 async fn find(disk: Disk, preference: Preference) -> Result<Option<Salvage>, BootError> {
-    let Some(checkpoint) = Checkpoint::read(&disk).await? else {
+    let Some(mut checkpoint) = Checkpoint::read(&disk).await? else {
         return Ok(None);
     };
     let log = Log::read(&disk, &checkpoint).await?;
+    if log.is_missing || log.groups.iter().any(|it| it.was_purged) {
+        checkpoint.expect_manifest();
+    }
     let revisions = Revisions::of(&log, &checkpoint).await?;
     let sources = Sources {
         disk: &disk,

@@ -29,6 +29,8 @@ pub struct Report {
     pub revisions_behind_gap: i64,
     /// Still later changes may be lost without a trace.
     pub may_lack_later_changes: bool,
+    /// No log was found, perhaps because it is in another directory.
+    pub is_log_missing: bool,
     /// Keys that existed, of which no value is sound.
     pub missing_keys: Listed<Bytes>,
     /// Keys that are known to have an older value.
@@ -85,6 +87,7 @@ pub(super) fn conclude(
         lost_revisions,
         revisions_behind_gap: count(&left_out) - unsound,
         may_lack_later_changes: sources.log.has_loss(),
+        is_log_missing: sources.log.is_missing,
         missing_keys: found.missing.clone(),
         outdated_keys: found.outdated.clone(),
         has_unknown_changes: revisions.unbroken().is_none_or(|it| it < revision),

@@ -37,7 +37,8 @@ const WINDOW_BYTES_MAX: u64 = 256 << 20;
 /// Save a snapshot of what is sound in a damaged member's directory.
 ///
 /// The member must be stopped, and its directory is only read. The exit code is 0 if the snapshot
-/// is the whole store at some revision, and 26 if it is partial. The report says what is lost.
+/// is the whole store at some revision, 26 if it is partial, and 27 if no file is sound. The report
+/// says what is lost, which even a whole snapshot can lack: the changes after its revision.
 #[derive(Debug, Parser)]
 #[command(name = "stoa salvage", bin_name = "stoa salvage")]
 pub struct Cli {

@@ -54,6 +54,7 @@ fn object(file: &Path, report: &Report, state: &NodeSnapshot) -> Value {
         "lostRevisions": Vec::from_iter(report.lost_revisions.iter().map(run)),
         "revisionsBehindGap": report.revisions_behind_gap,
         "laterChangesMayBeLost": report.may_lack_later_changes,
+        "walIsMissing": report.is_log_missing,
         "missingKeys": keys(&report.missing_keys),
         "outdatedKeys": keys(&report.outdated_keys),
         "deletedKeysMayBeBack": report.has_unknown_changes,
@@ -80,11 +81,19 @@ fn text(file: &Path, report: &Report, state: &NodeSnapshot) -> String {
     lines.extend(losses(report));
     lines.push(authentication(report.authentication).to_owned());
     lines.push(format!(
-        "Next, move the member's files aside, and restore with a bumped revision. Add its --name, \
-         --initial-cluster and --initial-advertise-peer-urls, if it has them:\n  \
+        "To use the file, move the member's files aside, and restore with a bumped revision. Add \
+         the member's --name, --wal-dir, --initial-cluster and --initial-advertise-peer-urls, if \
+         it has them:\n  \
          stoa snapshot restore {} --data-dir DIR --bump-revision 1000000000 --mark-compacted",
         shell_word(&file.to_string())
     ));
+    if report.is_log_missing {
+        lines.push(
+            "WARNING: no WAL was found, so all changes since the last checkpoint are left out. If \
+             the member has a --wal-dir, salvage again with that flag before you restore."
+                .to_owned(),
+        );
+    }
     lines.join("\n") + "\n"
 }
 
@@ -98,20 +107,13 @@ fn losses(report: &Report) -> Vec<String> {
     lines.extend(list(heading, runs, lost.len() as u64));
     if report.revisions_behind_gap > 0 {
         lines.push(format!(
-            "{} of them are sound, but follow a gap. --newest takes them too, and is partial.",
+            "{} of them are sound, but follow a gap. --newest adds them, though the store never \
+             had them without the lost ones.",
             report.revisions_behind_gap
         ));
     }
     if report.may_lack_later_changes {
         lines.push("Later changes may be lost too, because the log may have gone on.".to_owned());
-    }
-    if report
-        .damage
-        .first
-        .iter()
-        .any(|it| it.ends_with("the log is missing"))
-    {
-        lines.push("If the member has a --wal-dir, give it and salvage again.".to_owned());
     }
     for (heading, keys) in [
         ("These keys are lost:", &report.missing_keys),
@@ -124,8 +126,8 @@ fn losses(report: &Report) -> Vec<String> {
         (true, _) => {
             "Deleted keys may be back, and other keys may be missing or have older values."
         }
-        (false, 0) => "No key that was deleted by this revision is back, and no older value.",
-        (false, _) => "No key that was deleted by this revision is back.",
+        (false, 0) => "As of this revision, no deleted key and no older value is back.",
+        (false, _) => "As of this revision, no deleted key is back.",
     };
     lines.push(back.to_owned());
     if report.may_lack_accounts {
@@ -146,8 +148,8 @@ fn authentication(state: Authentication) -> &'static str {
         Authentication::On => "Authentication is on.",
         Authentication::Off => "Authentication is off, as it was in the member.",
         Authentication::Unknown => {
-            "WARNING: authentication is OFF in the snapshot, and whether it was on in the member \
-             is unknown. If it was, keep clients away until you have run `etcdctl auth enable`."
+            "WARNING: authentication is OFF in the snapshot, and a lost change may have turned it \
+             on. If it was on, keep clients away until you have added the users and enabled it."
         }
         Authentication::Lost => {
             "WARNING: authentication was on, but is OFF in the snapshot, because users are lost. \
