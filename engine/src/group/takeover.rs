@@ -2,7 +2,7 @@
 //! campaigns and when. Any choice is safe, because openraft holds the elections.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -210,18 +210,22 @@ impl Takeover {
     /// Has `best` elected, and waits until this log has reached `end`.
     async fn follow_best(&self, reign: u64, members: &Arc<Members>, best: MemberId, end: LogEnd) {
         let (replica, before) = (&self.replica, self.replica.log.last());
-        self.invited_in.update(|term| term.max(end.term));
+        // `best` loses the terms in which this node has voted already, and must then try again.
+        let latest = end.term.max(replica.ballot().leader_id.term);
+        self.invited_in.update(|term| term.max(latest));
         let has_caught_up = || {
             let last = replica.log.last();
             (last >= end.last && last != before).then_some(())
         };
         loop {
-            let campaign = LogMessage::Campaign {
-                reign,
-                term: end.term,
-                members: members.clone(),
-            };
-            replica.owner.send(best, campaign);
+            for term in BTreeSet::from([end.term, latest]) {
+                let campaign = LogMessage::Campaign {
+                    reign,
+                    term,
+                    members: members.clone(),
+                };
+                replica.owner.send(best, campaign);
+            }
             let caught_up = replica.log.advanced().until(has_caught_up);
             if within(replica.timing.heartbeat(), caught_up)
                 .await

@@ -97,7 +97,7 @@ fn blip_on_the_leaders_links_costs_no_election_timeout() {
                     let [leader] = cluster.elected();
                     let paused = pause_after_blip(cluster, leader, blip_ms);
                     assert!(
-                        paused < cluster.election_timeout(),
+                        paused < cluster.election_timeout() / 2,
                         "{paused:?} after {blip_ms} ms"
                     );
                 }
