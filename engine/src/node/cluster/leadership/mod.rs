@@ -2,6 +2,7 @@
 //! its heartbeats and campaigns, tells the cores of the result, and keeps this node's [`Reign`] for
 //! as long as it leads.
 
+mod cause;
 pub(crate) mod epochs;
 mod timer;
 
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use futures::future::select;
 
+use self::cause::Victory;
 use self::timer::{ElectionTimer, Seen};
 use crate::env::raft_runtime::Instant;
 use crate::env::task::{spawn, within};
@@ -281,17 +283,13 @@ impl Leadership {
     }
 
     fn election_reason(&self, term: u64) -> String {
-        match (self.local.group.inbound.asked_by(), self.last_led_at()) {
-            (Some(leader), _) => format!("leadership transfer from member {leader:x}"),
-            _ if self.local.group.inbound.vacancy.stood_for() == term => {
-                "the leader's connections were closed".to_owned()
-            }
-            (None, Some(at)) if at.elapsed() < self.local.context.timing.election() => {
-                "the previous election had no winner".to_owned()
-            }
-            (None, Some(at)) => format!("no leader heartbeat for {} ms", at.elapsed().as_millis()),
-            (None, None) => "no leader since startup".to_owned(),
-        }
+        let inbound = &self.local.group.inbound;
+        let victory = Victory {
+            asked_by: inbound.asked_by(),
+            fills_vacancy: inbound.vacancy.stood_for() == term,
+            silence: self.last_led_at().map(|at| at.elapsed()),
+        };
+        victory.cause(self.local.context.timing.election())
     }
 
     /// When this node last led or heard from a leader, if it ever has.
