@@ -4,7 +4,6 @@
 
 mod cpus;
 mod fail_over;
-mod growth;
 mod idle;
 mod large_store;
 mod lists;
@@ -44,7 +43,6 @@ type Failure = Box<dyn std::error::Error>;
 #[command(name = "benches", rename_all = "snake_case")]
 enum Command {
     FailOver(fail_over::Args),
-    Growth(growth::Args),
     Idle(idle::Args),
     LargeStore(large_store::Args),
     MemEtcd(mem_etcd::Args),
@@ -66,7 +64,6 @@ enum Command {
 fn dispatch(command: Command) -> (&'static str, Result<(), Failure>) {
     match command {
         Command::FailOver(args) => ("fail_over", fail_over::run(&args)),
-        Command::Growth(args) => ("growth", growth::run(&args)),
         Command::Idle(args) => ("idle", idle::run(&args)),
         Command::LargeStore(args) => ("large_store", large_store::run(&args)),
         Command::MemEtcd(args) => ("mem_etcd", mem_etcd::run(&args)),

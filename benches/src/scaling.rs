@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use clap::value_parser;
+use rustix::thread::sched_setaffinity;
 use testkit::limit::Deadline;
 use testkit::page::of_each_core;
 use testkit::target::{Kind, Launch, Target};
@@ -28,6 +29,7 @@ use self::dhat::Dhat;
 use self::load::Load;
 use self::senders::Senders;
 use self::valgrind::Valgrind;
+use crate::cpus::Cpus;
 use crate::side_by_side::args::stoa;
 use crate::{Failure, connect, cpu_ns, pids, wait};
 
@@ -175,7 +177,23 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Times the loads with one CPU for each executor, which the clients share.
 fn time(args: &Args, program: &Path, cores: u16, results: &mut Results) -> Result<(), Failure> {
+    // With a spare CPU for its clients and the kernel, one executor would pass for nearly two.
+    let cpus = Cpus::available()?;
+    let [own, _] = cpus.divide(Some(usize::from(cores) * usize::from(args.nodes)));
+    sched_setaffinity(None, &own)?;
+    let timed = time_loads(args, program, cores, results);
+    sched_setaffinity(None, &cpus.divide(None)[0])?;
+    timed
+}
+
+fn time_loads(
+    args: &Args,
+    program: &Path,
+    cores: u16,
+    results: &mut Results,
+) -> Result<(), Failure> {
     let (members, senders) = start(args, cores, program)?;
     for &load in BTreeSet::from_iter(&args.loads) {
         fill(load, &members)?;

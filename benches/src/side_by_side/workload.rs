@@ -155,6 +155,22 @@ pub const ALL: &[Workload] = &[
         clients: 64,
     },
     Workload {
+        name: "put-1152",
+        about: "puts with 64 in flight on each of 18 connections",
+        operation: Operation::Put,
+        shape: Shape::Usual,
+        conns: 18,
+        clients: 1152,
+    },
+    Workload {
+        name: "get-1152",
+        about: "linearizable gets with 64 in flight on each of 18 connections",
+        operation: Operation::Get,
+        shape: Shape::Usual,
+        conns: 18,
+        clients: 1152,
+    },
+    Workload {
         name: "txn-64",
         about: "compare-and-put transactions of 64 clients",
         operation: Operation::CompareAndPut,
@@ -296,6 +312,22 @@ pub const ALL: &[Workload] = &[
         shape: Shape::Values(SWAP_BYTES),
         conns: 8,
         clients: 64,
+    },
+    Workload {
+        name: "swap-1152",
+        about: "the same with 64 in flight on each of 18 connections",
+        operation: Operation::CompareAndPut,
+        shape: Shape::Values(SWAP_BYTES),
+        conns: 18,
+        clients: 1152,
+    },
+    Workload {
+        name: "swap-one-conn",
+        about: "the same with 512 in flight on one connection, as kube-apiserver sends its pods",
+        operation: Operation::CompareAndPut,
+        shape: Shape::Values(SWAP_BYTES),
+        conns: 1,
+        clients: 512,
     },
 ];
 

@@ -44,16 +44,6 @@ fn played_bench_kills_a_leader_behind_tls() {
 
 #[test]
 #[ignore = "tests/run release"]
-fn growth_bench_measures_both_sizes() {
-    let rows = table("growth --keys 5000");
-    assert!(rows.len() > 10, "{rows:?}");
-    for figure in rows.iter().flat_map(|row| &row[1..3]) {
-        assert!(figure.parse::<f64>().unwrap().is_finite(), "{rows:?}");
-    }
-}
-
-#[test]
-#[ignore = "tests/run release"]
 fn rationed_bench_restarts_both_servers_cold() {
     let rows = table("rationed --keys 500 --iops 3000 --rounds 1");
     assert_eq!(rows.len(), 6, "{rows:?}");
