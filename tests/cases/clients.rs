@@ -215,7 +215,7 @@ fn java_jetcd() {
     let wanted = fs::read(&pom).unwrap();
     if !fs::read(&stamp).is_ok_and(|made| made == wanted) {
         let _ = fs::remove_dir_all(&libraries);
-        let plugin = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies";
+        let plugin = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies";
         let mut fetch = Command::new("mvn");
         fetch.args(["--quiet", "--batch-mode", plugin, "--file"]);
         fetch.arg(&pom);
@@ -226,7 +226,9 @@ fn java_jetcd() {
     let classes = dir.join("classes");
     let path = format!("{}/*", libraries.display());
     let mut build = Command::new("javac");
-    build.args(["-cp", &path, "-d"]).arg(&classes);
+    build
+        .args(["--release", "25", "-cp", &path, "-d"])
+        .arg(&classes);
     build.arg(story("java/Story.java"));
     run(&mut build, "building with jetcd");
     drop(making);

@@ -4,7 +4,7 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
-use std::ffi::c_int;
+use std::ffi::{c_int, c_void};
 
 thread_local! {
     static DONE: Cell<u64> = const { Cell::new(0) };
@@ -55,8 +55,9 @@ unsafe impl GlobalAlloc for Counting {
 /// Each pointer must have `len` readable bytes behind it.
 // SAFETY: it keeps the contract of the C function that it replaces.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn memcmp(one: *const u8, other: *const u8, len: usize) -> c_int {
+unsafe extern "C" fn memcmp(one: *const c_void, other: *const c_void, len: usize) -> c_int {
     count();
+    let (one, other) = (one.cast::<u8>(), other.cast::<u8>());
     let mut at = 0;
     while at < len {
         // SAFETY: the caller promises `len` bytes behind each pointer.
@@ -73,7 +74,7 @@ unsafe extern "C" fn memcmp(one: *const u8, other: *const u8, len: usize) -> c_i
 /// As for [`memcmp`].
 // SAFETY: it keeps the contract of the C function, which optimized code calls for equality.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn bcmp(one: *const u8, other: *const u8, len: usize) -> c_int {
+unsafe extern "C" fn bcmp(one: *const c_void, other: *const c_void, len: usize) -> c_int {
     // SAFETY: the caller's promises are passed on.
     unsafe { memcmp(one, other, len) }
 }

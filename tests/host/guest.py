@@ -40,7 +40,7 @@ class Machine:
         return command
 
     @contextmanager
-    def boot(self, init: str, cpus: int = 2) -> Iterator["Guest"]:
+    def boot(self, init: str, cpus: int = 2) -> Iterator[Guest]:
         """Starts `systemd`, or a `bare` agent. The machine is killed at the end of the block."""
         command = self.command(init, cpus) + ["-serial", f"file:{self.logs}/console"]
         with ExitStack() as stack:

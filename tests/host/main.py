@@ -103,7 +103,7 @@ def passes(part: str, files: Path) -> bool:
     began, used = time.monotonic(), sum(os.times()[:4])
     try:
         steps[part](machine)
-    except (Failure, OSError, subprocess.CalledProcessError):
+    except Failure, OSError, subprocess.CalledProcessError:
         traceback.print_exc()
         return False
     seconds, used = time.monotonic() - began, sum(os.times()[:4]) - used

@@ -93,7 +93,7 @@ class Node(Host):
         pod["spec"]["nodeName"] = self.name
         self.sh('kubectl create -f - <<<"$POD"', POD=json.dumps(pod))
 
-    def join(self, first: "Node") -> None:
+    def join(self, first: Node) -> None:
         shared = "admin.conf super-admin.conf pki/{ca,sa,front-proxy-ca,etcd/ca}.*"
         first.sh(f"cd /etc/kubernetes; tar -cf {self.home}/shared.tar {shared}")
         self.sh("tar -xf shared.tar -C /etc/kubernetes")

@@ -3,7 +3,7 @@
     python3 -B tests/manual/run.py SCENARIO STOA STOA_LOADGEN ETCD_DIRECTORY
 
 SCENARIO is a function in scenarios.py, and ETCD_DIRECTORY holds etcd, etcdctl and etcdutl. Needs
-root and Python 3.11. The scenario runs in namespaces of its own and keeps its files in memory, so
+root and Python 3.15. The scenario runs in namespaces of its own and keeps its files in memory, so
 its processes, addresses and data end with it. stand_ins.py lists what is not real.
 
 Every scenario fails if a page has a command block that none of them runs, except for the pages of
@@ -73,7 +73,7 @@ def main() -> None:
     binaries = {"stoa": given.stoa, "stoa-loadgen": given.stoa_loadgen}
     try:
         run(given.scenario, binaries, given.etcd_directory)
-    except (hosts.Failure, OSError):
+    except hosts.Failure, OSError:
         for log in sorted(ROOT.glob(f"hosts/*/{LOG_FILE}")):
             print(f"--- {log}", *log.read_text(errors="replace").splitlines()[-30:], sep="\n")
         sys.exit(traceback.format_exc())

@@ -48,7 +48,7 @@ def running(home: Path) -> int | None:
     """Returns a descriptor for the service's process, unless that has exited."""
     try:
         process = os.pidfd_open(int((home / PID_FILE).read_text()))
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     if select.select([process], [], [], 0)[0]:
         os.close(process)

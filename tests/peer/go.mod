@@ -1,6 +1,9 @@
 module stoa/tests/peer
 
-go 1.26.0
+go 1.27.0
+
+// etcd is released with Go 1.26, whose defaults decide what its TLS and HTTP accept.
+godebug default=go1.26
 
 require (
 	go.etcd.io/etcd/etcdctl/v3 v3.7.3

@@ -90,7 +90,7 @@ async fn run(
 ) {
     let (mut ticks, mut last) = (interval(every), None::<Rc<Connection>>);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    for number in 0.. {
+    for number in 0..=u64::MAX {
         ticks.tick().await;
         let (member, sent) = (home.load(Relaxed), recorder.now());
         let connection = match last.take() {

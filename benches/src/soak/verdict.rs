@@ -302,7 +302,7 @@ impl<'a> Case<'a> {
     /// The longest time in which all floods run, and no other disturbance begins or ends. A killed
     /// member is down, starts and catches up within its disturbance, so that is never level.
     fn level_part(&self, floods: &Disturbance) -> Option<Span> {
-        let span = Some(&floods.span).filter(|_| floods.kind == Kind::Floods)?;
+        let span = (floods.kind == Kind::Floods).then_some(&floods.span)?;
         let full = span.start + length(span) * flood_start(FLOODS - 1)..span.end;
         let spans = self.episode.disturbances.iter().map(|it| &it.span);
         let changes = spans.flat_map(|it| [it.start, it.end]);

@@ -60,7 +60,7 @@ impl Rope {
         )
     }
 
-    pub fn slices(&self) -> SmallVec<[&[u8]; 3]> {
+    pub fn slices(&self) -> SmallVec<&[u8], 3> {
         let (mut slices, mut from) = (SmallVec::with_capacity(2 * self.values().len() + 1), 0);
         for (at, value) in self.values() {
             slices.extend([&self.between[from..*at], value]);

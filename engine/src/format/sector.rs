@@ -88,10 +88,8 @@ pub fn copy_out(sectors: &[u8], at: usize, len: usize) -> Vec<u8> {
 
 /// Stamps every sector in `sectors`, which will be written at `offset` of `segment`.
 pub fn stamp(sectors: &mut [u8], segment: u64, offset: u64) {
-    for (sector, at) in sectors
-        .chunks_exact_mut(SECTOR_BYTES)
-        .zip((offset..).step_by(SECTOR_BYTES))
-    {
+    let (sectors, _) = sectors.as_chunks_mut::<SECTOR_BYTES>();
+    for (sector, at) in sectors.iter_mut().zip((offset..).step_by(SECTOR_BYTES)) {
         put(sector, DATA_BYTES, encode_stamp(segment as u32, at));
     }
 }

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::pin::pin;
 
 use futures::future::{LocalBoxFuture, select};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::message::{Head, LogMessage, Outcome};
 use super::replica::Replica;
@@ -17,14 +17,14 @@ use crate::ids::MemberId;
 pub struct ReadQuorum<'a> {
     replica: &'a Replica,
     term: u64,
-    heard: RefCell<SmallVec<[MemberId; 8]>>,
+    heard: RefCell<SmallVec<MemberId, 8>>,
 }
 
 impl<'a> ReadQuorum<'a> {
     /// Begins with this node, which has been elected in `term`.
     pub fn new(replica: &'a Replica, term: u64) -> Self {
         assert!(term <= replica.ballot().leader_id.term, "votes only rise");
-        let heard = RefCell::new(smallvec![replica.member]);
+        let heard = RefCell::new(SmallVec::from([replica.member]));
         Self {
             replica,
             term,

@@ -44,7 +44,7 @@ pub const PIECE_BYTES: usize = 4 << 10;
 const COUNT_MAX: u64 = 1 << 63;
 
 /// Most messages are one buffer, or a head and a batch.
-pub type Buffers = SmallVec<[Bytes; 2]>;
+pub type Buffers = SmallVec<Bytes, 2>;
 
 /// Buffers to be sent in order.
 #[derive(Debug)]

@@ -30,7 +30,7 @@ pub struct Run {
     /// The concatenated entries.
     pub bytes: Vec<u8>,
     /// The end offset of each entry.
-    pub ends: SmallVec<[usize; 2]>,
+    pub ends: SmallVec<usize, 2>,
     /// The values that `bytes` lacks, each with its offset there. Such a run can only be sent.
     pub shared: Vec<(usize, Bytes)>,
 }

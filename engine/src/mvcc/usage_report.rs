@@ -109,7 +109,7 @@ fn offer<R: Ord>(
     let place = rows.partition_point(|it| rank(&it.1) >= rank(&usage));
     if place < rows_max {
         rows.truncate(rows_max - 1);
-        rows.insert(place, (Key::from_slice(name), usage));
+        rows.insert(place, (Key::from(name), usage));
     }
 }
 
@@ -127,7 +127,7 @@ mod tests {
             ..Usage::default()
         };
         for key in "my-app/a-1 my-app/a-2 my-app/b user:1 user:2 user:3 user:4/x word".split(' ') {
-            tally.add(Key::from_slice(key.as_bytes()), usage);
+            tally.add(Key::from(key.as_bytes()), usage);
         }
         let rows = tally.finish().prefixes;
         assert_eq!(

@@ -9,7 +9,7 @@ use crate::ids::Revision;
 use crate::limits::PAGE_BYTES_MIN;
 
 /// A copy of a key. The index has none in one piece, and most copies need no allocation.
-pub type Key = SmallVec<[u8; 96]>;
+pub type Key = SmallVec<u8, 96>;
 
 /// The length of the prefix that two keys share.
 pub(super) fn shared_len(a: &[u8], b: &[u8]) -> usize {

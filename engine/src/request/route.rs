@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 use crate::ids::ShardId;
 
 /// Different shards, ascending.
-pub type ShardList = SmallVec<[ShardId; 8]>;
+pub type ShardList = SmallVec<ShardId, 8>;
 
 /// Name of the hash, stored in the superblock.
 pub const HASH_NAME: &str = "fnv1a-64";

@@ -67,8 +67,8 @@ impl Segment {
         self.data
             .drain(..(cursor.at - self.base).min(self.data.len()));
         self.base = cursor.at;
-        let (first, sectors) = (self.written.len(), part.chunks_exact(SECTOR_BYTES));
-        for sector in sectors.clone() {
+        let (first, sectors) = (self.written.len(), part.as_chunks::<SECTOR_BYTES>().0);
+        for sector in sectors {
             self.written
                 .push(sector::written(sector, self.number, self.end()));
         }
@@ -76,7 +76,9 @@ impl Segment {
         let near = &self.written[first.saturating_sub(sectors.len())..];
         if first == 0 || near.iter().any(|it| *it != Written::Before) {
             self.data.resize(first * DATA_BYTES - self.base, 0);
-            sectors.for_each(|sector| self.data.extend_from_slice(&sector[..DATA_BYTES]));
+            for sector in sectors {
+                self.data.extend_from_slice(&sector[..DATA_BYTES]);
+            }
         }
     }
 

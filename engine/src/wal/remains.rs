@@ -227,7 +227,8 @@ fn guess_header(
     lane: LaneId,
     identity: Identity,
 ) -> Option<(Header, u32)> {
-    start.chunks_exact(BLOCK_BYTES).skip(1).find_map(|block| {
+    let (blocks, _) = start.as_chunks::<BLOCK_BYTES>();
+    blocks.iter().skip(1).find_map(|block| {
         let seed = frame::seed_of(block, number)?;
         let first = frame::parse_head(block, number, seed)?;
         let header = Header {

@@ -204,7 +204,7 @@ impl Hub {
 
     /// The `members` that still wait for `job`. A slot may have been reused by another watcher.
     fn still_reading(&self, job: u64, mut members: Members) -> Members {
-        members.retain(|&mut watcher| {
+        members.retain(|&watcher| {
             let it = self.watchers.get(watcher as usize);
             it.is_some_and(|it| it.state == State::Reading { job })
         });

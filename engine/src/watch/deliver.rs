@@ -77,7 +77,7 @@ impl Hub {
 
     fn deliver_one(&mut self, revision: i64, batch: &Arc<EventBatch>) {
         let event = &batch.events()[0];
-        let mut slots: SmallVec<[u32; 8]> = SmallVec::new();
+        let mut slots: SmallVec<u32, 8> = SmallVec::new();
         self.ranges.holding(&event.kv.key, |slot| slots.push(slot));
         for slot in slots {
             for at in 0..self.ranges.watchers(slot).len() {

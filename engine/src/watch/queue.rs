@@ -64,7 +64,7 @@ pub(super) struct BehindQueue {
 }
 
 /// Watchers that one read serves.
-pub(super) type Members = SmallVec<[u32; 2]>;
+pub(super) type Members = SmallVec<u32, 2>;
 
 impl BehindQueue {
     pub(super) fn len(&self) -> usize {

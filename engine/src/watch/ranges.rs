@@ -23,7 +23,7 @@ pub(super) struct Ranges {
 #[derive(Debug)]
 struct Entry {
     range: KeyRange,
-    watchers: SmallVec<[u32; 2]>,
+    watchers: SmallVec<u32, 2>,
 }
 
 /// A watcher's position in [`Ranges`].

@@ -81,7 +81,7 @@ impl Gate {
             // In one step, or several threads could take the same room.
             let budget = self.budget.load(Relaxed);
             let take = |admitted: u64| Some(admitted + cost).filter(|sum| *sum <= budget);
-            if self.admitted.fetch_update(Relaxed, Relaxed, take).is_ok() {
+            if self.admitted.try_update(Relaxed, Relaxed, take).is_ok() {
                 return Ok(Permit {
                     gate: self,
                     cost,

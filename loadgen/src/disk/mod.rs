@@ -214,7 +214,7 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
                 Some(false) => format!("{dir} is below --require {least}"),
                 None => format!("whether {dir} meets --require {least} is inconclusive"),
             };
-            print_error(&io::Error::other(text));
+            let _ = print_error(&io::Error::other(text));
         }
     }
     Ok(exit_code(&disks, args.require))

@@ -11,7 +11,6 @@ pub mod x509;
 
 use std::sync::LazyLock;
 
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{SignatureVerificationAlgorithm, alg_id};
 
@@ -25,7 +24,7 @@ pub const SUPPORTED_KEYS: &str = "an RSA key of at least 1024 bits, an ECDSA key
 
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     type Verifier = &'static dyn SignatureVerificationAlgorithm;
-    let ring = default_provider().signature_verification_algorithms;
+    let ring = ring_provider().signature_verification_algorithms;
     let is_rsa = |verifier: &Verifier| verifier.public_key_alg_id() == alg_id::RSA_ENCRYPTION;
     let mut mapping = ring.mapping.to_vec();
     for (scheme, verifiers) in &mut mapping {
@@ -54,11 +53,20 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
     }
 });
 
+/// rustls's own provider for `ring`, without this crate's additions.
+#[expect(
+    deprecated,
+    reason = "it lacks ML-KEM, as docs/reference/limits.md says"
+)]
+pub fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// The provider for the server and the load generator, with every cipher suite enabled.
 pub fn provider() -> CryptoProvider {
     CryptoProvider {
         signature_verification_algorithms: *ALGORITHMS,
         key_provider: &key::KeyLoader,
-        ..default_provider()
+        ..ring_provider()
     }
 }

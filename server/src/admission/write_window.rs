@@ -43,7 +43,7 @@ impl WriteWindow {
     pub fn note(&mut self, began_ns: u64, now_ns: u64, base_ns: impl FnOnce() -> u64) {
         let took_ns = now_ns - began_ns;
         let least_ns = self.round_least_ns.unwrap_or(took_ns).min(took_ns);
-        self.round_least_ns = Some(least_ns).filter(|_| began_ns < self.round_began_ns);
+        self.round_least_ns = (began_ns < self.round_began_ns).then_some(least_ns);
         if self.round_least_ns.is_none() {
             (self.latency_ns, self.round_began_ns) = (least_ns, now_ns);
             self.resize(took_ns, base_ns());

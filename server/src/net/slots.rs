@@ -46,7 +46,7 @@ impl ConnectionSlots {
 
     pub fn enter(self: &Arc<Self>) -> Option<ConnectionSlot> {
         let more = |taken| (taken < self.most).then_some(taken + 1);
-        let before = self.taken.fetch_update(Relaxed, Relaxed, more).ok()?;
+        let before = self.taken.try_update(Relaxed, Relaxed, more).ok()?;
         self.warn_if_nearly_full(before + 1);
         Some(ConnectionSlot(self.clone()))
     }

@@ -6,6 +6,9 @@ use std::time::Duration;
 use engine::env::task::next_period;
 use engine::ids::CoreId;
 use engine::memory::{Heap, Ledger, Mapping, Purpose};
+use libmimalloc_sys::{
+    mi_collect, mi_option_arena_purge_mult, mi_option_get, mi_option_purge_delay, mi_option_set,
+};
 
 use super::segment::Supply;
 use crate::sizing;
@@ -35,8 +38,8 @@ const FREED_PARTS: u64 = 16;
 /// With plenty of memory, a thread collects at every Nth poll.
 const COLLECT_POLLS: u64 = 10;
 
-/// The number of mimalloc's purge delay option, and its default value.
-const PURGE_DELAY: (i32, i64) = (15, 1000);
+/// mimalloc's own purge delay.
+const DEFAULT_KEEP_MS: i64 = 1000;
 
 #[derive(Debug)]
 struct Process(Supply);
@@ -62,18 +65,21 @@ impl Heap for Process {
 fn collect(is_urgent: bool) {
     // SAFETY: any thread may call this at any time. If mimalloc is not the global allocator (in
     // tests), there is nothing to collect.
-    unsafe { libmimalloc_sys::mi_collect(is_urgent) };
+    unsafe { mi_collect(is_urgent) };
 }
 
 /// Sets how long freed memory is kept, for a process that has `limit` bytes.
 pub fn tune_allocator(limit: u64) {
     let keep_ms = KEEP_FREED_MS[usize::from(limit < LITTLE_BYTES)];
-    // SAFETY: both calls accept any option number. The comparison skips the change if mimalloc
-    // numbers its options differently or the environment has set the value.
-    unsafe {
-        let now = libmimalloc_sys::mi_option_get(PURGE_DELAY.0);
-        if now == PURGE_DELAY.1 || KEEP_FREED_MS.contains(&now) {
-            libmimalloc_sys::mi_option_set(PURGE_DELAY.0, keep_ms);
+    // SAFETY: any thread may read and set an option at any time.
+    let now = unsafe { mi_option_get(mi_option_purge_delay) };
+    // Any other value comes from the environment, and stays.
+    if now == DEFAULT_KEEP_MS || KEEP_FREED_MS.contains(&now) {
+        // SAFETY: as above.
+        unsafe {
+            mi_option_set(mi_option_purge_delay, keep_ms);
+            // By default, the arenas wait four times as long.
+            mi_option_set(mi_option_arena_purge_mult, 1);
         }
     }
 }
@@ -157,11 +163,11 @@ fn read_budget(ledger: &Ledger, cache: Option<u64>) {
 /// Task that returns this thread's freed memory to the kernel, which mimalloc does only while the
 /// thread allocates. It calls `evict` first.
 pub(super) async fn release_freed(core: CoreId, ledger: Arc<Ledger>, evict: impl Fn()) {
-    for poll in 1.. {
+    for poll in (0..COLLECT_POLLS).rev().cycle() {
         next_period(POLL_INTERVAL, core).await;
         evict();
         let is_much = ledger.used() > ledger.allocated() + ledger.limit() / FREED_PARTS;
-        if is_much || ledger.limit() < LITTLE_BYTES || poll % COLLECT_POLLS == 0 {
+        if is_much || ledger.limit() < LITTLE_BYTES || poll == 0 {
             collect(is_much);
             ledger.measure();
         }

@@ -239,9 +239,10 @@ pub fn publish_logs(core: &Core, block: &CoreMetrics, applied_before: u64) {
             committed: group.committed_index(),
             kept: group.kept(),
             // A deposed leader keeps some groups until its successor takes them.
-            lacking: Some(group.followers().lacking())
-                .filter(|_| shard.leads())
-                .unwrap_or_default(),
+            lacking: match shard.leads() {
+                true => group.followers().lacking(),
+                false => Default::default(),
+            },
         });
     }
     let since_start = |entries: u64| entries.saturating_sub(applied_before) as i64;

@@ -1,5 +1,7 @@
 //! What a salvage gives after each kind of damage to a lone member's files.
 
+use std::ops::RangeInclusive;
+
 use engine::auth::{Change, ROOT, User};
 use engine::env::MemoryDisk;
 use engine::format::segment::{Found, Header};
@@ -144,7 +146,8 @@ fn zeroed_block_in_the_log_costs_what_follows_it_or_only_itself() {
     zero_block_of(&mut files, SAVED + 10);
     let report = assert_whole(&files, SAVED + 10).report;
     let last = report.revision + LOGGED as i64 - 10;
-    assert_eq!(report.lost_revisions, [report.revision + 1..=last]);
+    let first = report.revision + 1;
+    assert_eq!(report.lost_revisions, [RangeInclusive::new(first, last)]);
     assert_eq!(report.revisions_behind_gap, LOGGED as i64 - 11);
 
     let (newest, keys) = salvaged(&files, Preference::Newest);
@@ -154,7 +157,7 @@ fn zeroed_block_in_the_log_costs_what_follows_it_or_only_itself() {
     );
     assert_eq!(
         newest.report.lost_revisions,
-        [report.revision + 1..=report.revision + 1]
+        [RangeInclusive::new(first, first)]
     );
     assert!(!newest.report.is_whole && newest.report.has_unknown_changes);
 }

@@ -202,7 +202,7 @@ fn is_logged(files: &Files, pair: &KeyValue) -> bool {
     let put = [&pair.key[..], &pair.value[..]].concat();
     let segments = files.iter().filter(|it| it.0.starts_with("wal/"));
     segments.into_iter().any(|(_, bytes)| {
-        let sectors = bytes.chunks_exact(SECTOR_BYTES);
+        let sectors = bytes.as_chunks::<SECTOR_BYTES>().0.iter();
         let data = Vec::from_iter(sectors.flat_map(|it| &it[..DATA_BYTES]).copied());
         data.windows(put.len()).any(|it| it == put)
     })

@@ -96,7 +96,7 @@ impl Builder {
         }
         index.sizes.key_bytes += key.len() as u64;
         self.key_bytes += key.len();
-        self.keys.push(Key::from_slice(key));
+        self.keys.push(Key::from(key));
         self.ids.push(id);
         if self.ids.len() == BUILT || self.key_bytes > LEAF_BYTES {
             self.close_leaf();

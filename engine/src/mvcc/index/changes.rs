@@ -50,7 +50,7 @@ impl<'a> ChangeSearch<'a> {
             found: Vec::new(),
             next: from,
             earliest: BinaryHeap::new(),
-            next_key: Key::from_slice(range.start()),
+            next_key: Key::from(&range.start()[..]),
             visited: 0,
         }
     }
@@ -102,7 +102,7 @@ impl<'a> ChangeSearch<'a> {
         let has_changed = |it: &Subtree| it.newest >= from.main;
         index.entries_in(self.range, &start, has_changed, |id, key, entry| {
             if self.visited >= most {
-                (self.next_key, is_done) = (Key::from_slice(key), false);
+                (self.next_key, is_done) = (Key::from(key), false);
                 return ControlFlow::Break(());
             }
             self.visited += 1;

@@ -152,7 +152,7 @@ impl Counter {
         let mut left = budget;
         index.entries_from(range, start, self.rev, |_, key, entry| {
             if left == 0 {
-                *at = Some(Key::from_slice(key));
+                *at = Some(Key::from(key));
                 return ControlFlow::Break(());
             }
             left -= 1;

@@ -133,7 +133,7 @@ impl Keys {
         };
         let Some(suffix) = key.strip_prefix(self.prefix()).filter(suits) else {
             let mut keys = self.to_vec();
-            keys.insert(place, Key::from_slice(key));
+            keys.insert(place, Key::from(key));
             return *self = Self::of(&keys);
         };
         let (at, end, more) = (self.ends[place] as usize, self.bytes.len(), suffix.len());
@@ -184,7 +184,7 @@ pub(super) fn joined([prefix, suffix]: [&[u8]; 2]) -> Key {
     };
     key[..prefix.len()].copy_from_slice(prefix);
     key[prefix.len()..].copy_from_slice(suffix);
-    Key::from_buf_and_len(inline, len)
+    Key::inline_with_length(inline, len)
 }
 
 /// The first four bytes, zero-padded. Unequal heads sort like their suffixes.
@@ -195,7 +195,7 @@ fn head(suffix: &[u8]) -> u32 {
 
 /// The shortest key above `left` and not above `right`.
 pub(super) fn separator(left: &[u8], right: &[u8]) -> Key {
-    Key::from_slice(&right[..=shared_len(left, right)])
+    Key::from(&right[..=shared_len(left, right)])
 }
 
 #[cfg(test)]

@@ -213,7 +213,7 @@ impl Leaves {
         places: std::ops::Range<usize>,
         f: &mut impl FnMut(u32, &[u8], &'a Entry) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        let (prefix, mut buffer) = (leaf.keys.prefix(), Key::from_slice(leaf.keys.prefix()));
+        let (prefix, mut buffer) = (leaf.keys.prefix(), Key::from(leaf.keys.prefix()));
         let mut room = &mut buffer[..];
         for from in places.clone().step_by(PREFETCH_ENTRIES) {
             let ids = &leaf.ids[from..places.end.min(from + PREFETCH_ENTRIES)];
@@ -241,7 +241,7 @@ impl Leaves {
 
 /// The least key above `key`.
 pub(super) fn successor(key: &[u8]) -> Key {
-    let mut next = Key::from_slice(key);
+    let mut next = Key::from(key);
     next.push(0);
     next
 }

@@ -150,7 +150,7 @@ impl Index {
             let name = key.strip_prefix(&last[..]);
             if name.is_none_or(|name| name.contains(&b'/')) {
                 listing.add(&last, std::mem::take(&mut keys));
-                last = Key::from_slice(directory(key));
+                last = Key::from(directory(key));
             }
             keys += 1;
         });

@@ -103,7 +103,9 @@ impl Subtree {
         }
         let (separators, at) = (inner.separators.to_vec(), CAP / 2);
         let right = Self::inner(&separators[at..], inner.children.split_off(at));
-        *self = Self::inner(&separators[..at - 1], inner.children.drain(..).collect());
+        let mut left = std::mem::take(&mut inner.children);
+        left.shrink_to_fit();
+        *self = Self::inner(&separators[..at - 1], left);
         Some((separators[at - 1].clone(), right))
     }
 

@@ -200,7 +200,7 @@ impl Index {
             f(id, key, entry);
             seen += entry.versions().len();
             if seen >= count {
-                last = Some(Key::from_slice(key));
+                last = Some(Key::from(key));
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())

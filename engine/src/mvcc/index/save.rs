@@ -115,7 +115,7 @@ impl Saver {
             out.budget = out.budget.saturating_sub(key_weight(&key) - 1);
             if *key > *self.next {
                 // An earlier key whose value moves from now on belongs to the next delta.
-                self.next = Key::from_slice(&key);
+                self.next = Key::from(&key[..]);
             }
         }
         ControlFlow::Continue(())

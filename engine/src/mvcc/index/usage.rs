@@ -54,7 +54,7 @@ impl UsageWalk {
     /// Leaves out the versions above `revision`.
     pub fn new(range: KeyRange, revision: i64) -> Self {
         Self {
-            next: Key::from_slice(range.start()),
+            next: Key::from(&range.start()[..]),
             range,
             revision,
             begun: None,
@@ -69,13 +69,13 @@ impl UsageWalk {
             let (from, mut usage) = begun.unwrap_or((Revision::new(0, 0), Usage::default()));
             let versions = entry.versions_between(from, self.revision);
             if left == 0 || found.len() == STEP_KEYS {
-                next = Some(Key::from_slice(key));
+                next = Some(Key::from(key));
                 return ControlFlow::Break(());
             }
             for (at, version) in versions.iter().enumerate() {
                 if at == left {
                     self.begun = Some((version.revision(), usage));
-                    next = Some(Key::from_slice(key));
+                    next = Some(Key::from(key));
                     return ControlFlow::Break(());
                 }
                 let bytes = (QUOTA_VERSION_BYTES + key.len()) as u64
@@ -91,10 +91,7 @@ impl UsageWalk {
             }
             left -= versions.len().max(1);
             if usage.versions > 0 {
-                found.push((
-                    Key::from_slice(&key[..key.len().min(NAME_BYTES_MAX)]),
-                    usage,
-                ));
+                found.push((Key::from(&key[..key.len().min(NAME_BYTES_MAX)]), usage));
             }
             ControlFlow::Continue(())
         };

@@ -158,7 +158,7 @@ impl Pages {
 pub(super) fn record_of(page: &Page, slot: u32) -> Option<SealRecord> {
     let record = page.record(slot)?;
     Some(SealRecord {
-        key: Key::from_slice(record.key),
+        key: Key::from(record.key),
         revision: Revision::new(record.main, record.sub),
         create_revision: record.create_revision,
         version: record.version,

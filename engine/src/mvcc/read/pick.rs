@@ -379,7 +379,7 @@ impl<'a> Picker<'a> {
 
 #[cold]
 fn stop_at(key: &[u8], place: &mut Option<Key>) -> ControlFlow<()> {
-    *place = Some(Key::from_slice(key));
+    *place = Some(Key::from(key));
     ControlFlow::Break(())
 }
 

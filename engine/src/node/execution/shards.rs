@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::env::activity::Activity;
 use crate::env::turn;
@@ -26,7 +26,7 @@ use crate::request::route::{ShardList, shard_of};
 use crate::request::txn::plan::TxnPlan;
 
 /// Shards by their owners, ascending.
-pub(crate) type ByCore = SmallVec<[(CoreId, ShardList); 4]>;
+pub(crate) type ByCore = SmallVec<(CoreId, ShardList), 4>;
 
 /// The node's shards as one core reaches them: its own directly, the others by mail.
 pub struct Shards {
@@ -80,7 +80,7 @@ impl Shards {
     pub(crate) fn holders(&self, range: &KeyRange) -> ShardList {
         let context = &self.context;
         match range {
-            KeyRange::One(key) => smallvec![shard_of(key, context.shards)],
+            KeyRange::One(key) => SmallVec::from([shard_of(key, context.shards)]),
             _ => self.mask(range).among(context.shards).collect(),
         }
     }
@@ -120,7 +120,7 @@ impl Shards {
             let core = self.owner(*shard);
             match groups.binary_search_by_key(&core, |group| group.0) {
                 Ok(at) => groups[at].1.push(*shard),
-                Err(at) => groups.insert(at, (core, smallvec![*shard])),
+                Err(at) => groups.insert(at, (core, SmallVec::from([*shard]))),
             }
         }
         groups

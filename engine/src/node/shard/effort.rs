@@ -272,6 +272,6 @@ impl Seen {
 
     /// Records that `version` fails the compare.
     pub fn note_fails(&mut self, key: &[u8], version: &Version) {
-        self.fails = Some((Key::from_slice(key), version.revision));
+        self.fails = Some((Key::from(key), version.revision));
     }
 }

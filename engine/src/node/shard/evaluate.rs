@@ -190,7 +190,7 @@ impl<'a> Evaluation<'a> {
                 }
             }
             if is_whole {
-                last = Some(Key::from_slice(key));
+                last = Some(Key::from(key));
             }
             ControlFlow::Continue(())
         });

@@ -409,7 +409,7 @@ impl Part {
         for record in &pending {
             if let Some(put) = &record.put {
                 records.push(SealRecord {
-                    key: Key::from_slice(&record.key),
+                    key: Key::from(&record.key[..]),
                     revision: record.revision,
                     create_revision: put.create_revision,
                     version: put.version,

@@ -36,7 +36,7 @@ pub struct TxnPlan {
     pub(crate) quota_bytes: u64,
 }
 
-type Owners = SmallVec<[Option<ShardId>; 4]>;
+type Owners = SmallVec<Option<ShardId>, 4>;
 
 /// A transaction that fails etcd's checks.
 #[derive(Debug)]
@@ -109,8 +109,8 @@ impl TxnPlan {
     /// Made on demand, since most transactions take no claim.
     pub(crate) fn footprint(&self) -> Footprint {
         let mut footprint = Footprint::default();
-        let mut read: SmallVec<[_; 8]> = self.compares.iter().map(|it| &it.range).collect();
-        let mut deleted = SmallVec::<[_; 8]>::new();
+        let mut read: SmallVec<_, 8> = self.compares.iter().map(|it| &it.range).collect();
+        let mut deleted = SmallVec::<_, 8>::new();
         for op in &self.ops {
             match op {
                 FlatOp::Range(request) => read.push(&request.range),

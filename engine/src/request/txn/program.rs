@@ -102,7 +102,7 @@ pub struct Block {
 }
 
 /// The numbers of the operations that run, ascending.
-pub type Chosen = SmallVec<[usize; 4]>;
+pub type Chosen = SmallVec<usize, 4>;
 
 impl Block {
     /// `failed` has the numbers of the compares that do not hold, ascending. All are evaluated
@@ -236,7 +236,7 @@ fn delete_reply(parts: impl Iterator<Item = Part>, revision: i64, pending: i64) 
 /// Assigns sub-revisions across all shards in etcd's order: by operation, then by key within a
 /// delete.
 pub fn number(plans: &mut [ShardPlan]) {
-    let mut all = SmallVec::<[_; 8]>::new();
+    let mut all = SmallVec::<_, 8>::new();
     for plan in plans {
         plan.changes.iter_mut().for_each(|it| all.push(it));
     }

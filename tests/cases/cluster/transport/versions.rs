@@ -88,7 +88,7 @@ fn connector(authority: &TestCa) -> tokio_rustls::TlsConnector {
     let key = PrivateKeyDer::from_pem_file(authority.file("member.key")).unwrap();
     let mut roots = rustls::RootCertStore::empty();
     roots.add(read("ca.pem")).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crypto::ring_provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider);
     let builder = builder.with_safe_default_protocol_versions().unwrap();
     let builder = builder.with_root_certificates(roots);

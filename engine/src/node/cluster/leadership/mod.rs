@@ -88,7 +88,7 @@ impl Leadership {
     pub async fn run(self: Rc<Self>) {
         let context = &self.local.context;
         let is_alone = self.local.is_sole_voter() && context.status.is_recovered();
-        let seen = Some(self.seen()).filter(|_| is_alone);
+        let seen = is_alone.then(|| self.seen());
         let mut timer = ElectionTimer::new(context.timing, seen, Instant::current());
         while context.stopped().is_none() {
             self.observe();

@@ -31,7 +31,7 @@ pub struct Watching {
     order: Arc<Order>,
     watchers: Arc<Watchers>,
     /// Events not yet settled, by revision.
-    inbox: RefCell<BTreeMap<i64, SmallVec<[Part; 1]>>>,
+    inbox: RefCell<BTreeMap<i64, SmallVec<Part, 1>>>,
     /// All shards are sending events to this core.
     open: Cell<bool>,
     /// Revisions up to this one may have parts that were staged before that, without events.
@@ -328,7 +328,7 @@ fn wake_in_steps(mut streams: impl Iterator<Item = Waker>) {
 }
 
 /// All events of a revision, in order.
-fn join(mut parts: SmallVec<[Part; 1]>) -> Part {
+fn join(mut parts: SmallVec<Part, 1>) -> Part {
     if parts.len() == 1 {
         return parts.remove(0);
     }

@@ -30,7 +30,7 @@ impl<T> Multicast<T> {
         // All senders lock in this order, so none waits for another in a circle.
         items.sort_by_key(|item| item.0);
         let groups = items.chunk_by(|a, b| a.0 == b.0);
-        let queues: SmallVec<[_; 4]> = groups.map(|it| (self.lock(it[0].0), it.len())).collect();
+        let queues: SmallVec<_, 4> = groups.map(|it| (self.lock(it[0].0), it.len())).collect();
         let number = draw()?;
         let mut items = items.into_iter().map(|(_, item)| (number, item));
         for (mut queue, len) in queues {

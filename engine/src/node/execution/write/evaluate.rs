@@ -119,8 +119,8 @@ impl<'a> Evaluator<'a> {
 /// operation. For this core's shards, that holds until the turn ends.
 #[derive(Default)]
 struct Holders {
-    compares: SmallVec<[ShardMask; 4]>,
-    ops: SmallVec<[ShardMask; 4]>,
+    compares: SmallVec<ShardMask, 4>,
+    ops: SmallVec<ShardMask, 4>,
 }
 
 impl Holders {
@@ -167,7 +167,7 @@ impl RangeDeletes {
         &mut self,
         shard: &Shard,
         job: &Job,
-        own: &mut SmallVec<[(usize, &FlatOp); 8]>,
+        own: &mut SmallVec<(usize, &FlatOp), 8>,
     ) -> Result<(), Stop> {
         let separable = || self.separable.get_or_init(|| job.work.separable_deletes());
         match job.limits.deletes {
@@ -220,7 +220,7 @@ fn evaluate(
     let plan = match &job.work {
         Work::Plan { txn, .. } => {
             let (owners, masks) = (&txn.op_owners[..], &holders.ops[..]);
-            let mut own: SmallVec<[_; 8]> = job
+            let mut own: SmallVec<_, 8> = job
                 .work
                 .ops()
                 .filter(|op| concerns(owners, masks, op.0))

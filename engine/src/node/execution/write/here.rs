@@ -83,7 +83,7 @@ fn attempt(
 ) -> Result<Committed, Halt> {
     let prepared = Prepared::new(&shards.context, txn, async |job| evaluator.run(job));
     let prepared = prepared.now_or_never().expect("no step waits");
-    let mut created = SmallVec::<[_; 2]>::new();
+    let mut created = SmallVec::<_, 2>::new();
     if let Ok(prepared) = &prepared {
         prepared.created().for_each(|it| created.push(it));
     }

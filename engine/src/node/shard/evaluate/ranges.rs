@@ -110,7 +110,7 @@ impl Evaluation<'_> {
                 best.push((
                     rank(store, effort, place, version),
                     place,
-                    Key::from_slice(key),
+                    Key::from(key),
                     version.clone(),
                 ));
                 place += 1;
