@@ -27,12 +27,13 @@ def main() -> None:
         for crate in built
         if crate["target"]["kind"] in (["lib"], ["proc-macro"])
     }
+    folders = sorted({Path(file).parent for crate in built for file in crate["filenames"]})
     for crate in built:
         target = crate["target"]
         if target["kind"] == ["bin"]:
             command = ["rustc", target["src_path"], f"--edition={target['edition']}"]
             command += ["-Ctarget-feature=+crt-static", "-Cstrip=debuginfo"]
-            command += [f"-Ldependency={libraries['engine'].parent}"]
+            command += [f"-Ldependency={folder}" for folder in folders]
             command += [f"--extern={name}={file}" for name, file in libraries.items()]
             command += ["-o", Path(sys.argv[1], target["name"])]
             version = crate["package_id"].rpartition("@")[2]

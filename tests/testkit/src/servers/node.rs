@@ -33,11 +33,11 @@ fn find(variable: &str, package: &str, name: &str) -> io::Result<PathBuf> {
         return Path::new(&path).canonicalize();
     }
     let exe = std::env::current_exe()?;
-    // target/<profile>/deps/case-1234 or target/<profile>/benches
+    // A test is <profile>/build/<package>/<hash>/out/<name>, and a program <profile>/<name>.
+    let is_test = exe.parent().is_some_and(|dir| dir.ends_with("out"));
     let profile = exe
         .ancestors()
-        .skip(1)
-        .find(|d| d.file_name().is_some_and(|n| n != "deps"))
+        .nth(if is_test { 5 } else { 1 })
         .ok_or_else(|| io::Error::other("the running executable has no directory"))?;
     let binary = profile.join(name);
     // Always build under `cargo test`, to avoid testing a stale binary.
