@@ -11,7 +11,7 @@ use serde_json::Value;
 use testkit::client::{self, Client};
 use testkit::limit::Deadline;
 use testkit::node::loadgen;
-use testkit::proxy::{Direction, intercept};
+use testkit::proxy::{Direction, Proxy, intercept};
 use testkit::target::{Kind, Target};
 
 use crate::loadgen_guard::{keys_at, status};
@@ -284,7 +284,11 @@ fn signal(pid: u32, signal: &str) {
 
 /// Starts a load and waits for its first puts.
 fn begun(target: &Target, words: &str, json: &Path) -> Child {
-    let child = bench(&format!("http://{}", target.addr()), words, Some(json))
+    begun_by_way_of(target.addr(), target, words, json)
+}
+
+fn begun_by_way_of(addr: SocketAddr, target: &Target, words: &str, json: &Path) -> Child {
+    let child = bench(&format!("http://{addr}"), words, Some(json))
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
@@ -342,6 +346,25 @@ fn latency_has_no_coordinated_omission() {
         let longest = stalls.iter().map(|stall| number(stall, "/seconds"));
         assert!(longest.fold(0.0, f64::max) > 0.45, "{stalls:?}");
     }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn percentiles_of_a_closed_loop_include_a_stall() {
+    let target = Target::start(Kind::Stoa(2), &[]).unwrap();
+    let relay = Proxy::start(target.addr(), Duration::from_millis(50)).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let json = dir.path().join("bench.json");
+    let words = "--workload put --clients 64 --conns 2 --duration 6s --warmup 0s";
+    let mut child = begun_by_way_of(relay.addr(), &target, words, &json);
+    signal(target.process().pid(), "-STOP");
+    std::thread::sleep(Duration::from_secs(1));
+    signal(target.process().pid(), "-CONT");
+    assert!(child.wait().unwrap().success());
+    let json: Value = serde_json::from_str(&std::fs::read_to_string(json).unwrap()).unwrap();
+    // A client makes 60 puts at most, and one of them waits through the stall.
+    assert!(number(&json, "/latency_us/p50") >= 100_000.0, "{json:#}");
+    assert!(number(&json, "/latency_us/p99") > 900_000.0, "{json:#}");
 }
 
 #[test]

@@ -97,13 +97,13 @@ impl Source for Shared {
 
 impl Caller for Client {
     async fn call(&mut self, due: Instant) -> Called {
-        self.due = due;
         let operation = self.choose();
-        let done = match self
-            .slot
-            .usable()
-            .and_then(|it| Some((it, self.plain(operation)?)))
-        {
+        self.chosen = Some(operation);
+        let channel = self.slot.usable();
+        let channel = channel.filter(|_| operation != Operation::CompareAndPut);
+        let plain = channel.and_then(|it| Some((it, self.request(due)?)));
+        (self.due, self.chosen) = (due, None);
+        let done = match plain {
             Some((channel, (path, request))) => channel.count(path, request).await.map(|_| due),
             // Boxed, since hundreds of clients must fit the CPU's cache.
             None => Box::pin(self.make(operation)).await,
@@ -115,15 +115,47 @@ impl Caller for Client {
         }
     }
 
-    async fn restore(&mut self) -> bool {
+    fn request(&mut self, due: Instant) -> Option<(&'static str, Bytes)> {
+        let operation = self.choose();
+        self.chosen = Some(operation);
+        let (path, number, mod_revision) = match operation {
+            _ if self.shared.check.is_on() => return None,
+            Operation::Put => (paths::PUT, self.draw(), None),
+            Operation::Get | Operation::SerializableGet => (paths::RANGE, self.draw(), None),
+            Operation::CompareAndPut => {
+                // It is unknown from here on, unless the swap is seen to succeed.
+                let known = self.own.take()?;
+                (paths::TXN, self.own_number(operation), Some(known))
+            }
+            _ => return None,
+        };
+        let request = plain::encode(mod_revision, |request| {
+            self.shared.keys.write(number, &mut request.key);
+            request.serializable = operation == Operation::SerializableGet;
+            if path != paths::RANGE {
+                self.last_value += 1;
+                (self.shared).write_value(self.last_value, due, &mut request.value);
+            }
+        });
+        (self.requested, self.chosen) = (operation, None);
+        Some((path, request))
+    }
+
+    fn answered(&mut self, start: &[u8]) -> Result<&'static str, Status> {
+        if self.requested == Operation::CompareAndPut {
+            self.own = Some(plain::swapped_at(start).ok_or_else(interfered)?);
+        }
+        Ok(self.requested.name())
+    }
+
+    async fn restore(&mut self) {
         let Some(number) = self.deleted.take() else {
-            return false;
+            return;
         };
         // If this fails, the next delete of the key puts it first.
         let put = async { self.put_key(&self.slot.channel().await?, number).await };
         let _ = Box::pin(put).await;
         lock(&self.shared.deleting).remove(&number);
-        true
     }
 }
 
@@ -131,6 +163,10 @@ pub(super) struct Client {
     shared: Arc<Shared>,
     slot: Rc<Slot>,
     random: SmallRng,
+    /// An operation that was drawn from the mix, and is still to be made.
+    chosen: Option<Operation>,
+    /// That of the last [`Caller::request`].
+    requested: Operation,
     /// The next key of a sequential space.
     next_key: u64,
     /// The number of its last value. Each client has a range of its own.
@@ -156,6 +192,8 @@ impl Client {
         Client {
             next_key: shared.keys.count() / (load.clients as u64).max(1) * number,
             last_value: (number + 1) << 40,
+            chosen: None,
+            requested: Operation::Get,
             deleted: None,
             shared: shared.clone(),
             slot: slot.clone(),
@@ -172,6 +210,9 @@ impl Client {
     }
 
     fn choose(&mut self) -> Operation {
+        if let Some(chosen) = self.chosen {
+            return chosen;
+        }
         match self.shared.load.mix.0.as_slice() {
             [(only, _)] => *only,
             _ => {
@@ -179,27 +220,6 @@ impl Client {
                 self.shared.load.mix.at(place)
             }
         }
-    }
-
-    /// The method and request of a put or a get whose response need not be read.
-    fn plain(&mut self, operation: Operation) -> Option<(&'static str, Bytes)> {
-        let is_put = match operation {
-            _ if self.shared.check.is_on() => return None,
-            Operation::Put | Operation::WatchFanout => true,
-            Operation::Get | Operation::SerializableGet => false,
-            _ => return None,
-        };
-        let number = self.draw();
-        let request = plain::encode(|request| {
-            self.shared.keys.write(number, &mut request.key);
-            request.serializable = operation == Operation::SerializableGet;
-            if is_put {
-                self.last_value += 1;
-                self.shared
-                    .write_value(self.last_value, self.due, &mut request.value);
-            }
-        });
-        Some((if is_put { paths::PUT } else { paths::RANGE }, request))
     }
 
     /// Runs any operation. Returns the start time for its latency.
@@ -338,8 +358,7 @@ impl Client {
         let answer = channel.txn(&request).await;
         let held = answer.as_ref().is_ok_and(|answer| !answer.succeeded);
         if held {
-            let text = "another writer changed this client's key";
-            return Err(Status::new(Status::ABORTED, text));
+            return Err(interfered());
         }
         let header = answer.map(|answer| answer.header);
         let revision = header.as_ref().ok().and_then(Option::as_ref);
@@ -436,6 +455,10 @@ impl Client {
 
 /// Number of operation types that use a per-client key.
 const OWN_KINDS: u64 = 4;
+
+fn interfered() -> Status {
+    Status::new(Status::ABORTED, "another writer changed this client's key")
+}
 
 fn or_ended<A>(answer: Option<A>) -> Result<A, Status> {
     answer.ok_or_else(|| Status::unavailable("the server ended the stream"))

@@ -74,21 +74,27 @@ impl Gate {
         }
     }
 
+    /// Admits a request of `bytes`, if it fits the budget now.
+    pub(super) fn try_admit(&self, bytes: usize) -> Option<Permit<'_>> {
+        let (cost, budget) = (cost(bytes), self.budget.load(Relaxed));
+        let fits = |sum: &u64| *sum <= budget && !self.is_closed.load(Relaxed);
+        // In one step, or several threads could take the same room.
+        let take = |admitted: u64| Some(admitted + cost).filter(fits);
+        self.admitted.try_update(Relaxed, Relaxed, take).ok()?;
+        Some(Permit {
+            gate: self,
+            cost,
+            is_acknowledged: false,
+        })
+    }
+
     /// Waits until a request of `bytes` fits the budget.
     pub(super) async fn admit(&self, bytes: usize) -> Result<Permit<'_>, Status> {
-        let cost = cost(bytes);
         while !self.is_closed.load(Relaxed) {
-            // In one step, or several threads could take the same room.
-            let budget = self.budget.load(Relaxed);
-            let take = |admitted: u64| Some(admitted + cost).filter(|sum| *sum <= budget);
-            if self.admitted.try_update(Relaxed, Relaxed, take).is_ok() {
-                return Ok(Permit {
-                    gate: self,
-                    cost,
-                    is_acknowledged: false,
-                });
+            if let Some(permit) = self.try_admit(bytes) {
+                return Ok(permit);
             }
-            self.waiting.fetch_max(cost, Relaxed);
+            self.waiting.fetch_max(cost(bytes), Relaxed);
             // Boxed, to keep the future of every call small.
             Box::pin(tokio::time::sleep(RETRY)).await;
             if self.stop.is_set() {

@@ -1,5 +1,4 @@
-//! Connects the gRPC client to any etcd v3 server, with etcdctl's options. A put costs a few
-//! microseconds of client CPU.
+//! Connects the gRPC client to any etcd v3 server, with etcdctl's options.
 //!
 //! A [`Channel`] is one connection shared by many callers and must run on a tokio `LocalSet`. The
 //! RPC methods are in `calls`. To keep the client from becoming the bottleneck, requests can be
@@ -9,6 +8,7 @@ pub mod calls;
 mod gate;
 pub mod metrics;
 mod net;
+mod pipeline;
 mod slot;
 
 use std::rc::Rc;
@@ -22,6 +22,7 @@ use proto::etcdserverpb as pb;
 
 pub use client::{Endpoint, Status, frame};
 pub use gate::Gate;
+pub use pipeline::Pipeline;
 pub use slot::{CALL_LIMIT, Slot};
 
 /// Connection options, with the gate that admits the writes of every connection made with them.
@@ -58,6 +59,11 @@ impl Channel {
     /// Returns the reason if the connection accepts no more calls.
     pub fn broken(&self) -> Option<Status> {
         self.link.broken()
+    }
+
+    /// Whether a further call would be sent at once.
+    pub fn has_room(&self) -> bool {
+        self.link.has_room()
     }
 
     /// Makes later calls of `path` fail while the member has no leader.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
 
-use super::{Channel, Options, Status, within};
+use super::{Channel, Gate, Options, Status, within};
 
 pub const CALL_LIMIT: Duration = Duration::from_secs(60);
 
@@ -44,6 +44,11 @@ impl Slot {
         slot.channel().await?;
         slot.moves_on = true;
         Ok(Rc::new(slot))
+    }
+
+    /// What admits the writes of its connections.
+    pub fn gate(&self) -> Option<&Gate> {
+        self.options.shared.as_deref()
     }
 
     /// Drops the connection. The next call reconnects.

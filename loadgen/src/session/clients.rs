@@ -1,12 +1,15 @@
 //! The clients of one thread during one load, in a closed or an open loop. Each has at most one
 //! operation in flight.
 
+mod closed;
+
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use tokio::sync::Notify;
 use tokio::task::{JoinSet, yield_now};
 
@@ -31,9 +34,23 @@ pub trait Source: Send + Sync + 'static {
 pub trait Caller {
     fn call(&mut self, due: Instant) -> impl Future<Output = Called>;
 
-    /// Undoes the last call, outside any latency. Returns whether there was anything to do.
-    fn restore(&mut self) -> impl Future<Output = bool> {
-        async { false }
+    /// Undoes the last call, outside any latency.
+    fn restore(&mut self) -> impl Future<Output = ()> {
+        async {}
+    }
+
+    /// The method and the request of the next operation, if that is one unary call. This is
+    /// cheaper than [`Caller::call`], which must follow if there is none or it cannot be sent.
+    fn request(&mut self, _due: Instant) -> Option<(&'static str, Bytes)> {
+        None
+    }
+
+    /// Takes the `start` of the response to the last request, and returns the operation's name.
+    ///
+    /// # Errors
+    /// The response shows that the operation has failed.
+    fn answered(&mut self, _start: &[u8]) -> Result<&'static str, Status> {
+        unreachable!("it makes no requests")
     }
 }
 
@@ -43,8 +60,8 @@ pub struct Called {
     pub result: Result<Option<Instant>, Status>,
 }
 
-/// Due time of a client's current operation, if any.
-type Current = Rc<Cell<Option<Instant>>>;
+/// For each client of a task, the due time of its current operation, if any.
+type Current = Rc<[Cell<Option<Instant>>]>;
 
 pub(super) struct Clients<S: Source> {
     source: Arc<S>,
@@ -52,6 +69,7 @@ pub(super) struct Clients<S: Source> {
     slots: Vec<Rc<Slot>>,
     timetable: Timetable,
     tasks: RefCell<JoinSet<()>>,
+    count: Cell<usize>,
     current: RefCell<Vec<Current>>,
     /// The operations from `taken` to `arrived` are due and wait for a client.
     taken: Cell<u64>,
@@ -77,6 +95,7 @@ impl<S: Source> Clients<S> {
             slots,
             timetable,
             tasks: RefCell::default(),
+            count: Cell::new(0),
             current: RefCell::default(),
             taken: Cell::new(0),
             arrived: Cell::new(0),
@@ -88,7 +107,7 @@ impl<S: Source> Clients<S> {
     }
 
     pub fn count(&self) -> usize {
-        self.current.borrow().len()
+        self.count.get()
     }
 
     fn queued(&self) -> u64 {
@@ -100,31 +119,35 @@ impl<S: Source> Clients<S> {
         self.queued() + self.count() as u64 - self.idle.get()
     }
 
-    fn add(&self) -> (S::Client, Current) {
-        let (place, current) = (self.count(), Current::default());
-        let number = self.timetable.share.nth(place) as u64;
+    /// Adds a client, and returns it with the number of its connection.
+    fn add(&self) -> (S::Client, usize) {
+        let place = self.count.replace(self.count() + 1);
+        let (number, slot) = (self.timetable.share.nth(place), place % self.slots.len());
+        (self.source.client(&self.slots[slot], number as u64), slot)
+    }
+
+    /// The cells for a task with so many `clients`.
+    fn add_current(&self, clients: usize) -> Current {
+        let current = Current::from(vec![Cell::new(None); clients]);
         self.current.borrow_mut().push(current.clone());
-        (
-            self.source
-                .client(&self.slots[place % self.slots.len()], number),
-            current,
-        )
+        current
     }
 
     /// Starts this thread's share of `clients`, which each send as soon as they have a response.
     pub fn start_closed(self: &Rc<Self>, clients: usize) {
+        let mut by_slot = Vec::from_iter(self.slots.iter().map(|_| Vec::new()));
         for _ in self.timetable.share.of(clients) {
-            let (ours, (mut client, current)) = (self.clone(), self.add());
-            self.tasks.borrow_mut().spawn_local(async move {
-                let (mut now, end) = (Instant::now(), ours.timetable.end());
-                while now < end && !ours.stopping.get() {
-                    now = ours.make(&mut client, now, &current).await;
-                }
-            });
+            let (client, slot) = self.add();
+            by_slot[slot].push(client);
+        }
+        for (slot, clients) in self.slots.iter().cloned().zip(by_slot) {
+            let (ours, current) = (self.clone(), self.add_current(clients.len()));
+            let run = async move { closed::run(&ours, &slot, clients, &current).await };
+            self.tasks.borrow_mut().spawn_local(run);
         }
     }
 
-    async fn serve(self: Rc<Self>, (mut client, current): (S::Client, Current)) {
+    async fn serve(self: Rc<Self>, mut client: S::Client, current: Current) {
         while self.queued() > 0 || !self.stopping.get() {
             if self.queued() == 0 {
                 self.arrival.notified().await;
@@ -136,13 +159,13 @@ impl<S: Source> Clients<S> {
             if place < self.prompt.get() {
                 self.record.sent(due);
             }
-            self.make(&mut client, due, &current).await;
+            self.make(&mut client, due, &current[0]).await;
             self.idle.update(|idle| idle + 1);
         }
     }
 
-    /// Runs and records one operation. Returns the time at which the client is free again.
-    async fn make(&self, client: &mut S::Client, due: Instant, current: &Current) -> Instant {
+    /// Runs and records one operation.
+    async fn make(&self, client: &mut S::Client, due: Instant, current: &Cell<Option<Instant>>) {
         current.set(Some(due));
         let called = client.call(due).await;
         current.set(None);
@@ -156,10 +179,8 @@ impl<S: Source> Clients<S> {
                 yield_now().await;
             }
         }
-        let has_waited = !self.stopping.get() && client.restore().await;
-        match has_waited || called.result.is_err() {
-            true => Instant::now(),
-            false => now,
+        if !self.stopping.get() {
+            client.restore().await;
         }
     }
 
@@ -174,9 +195,8 @@ impl<S: Source> Clients<S> {
         let most = IN_FLIGHT_MAX / self.timetable.share.count();
         while self.idle.get() < self.queued() && self.count() < most {
             self.idle.update(|idle| idle + 1);
-            self.tasks
-                .borrow_mut()
-                .spawn_local(self.clone().serve(self.add()));
+            let serve = self.clone().serve(self.add().0, self.add_current(1));
+            self.tasks.borrow_mut().spawn_local(serve);
         }
         self.prompt
             .set(arrived.min(self.taken.get() + self.idle.get()));
@@ -237,7 +257,13 @@ impl<S: Source> Clients<S> {
         tasks.shutdown().await;
         let text = format!("no answer within {limit:?} after the end of the run");
         let late = Status::new(Status::DEADLINE_EXCEEDED, text);
-        for due in self.current.borrow().iter().filter_map(|due| due.get()) {
+        for due in self
+            .current
+            .take()
+            .iter()
+            .flat_map(|it| &**it)
+            .filter_map(Cell::get)
+        {
             self.record.failed(&late, due, 1);
         }
         self.fail_queue(&late);

@@ -18,4 +18,4 @@ pub use endpoint::Endpoint;
 pub use message::frame;
 pub use options::{Options, read_password};
 pub use status::Status;
-pub use transport::{Body, Keep, Transport, open};
+pub use transport::{Body, Keep, Pipeline, Transport, open};

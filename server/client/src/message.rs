@@ -6,7 +6,7 @@ use prost::Message;
 use crate::status::Status;
 
 /// A compression flag and a 32-bit length.
-const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// Encodes a gRPC request frame into `buffer`, whose memory is reused once the frame is sent.
 ///

@@ -1,6 +1,8 @@
 //! Drives a sans-I/O `http2` connection over a socket. Each poll of the connection task batches the
 //! reads and writes of all calls, which keeps the per-call cost low.
 
+mod pipeline;
+
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -13,6 +15,8 @@ use http2::{Block, Code, Config, Connection, Encoded, Fields, Handler, Role, pol
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+pub use self::pipeline::Pipeline;
+use self::pipeline::Place;
 use crate::message::{complete_len, decode, field_ends, take, take_fields};
 use crate::status::Status;
 
@@ -28,7 +32,7 @@ const NO_STATUS: &str = "the response has no grpc-status";
 
 /// A shared connection. Its task exits when the last reference is dropped.
 pub struct Transport {
-    h2: RefCell<Connection<Rc<Call>>>,
+    h2: RefCell<Connection<Reader>>,
     task: RefCell<Option<Waker>>,
     broken: RefCell<Option<Status>>,
     /// FIFO of calls blocked by the server's concurrent stream limit.
@@ -90,6 +94,21 @@ impl Call {
         *self.waker.borrow_mut() = Some(cx.waker().clone());
     }
 
+    /// Returns how many of the bytes go back to the flow-control windows at once.
+    fn receive(&self, data: &[u8]) -> usize {
+        self.len.set(self.len.get() + data.len());
+        if self.keep == Keep::Length {
+            return data.len();
+        }
+        self.body.borrow_mut().extend_from_slice(data);
+        self.wake();
+        if self.keep != Keep::Whole && self.is_full() {
+            self.held.set(self.held.get() + data.len());
+            return 0;
+        }
+        data.len()
+    }
+
     /// Whether to apply backpressure: the buffer is at its limit and holds something to read.
     fn is_full(&self) -> bool {
         let body = self.body.borrow();
@@ -98,58 +117,70 @@ impl Call {
     }
 }
 
+/// Who gets the response of a stream.
+enum Reader {
+    Call(Rc<Call>),
+    Place(Place),
+}
+
+impl Reader {
+    fn finish(&self, result: Result<(), Status>) {
+        match self {
+            Self::Call(call) => call.finish(result),
+            Self::Place(place) => place.finish(result),
+        }
+    }
+}
+
 struct Responses;
 
 impl Handler for Responses {
-    type Stream = Rc<Call>;
+    type Stream = Reader;
 
-    fn opened(&mut self, _: u32, _: Fields<'_>, _: bool) -> Result<Rc<Call>, Code> {
+    fn opened(&mut self, _: u32, _: Fields<'_>, _: bool) -> Result<Reader, Code> {
         Err(Code::PROTOCOL_ERROR)
     }
 
     fn headers(
         &mut self,
         _: u32,
-        call: &mut Rc<Call>,
+        reader: &mut Reader,
         fields: Fields<'_>,
         end: bool,
     ) -> Result<(), Code> {
         if let Some(code) = fields.get(b"grpc-status") {
-            let message = fields.get(b"grpc-message").unwrap_or_default();
-            call.finish(Status::of_trailers(code, message).map_or(Ok(()), Err));
+            let message = || fields.get(b"grpc-message").unwrap_or_default();
+            reader.finish(match code {
+                b"0" => Ok(()),
+                _ => Status::of_trailers(code, message()).map_or(Ok(()), Err),
+            });
         } else if let Some(status) = fields.get(b":status").filter(|status| *status != b"200") {
             let status = String::from_utf8_lossy(status);
-            call.finish(Err(Status::unavailable(format!("HTTP status {status}"))));
+            reader.finish(Err(Status::unavailable(format!("HTTP status {status}"))));
         } else if end {
-            call.finish(Err(Status::new(Status::INTERNAL, NO_STATUS)));
+            reader.finish(Err(Status::new(Status::INTERNAL, NO_STATUS)));
         }
         Ok(())
     }
 
-    fn data(&mut self, _: u32, call: &mut Rc<Call>, data: &[u8], end: bool) -> Result<usize, Code> {
+    fn data(&mut self, _: u32, reader: &mut Reader, data: &[u8], end: bool) -> Result<usize, Code> {
         if end {
-            call.finish(Err(Status::new(Status::INTERNAL, NO_STATUS)));
+            reader.finish(Err(Status::new(Status::INTERNAL, NO_STATUS)));
         }
-        call.len.set(call.len.get() + data.len());
-        if call.keep == Keep::Length {
-            return Ok(data.len());
-        }
-        call.body.borrow_mut().extend_from_slice(data);
-        call.wake();
-        if call.keep != Keep::Whole && call.is_full() {
-            call.held.set(call.held.get() + data.len());
-            return Ok(0);
+        match reader {
+            Reader::Call(call) => return Ok(call.receive(data)),
+            Reader::Place(place) => place.receive(data),
         }
         Ok(data.len())
     }
 
-    fn reset(&mut self, _: u32, call: Rc<Call>, code: Code, _: usize) {
-        call.finish(Err(Status::unavailable(format!(
+    fn reset(&mut self, _: u32, reader: Reader, code: Code, _: usize) {
+        reader.finish(Err(Status::unavailable(format!(
             "the stream was reset: {code:?}"
         ))));
     }
 
-    fn moved(&mut self, _: u32, _: &mut Rc<Call>, _: usize) {}
+    fn moved(&mut self, _: u32, _: &mut Reader, _: usize) {}
 }
 
 /// Starts a connection over `io`. `scheme` is `http` or `https`. Calls make progress only while
@@ -222,6 +253,11 @@ impl Transport {
         broken.or_else(|| leaving().then(|| Status::unavailable(GOAWAY)))
     }
 
+    /// Whether a further call would be sent at once.
+    pub fn has_room(&self) -> bool {
+        self.waiting.borrow().is_empty() && self.h2.borrow().has_room()
+    }
+
     fn wake(&self) {
         if let Some(waker) = self.task.take() {
             waker.wake();
@@ -266,7 +302,7 @@ impl Transport {
     }
 
     /// Starts queued calls up to the server's concurrent stream limit.
-    fn open_waiting(&self, h2: &mut Connection<Rc<Call>>) {
+    fn open_waiting(&self, h2: &mut Connection<Reader>) {
         if h2.has_received_goaway() {
             return self.refuse_waiting(&Status::unavailable(GOAWAY));
         }
@@ -275,21 +311,23 @@ impl Transport {
                 return;
             };
             let frames = next.frames.into_iter();
-            if let Err(why) = self.open(h2, &next.call, &next.path, frames, next.last) {
-                next.call.finish(Err(why));
+            let reader = Reader::Call(next.call.clone());
+            match self.open(h2, reader, &next.path, frames, next.last) {
+                Ok(id) => next.call.id.set(id),
+                Err(why) => next.call.finish(Err(why)),
             }
         }
     }
 
-    /// Opens a stream for `call` and sends `frames`. `last` closes the send side after them.
+    /// Opens a stream, sends `frames`, and returns its ID. `last` closes the send side after them.
     fn open(
         &self,
-        h2: &mut Connection<Rc<Call>>,
-        call: &Rc<Call>,
+        h2: &mut Connection<Reader>,
+        reader: Reader,
         path: &str,
         frames: impl ExactSizeIterator<Item = Bytes>,
         last: bool,
-    ) -> Result<(), Status> {
+    ) -> Result<u32, Status> {
         let token = self.token.borrow();
         let fields = |block: &mut Block<'_>| {
             block.common(b":method", b"POST");
@@ -310,21 +348,20 @@ impl Transport {
             path.clone_into(last_path);
             *head = Encoded::default();
         }
-        let Some(id) = h2.open(call.clone(), false, |block| block.repeated(head, fields)) else {
+        let Some(id) = h2.open(reader, false, |block| block.repeated(head, fields)) else {
             // In-flight calls continue. Marking the connection broken makes later callers
             // reconnect.
             let why = Status::unavailable("the connection has run out of stream IDs");
             *self.broken.borrow_mut() = Some(why.clone());
             return Err(why);
         };
-        call.id.set(id);
         let mut left = frames.len();
         for frame in frames {
             left -= 1;
             let sent = h2.data_out(id, frame.into(), last && left == 0);
             sent.map_err(|_| Status::unavailable("the stream has ended"))?;
         }
-        Ok(())
+        Ok(id)
     }
 
     /// Starts a call to `path`, or queues it if the stream limit is reached. `last` closes the send
@@ -351,7 +388,8 @@ impl Transport {
         let h2 = &mut *self.h2.borrow_mut();
         let mut waiting = self.waiting.borrow_mut();
         if waiting.is_empty() && h2.has_room() {
-            self.open(h2, &call, path, std::iter::once(frame), last)?;
+            let reader = Reader::Call(call.clone());
+            (call.id).set(self.open(h2, reader, path, std::iter::once(frame), last)?);
         } else {
             waiting.push_back(Waiting {
                 call: call.clone(),
