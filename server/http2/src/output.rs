@@ -23,6 +23,8 @@ pub struct Output {
     /// Referenced pieces, each with the offset in `gathered` at which it belongs.
     borrowed: VecDeque<(usize, Bytes)>,
     borrowed_len: usize,
+    /// The size of the last buffer that was too large to keep. The next begins with that.
+    dropped_len: usize,
 }
 
 impl Output {
@@ -83,7 +85,7 @@ impl Output {
         if self.is_empty() {
             self.sent = 0;
             if self.gathered.capacity() > KEEP_BYTES {
-                self.gathered = Vec::new();
+                self.dropped_len = std::mem::take(&mut self.gathered).len();
             } else {
                 self.gathered.clear();
             }
@@ -98,6 +100,9 @@ impl Output {
 
     /// Returns the copy buffer, for appending only.
     pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
+        if self.gathered.capacity() == 0 {
+            self.gathered.reserve(self.dropped_len.min(COMPACT_BYTES));
+        }
         &mut self.gathered
     }
 

@@ -1,6 +1,8 @@
 //! mimalloc, with a count of the bytes that are allocated. An executor counts in a credit of its
 //! own, so that requests write to no shared cache line.
 
+mod spares;
+
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::sync::atomic::AtomicIsize;
@@ -8,6 +10,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use libmimalloc_sys::{mi_malloc, mi_realloc, mi_zalloc};
 use mimalloc::MiMalloc;
+
+use self::spares::Class;
+pub use self::spares::release_spares;
 
 /// How far a thread's count may be from what it has reported.
 const CREDIT_BYTES: isize = 128 << 10;
@@ -23,8 +28,9 @@ thread_local! {
     static BALANCE: Cell<isize> = const { Cell::new(NO_CREDIT) };
 }
 
-/// Gives this thread a credit. It must live as long as the process.
+/// Gives this thread a credit, and spare blocks. It must live as long as the process.
 pub fn open_credit() {
+    spares::open();
     if BALANCE.get() == NO_CREDIT {
         BALANCE.set(0);
     }
@@ -60,18 +66,34 @@ fn is_natural(align: usize, size: usize) -> bool {
     align <= size_of::<usize>() || align == 2 * size_of::<usize>() && size >= align
 }
 
+/// What to ask of mimalloc, so that the block can later serve any size of its class.
+#[inline]
+fn rounded(size: usize) -> usize {
+    Class::of(size).map_or(size, |class| class.bytes)
+}
+
+/// The class among whose spares a block of `layout` belongs.
+#[inline]
+fn class_of(layout: Layout) -> Option<Class> {
+    Class::of(layout.size()).filter(|_| is_natural(layout.align(), layout.size()))
+}
+
 /// An allocation that fails counts too, but ends the process.
 pub struct Counting;
 
-// SAFETY: every call goes to mimalloc, and counting neither allocates nor panics.
+// SAFETY: every block is mimalloc's, and one that has a class has all the bytes of that class.
+// Counting neither allocates nor panics.
 unsafe impl GlobalAlloc for Counting {
     // SAFETY: as in the trait.
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size() as isize);
+        if let Some(spare) = class_of(layout).and_then(spares::take) {
+            return spare.as_ptr();
+        }
         // SAFETY: the caller's duties are the same.
         unsafe {
             match is_natural(layout.align(), layout.size()) {
-                true => mi_malloc(layout.size()).cast(),
+                true => mi_malloc(rounded(layout.size())).cast(),
                 false => MiMalloc.alloc(layout),
             }
         }
@@ -83,7 +105,7 @@ unsafe impl GlobalAlloc for Counting {
         // SAFETY: the caller's duties are the same.
         unsafe {
             match is_natural(layout.align(), layout.size()) {
-                true => mi_zalloc(layout.size()).cast(),
+                true => mi_zalloc(rounded(layout.size())).cast(),
                 false => MiMalloc.alloc_zeroed(layout),
             }
         }
@@ -93,7 +115,11 @@ unsafe impl GlobalAlloc for Counting {
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
         count(-(layout.size() as isize));
         // SAFETY: the caller's duties are the same.
-        unsafe { MiMalloc.dealloc(start, layout) }
+        unsafe {
+            if !class_of(layout).is_some_and(|class| spares::keep(class, start)) {
+                MiMalloc.dealloc(start, layout);
+            }
+        }
     }
 
     // SAFETY: as in the trait.
@@ -102,7 +128,7 @@ unsafe impl GlobalAlloc for Counting {
         // SAFETY: the caller's duties are the same.
         unsafe {
             match is_natural(layout.align(), size) {
-                true => mi_realloc(start.cast(), size).cast(),
+                true => mi_realloc(start.cast(), rounded(size)).cast(),
                 false => MiMalloc.realloc(start, layout, size),
             }
         }

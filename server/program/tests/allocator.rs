@@ -1,6 +1,6 @@
 //! The allocator in a process of its own, since its count is global.
 
-use program::allocator::Counting;
+use program::allocator::{Counting, open_credit, release_spares};
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
@@ -21,7 +21,31 @@ fn check<T: Copy + Default>() {
 
 #[test]
 fn new_and_grown_blocks_are_aligned() {
-    check::<u64>();
-    check::<u128>();
-    check::<Line>();
+    for _ in ["as any thread", "as an executor"] {
+        check::<u64>();
+        check::<u128>();
+        check::<Line>();
+        open_credit();
+    }
+}
+
+#[test]
+fn spare_block_has_room_for_each_size_that_it_serves() {
+    open_credit();
+    let mut held = Vec::new();
+    for step in 0..20_000_usize {
+        let mut block = vec![step as u8; step * 7919 % 4200];
+        if step % 3 == 0 {
+            block.truncate(block.len() / 2);
+            block.shrink_to_fit();
+        }
+        held.push((step as u8, block));
+        if held.len() > 200 {
+            let (byte, block) = held.swap_remove(step * 31 % 200);
+            assert!(block.iter().all(|it| *it == byte), "{step}");
+        }
+        if step % 5000 == 0 {
+            release_spares();
+        }
+    }
 }

@@ -63,6 +63,7 @@ impl Heap for Process {
 }
 
 fn collect(is_urgent: bool) {
+    program::allocator::release_spares();
     // SAFETY: any thread may call this at any time. If mimalloc is not the global allocator (in
     // tests), there is nothing to collect.
     unsafe { mi_collect(is_urgent) };

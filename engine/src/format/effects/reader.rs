@@ -59,6 +59,11 @@ impl BatchReader {
         self.epoch
     }
 
+    /// The size of the whole batch.
+    pub fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Number of records not read yet.
     pub fn records(&self) -> u32 {
         self.left

@@ -14,6 +14,7 @@ use crate::node::cores::message::{NodeEvent, PendingMeta, ShardWait};
 use crate::node::shard::admission::needs_memory;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::head::{Head, Staged};
+use crate::node::shard::store::Buffer;
 use crate::node::shard::upkeep::coverage::Coverage;
 use crate::node::shard::writer::add_to_store;
 use crate::node::shard::{Group, LargePut, Lead};
@@ -174,7 +175,7 @@ impl Applier {
         if Epoch(reader.epoch()) >= epoch && !self.has_room(&records) {
             return Ok(false);
         }
-        let mut last = None;
+        let (mut last, buffer) = (None, buffer_of(&records, reader.bytes()));
         let (mut events, mut parts) = (Vec::new(), Vec::with_capacity(records.len()));
         for record in records {
             let (revision, count, changes) = match record {
@@ -217,7 +218,8 @@ impl Applier {
             // Skip records that are in the checkpoint or void (protocol.md, rule 10).
             if revision > floor && Epoch(reader.epoch()) >= epoch {
                 last = last.max(Some(revision));
-                if let Some(mut batch) = add_to_store(&self.data, revision, count, &changes) {
+                let staged = add_to_store(&self.data, (revision, count), &changes, buffer);
+                if let Some(mut batch) = staged {
                     batch.is_borrowed = true;
                     events.push(batch.into());
                 }
@@ -321,6 +323,19 @@ impl Applier {
         self.floor.update(|(_, from)| (settled, from));
         self.lead.enter_epoch(epoch);
         self.apply();
+    }
+}
+
+/// What a batch of `bytes` is to the values of its `records`.
+fn buffer_of(records: &[Record], bytes: usize) -> Buffer {
+    let changes = records.iter().flat_map(|record| match record {
+        Record::Changes { changes, .. } => &changes[..],
+        _ => &[],
+    });
+    let values = changes.filter_map(|change| Some(change.put.as_ref()?.value.len()));
+    match values.sum::<usize>() >= bytes / 2 {
+        true => Buffer::Dense,
+        false => Buffer::Sparse,
     }
 }
 

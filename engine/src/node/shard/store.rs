@@ -13,8 +13,7 @@ use crate::mvcc::pages::{Access, Pages};
 use crate::mvcc::{Index, PageId, Value, Version};
 use crate::node::cores::shared::writes::{DeletedEntries, SharedWrites};
 
-/// Values up to this length are copied out of the request when they are staged: a slice of it
-/// would keep the whole network buffer alive until the value is sealed.
+/// Values up to this length are copied out of a [sparse](Buffer::Sparse) buffer when staged.
 const COPY_BYTES: usize = 1024;
 
 /// One shard's data.
@@ -87,8 +86,8 @@ impl Store {
         keys.take_while(fits).collect()
     }
 
-    /// Stages one change in the index, and returns the id of its key.
-    pub fn stage(&mut self, main: i64, change: &Change) -> u32 {
+    /// Stages one change, whose value lies in such a `buffer`, and returns the id of its key.
+    pub fn stage(&mut self, main: i64, change: &Change, buffer: Buffer) -> u32 {
         let revision = Revision::new(main, i64::from(change.sub));
         let version = match &change.put {
             Some(put) => Version {
@@ -96,7 +95,7 @@ impl Store {
                 create_revision: put.create_revision,
                 version: put.version,
                 lease: put.lease,
-                value: Value::Staged(compact(&put.value)),
+                value: Value::Staged(buffer.keep(&put.value)),
             },
             None => Version::tombstone(revision),
         };
@@ -162,11 +161,21 @@ pub enum Wanted {
     Previous,
 }
 
-fn compact(bytes: &Bytes) -> Bytes {
-    if bytes.len() <= COPY_BYTES {
-        Bytes::copy_from_slice(bytes)
-    } else {
-        bytes.clone()
+/// What a value shares its memory with, which it would keep until it is sealed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Buffer {
+    /// Anything, such as the rest of a request.
+    Sparse,
+    /// Mostly other values that are staged with it.
+    Dense,
+}
+
+impl Buffer {
+    fn keep(self, value: &Bytes) -> Bytes {
+        match self == Self::Sparse && value.len() <= COPY_BYTES {
+            true => Bytes::copy_from_slice(value),
+            false => value.clone(),
+        }
     }
 }
 

@@ -28,7 +28,7 @@ use crate::node::shard::data::ShardData;
 use crate::node::shard::effort::Stop;
 use crate::node::shard::evaluate::{HEAD, conclude_pairs};
 use crate::node::shard::head::Head;
-use crate::node::shard::store::{Wanted, pair};
+use crate::node::shard::store::{Buffer, Wanted, pair};
 use crate::node::shard::{admission, head, put};
 use crate::request::txn::range_reply::PENDING;
 use crate::request::{Compare, PutReply, PutRequest};
@@ -226,7 +226,8 @@ impl Writer {
             u64::from(sent.part == 0 && sent.parts > 1),
         );
         let deletes = self.data.store.borrow().deletes(&sent.entries);
-        let events = add_to_store(&self.data, revision, sent.parts, &deletes).map(Part::from);
+        let events = add_to_store(&self.data, (revision, sent.parts), &deletes, Buffer::Sparse);
+        let events = events.map(Part::from);
         self.head.borrow_mut().deletes(revision, sent, events);
         // Tombstones grow faster than the cache would be asked to give way.
         self.data
@@ -244,7 +245,8 @@ impl Writer {
         if part == 0 && parts > 1 {
             counts::add(&self.data.context.counts.multi_part, 1);
         }
-        let events = add_to_store(&self.data, revision, parts, changes).map(Part::from);
+        let events = add_to_store(&self.data, (revision, parts), changes, Buffer::Sparse);
+        let events = events.map(Part::from);
         self.head
             .borrow_mut()
             .part(revision, part, parts, changes, events);
@@ -264,9 +266,9 @@ impl Writer {
 /// Stages the changes of one part, and returns their events if anybody watches.
 pub(super) fn add_to_store(
     shard: &ShardData,
-    revision: i64,
-    parts: u32,
+    (revision, parts): (i64, u32),
     changes: &[Change],
+    buffer: Buffer,
 ) -> Option<EventBatch> {
     shard.context.counts.changes(changes);
     let (mut store, mut wanted) = (shard.store.borrow_mut(), wanted_events(shard));
@@ -276,7 +278,7 @@ pub(super) fn add_to_store(
     }
     let mut events = Vec::with_capacity(wanted.map_or(0, |_| changes.len()));
     for change in changes {
-        let id = store.stage(revision, change);
+        let id = store.stage(revision, change, buffer);
         events.extend(wanted.map(|wanted| store.event(revision, change, id, wanted)));
     }
     (!events.is_empty()).then(|| EventBatch::new(events))
