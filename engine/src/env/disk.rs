@@ -77,10 +77,17 @@ pub trait DiskBackend {
 
 /// Writes zeros to `from..to`. Both offsets must be block-aligned.
 pub async fn write_zeros(file: &dyn FileBackend, from: u64, to: u64) -> io::Result<()> {
-    let mut at = from;
+    /// A write names one buffer of this size again and again.
+    const PIECE_BYTES: usize = 64 << 10;
+
+    let (mut at, zeros) = (from, Bytes::from_owner(DirectBuf::zeroed(PIECE_BYTES)));
     while at < to {
         let len = (to - at).min(WAL_FILL_BYTES as u64);
-        file.write(at, DirectBuf::zeroed(len as usize)).await?;
+        let left = (0..len as usize)
+            .step_by(PIECE_BYTES)
+            .map(|done| len as usize - done);
+        let pieces = left.map(|left| zeros.slice(..left.min(PIECE_BYTES)));
+        file.write_pieces(at, pieces.collect()).await?;
         at += len;
     }
     Ok(())
