@@ -8,6 +8,7 @@
 `sudo` just runs its arguments (hosts.py), since the caller is root.
 """
 
+import ctypes
 import os
 import select
 import shlex
@@ -44,10 +45,19 @@ def assignments(file: Path) -> dict[str, str]:
     return {name: value.strip('"') for name, value in pairs}
 
 
+def pidfd_open(pid: int) -> int:
+    """As `os.pidfd_open`, which a Python that was built for an old C library lacks."""
+    call_number = 434
+    descriptor: int = ctypes.CDLL(None, use_errno=True).syscall(call_number, pid, 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return descriptor
+
+
 def running(home: Path) -> int | None:
     """Returns a descriptor for the service's process, unless that has exited."""
     try:
-        process = os.pidfd_open(int((home / PID_FILE).read_text()))
+        process = pidfd_open(int((home / PID_FILE).read_text()))
     except FileNotFoundError, ProcessLookupError:
         return None
     if select.select([process], [], [], 0)[0]:
@@ -58,7 +68,7 @@ def running(home: Path) -> int | None:
 
 def stop(home: Path, how: signal.Signals = signal.SIGTERM) -> None:
     if (process := running(home)) is not None:
-        signal.pidfd_send_signal(process, how)
+        os.kill(int((home / PID_FILE).read_text()), how)
         select.select([process], [], [], 180)
         os.close(process)
     (home / PID_FILE).unlink(missing_ok=True)

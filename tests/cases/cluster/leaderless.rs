@@ -245,8 +245,6 @@ fn a_forwarded_write_ends_at_its_deadline_and_is_never_repeated() {
             }
         };
         signal(libc::SIGSTOP);
-        let is_stopped = |at: usize| targets[at % 3].process().is_stopped();
-        testkit::wait::until(|| is_stopped(leader) && is_stopped(leader + 2));
         let hurried = client.clone().with_metadata(&[("grpc-timeout", "100m")]);
         assert_eq!(told(hurried.put_pair("k", "v").await).0, 4);
         signal(libc::SIGCONT);

@@ -65,10 +65,10 @@ fn only_allowed_common_names_are_admitted() {
 #[ignore = "tests/run compat"]
 fn only_allowed_hosts_are_admitted() {
     let pki = Pki::new();
-    let welcome = ["A.etcd", "*.etcd", "b.test", "c_d.1", "::ffff:10.0.0.1"];
+    let (welcome, mapped) = (["A.etcd", "*.etcd", "b.test", "c_d.1"], ["::ffff:10.0.0.1"]);
     let others = ["etcd", "*.a.etcd", "*", "a*.etcd", "a.etcd.", "10.0.0.2"];
     let names = [&welcome[..], &others].concat();
-    for (serial, name) in (2..).zip(&names) {
+    for (serial, name) in (2..).zip(names.iter().chain(&mapped)) {
         // The common name is an allowed host, and must not count.
         pki.0.make_as(name, serial, &[name], |params| {
             params.distinguished_name.push(DnType::CommonName, "a.etcd");
@@ -78,6 +78,10 @@ fn only_allowed_hosts_are_admitted() {
     for kind in [Kind::Etcd, Kind::Stoa(1)] {
         let (server, [url, _]) = start(kind, &pki, setting);
         assert_eq!(admitted(&pki, &url, &names), welcome, "{:?}", server.kind);
+        // etcd admits it only if it was built with a Go before 1.27.
+        if !matches!(server.kind, Kind::Etcd) {
+            assert_eq!(admitted(&pki, &url, &mapped), mapped);
+        }
     }
 }
 

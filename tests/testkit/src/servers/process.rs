@@ -167,7 +167,7 @@ impl Process {
         }
     }
 
-    /// Sends `signal` to this process alone.
+    /// Sends `signal` to this process alone. After SIGSTOP, it waits until that has stopped.
     pub fn signal(&self, signal: i32) -> io::Result<()> {
         if self.ended.is_some() {
             return Err(io::Error::new(
@@ -177,18 +177,23 @@ impl Process {
         }
         let pid = libc::pid_t::try_from(self.pid()).map_err(io::Error::other)?;
         // SAFETY: kill takes two integers; the pid is our unreaped child, so it is not reused.
-        if unsafe { libc::kill(pid, signal) } == 0 {
-            return Ok(());
+        if unsafe { libc::kill(pid, signal) } != 0 {
+            return Err(io::Error::last_os_error());
         }
-        Err(io::Error::last_os_error())
+        if signal == libc::SIGSTOP {
+            // The threads run on until one of them gets a CPU and takes the signal.
+            crate::wait::until(|| self.is_stopped());
+        }
+        Ok(())
     }
 
-    /// Whether all threads have stopped. They run on for a while after SIGSTOP is sent.
-    pub fn is_stopped(&self) -> bool {
+    /// Whether no thread will run more of the program: each has stopped or ended, or will stop as
+    /// it leaves the kernel.
+    fn is_stopped(&self) -> bool {
         let threads = fs::read_dir(format!("/proc/{}/task", self.pid()));
         threads.into_iter().flatten().flatten().all(|thread| {
             let status = fs::read_to_string(thread.path().join("status"));
-            status.is_ok_and(|it| it.contains("\nState:\tT"))
+            !status.is_ok_and(|it| it.contains("\nState:\tR") || it.contains("\nState:\tS"))
         })
     }
 
