@@ -12,7 +12,7 @@ use engine::memory::segments::SEGMENT_BYTES_MAX;
 const EXCEPT_ADVISED: libc::c_ulong = 1 << 1;
 
 /// The huge segments that wait for an executor, beside the one in the thread's hands.
-const READY_SEGMENTS: usize = 4;
+const READY_SEGMENTS: usize = 2;
 
 /// Without a CPU of its own, the thread rests so many times as long as its last huge page took.
 const REST_TIMES: u32 = 32;

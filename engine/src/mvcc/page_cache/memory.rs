@@ -13,7 +13,7 @@ const HOLE_PARTS: usize = 16;
 /// A segment has at most 1/N of the memory that the cache may have.
 const SHARE_SEGMENTS: usize = 32;
 /// A segment has at most 1/N of the memory that the cache has, so a small store stays small.
-const RESIDENT_SEGMENTS: usize = 2;
+const RESIDENT_SEGMENTS: usize = 8;
 /// A page of over 1/N of a segment gets one of its own size.
 const SEGMENT_PAGES: usize = 8;
 
