@@ -5,17 +5,21 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::group::distance::hold_max;
+use crate::group::distance::{FAR, hold_max};
 
 /// With fewer unsettled revisions, nothing is held.
 const BUSY_REVISIONS: i64 = 8;
 
 /// Batches of this many revisions gain little by growing.
-const AMPLE_REVISIONS: i64 = 16;
+const AMPLE_REVISIONS: i64 = 64;
 
 /// The clients of a round write again once it has settled. The next one waits for them, for 1/N of
 /// the time that it took.
 const LINGER_PARTS: u64 = 4;
+
+/// How long a round holds the next between near members. It takes so long only if the CPUs or disks
+/// are saturated, and a further round would cost them more.
+const NEAR_HOLD_MAX: Duration = Duration::from_millis(20);
 
 /// One per node, shared by all cores.
 #[derive(Debug, Default)]
@@ -67,10 +71,14 @@ impl Rounds {
             let time = Duration::from_nanos(end_ns - now_ns);
             return Some(Hold { time, until });
         }
+        let longest = match round_trip < FAR {
+            true => NEAR_HOLD_MAX,
+            false => hold_max(round_trip),
+        };
         *round = Round {
             last,
             began_ns: now_ns,
-            due_ns: now_ns + hold_max(round_trip).as_nanos() as u64,
+            due_ns: now_ns + longest.as_nanos() as u64,
         };
         None
     }
@@ -80,7 +88,7 @@ impl Rounds {
 mod tests {
     use super::*;
 
-    const ROUND_NS_MAX: u64 = 5_000_000;
+    const ROUND_NS_MAX: u64 = 20_000_000;
     const NEAR: (u16, Duration) = (16, Duration::ZERO);
 
     fn held(ns: u64, until: Option<i64>) -> Option<Hold> {
