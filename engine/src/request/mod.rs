@@ -331,6 +331,17 @@ pub struct TxnReply {
     pub responses: Vec<OpReply>,
 }
 
+impl TxnReply {
+    /// That of a transaction whose compare has held, and whose only operation was this put.
+    pub fn of_swap(put: PutReply) -> Self {
+        Self {
+            revision: put.revision,
+            succeeded: true,
+            responses: vec![OpReply::Put(put)],
+        }
+    }
+}
+
 /// Response to one operation of a transaction.
 #[derive(Clone, Debug)]
 pub enum OpReply {

@@ -21,6 +21,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod migration;
+mod plain_write;
 mod queue;
 mod queue_watch;
 mod relay;
@@ -36,11 +37,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::env::prefetch::prefetched;
 use engine::env::task::{boxed, spawn};
 use engine::error::Error;
 use engine::ids::MemberId;
 use engine::node::frontend::leader::CallFailure;
 use engine::node::resources::in_flight::Load;
+use engine::request::wait::Wait;
 use futures::lock::Mutex;
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -365,6 +368,17 @@ impl Api {
         if method == Method::KvRange {
             return self.range(message, meta).await;
         }
+        if self.core.context().order.is_open() && plain_write::is_likely(self, method, &message) {
+            let staged = match plain_write::stage(self, method, &message) {
+                Some(Ok(staged)) => Some(staged),
+                None | Some(Err(Error::NoLeader)) => None,
+                Some(Err(error)) => return Err(error.into()),
+            };
+            if let Some(staged) = staged {
+                let _waiting = Wait::Commit.begin();
+                return plain_write::respond(self, method, staged.await);
+            }
+        }
         let links = match &self.links {
             Some(links) if !self.is_alone() => links,
             // A sole member, or one that the sender of a forwarded call considers the leader.
@@ -381,7 +395,7 @@ impl Api {
                 answer => return answer.map_err(|it| proposal_lost(method, it)),
             }
         }
-        boxed(|| self.route_as_follower(links, method, message, meta))
+        prefetched(|| self.route_as_follower(links, method, message, meta))
             .await
             .map_err(|it| proposal_lost(method, it))
     }

@@ -11,6 +11,16 @@ const HAS_VOUCH: u8 = 0x80;
 
 const _: () = assert!(Method::ALL.len() <= HAS_VOUCH as usize);
 
+/// By method, the header without a vouch or credentials.
+static BARE_HEADS: [[u8; 2]; Method::ALL.len()] = {
+    let (mut heads, mut method) = ([[0; 2]; _], 0);
+    while method < heads.len() {
+        heads[method][0] = method as u8;
+        method += 1;
+    }
+    heads
+};
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallHead {
     pub method: Method,
@@ -21,6 +31,9 @@ pub struct CallHead {
 impl CallHead {
     /// One byte for the method, any vouch, and the credentials.
     pub fn encode(&self) -> Bytes {
+        if self.vouch.is_none() && self.credentials == Credentials::None {
+            return Bytes::from_static(&BARE_HEADS[self.method as usize]);
+        }
         let mut head = Vec::with_capacity(self.encoded_len());
         head.put_u8(self.method as u8 | self.vouch.map_or(0, |_| HAS_VOUCH));
         if let Some(vouch) = self.vouch {

@@ -2,13 +2,16 @@
 //! may have its keys. An attempt that halts has changed nothing, and is repeated: with a permit
 //! like a large read (see `heavy`), when a shard has room, or on all shards.
 
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::WRITE_ATTEMPTS_MAX;
 use crate::memory::Charge;
+use crate::node::cores::context::mailbox::Receiver;
 use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::{Reply, RunTxn, WaitForRoom, Written, size};
 use crate::node::execution::shards::Shards;
@@ -25,9 +28,21 @@ use crate::request::txn::job::{Deletes, Halt, WriteLimits};
 use crate::request::txn::plan::{FlatOp, Invalid, TxnPlan};
 use crate::request::wait::Wait;
 use crate::request::{
-    DeleteReply, DeleteRequest, OpReply, PutReply, PutRequest, RangeRequest, TxnReply, TxnRequest,
-    check,
+    Compare, DeleteReply, DeleteRequest, OpReply, PutReply, PutRequest, RangeRequest, TxnReply,
+    TxnRequest, check,
 };
+
+/// A put that has its revision. It ends once that is settled, or its outcome has become unknown.
+pub struct StagedPut(Receiver);
+
+impl Future for StagedPut {
+    type Output = Result<PutReply, Error>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let answer = Pin::new(&mut self.0).poll(cx);
+        answer.map(|answer| PutReply::restore(answer?))
+    }
+}
 
 /// Runs the puts, deletes and transactions of a core's clients.
 pub struct Writes {
@@ -109,6 +124,54 @@ impl Writes {
         let shard = shard_of(&request.key, self.context.shards);
         let _waiting = Wait::Commit.begin();
         self.shards.ask(shard, request.clone()).await
+    }
+
+    /// Whether this core has the shard of `key`.
+    pub fn is_here(&self, key: &[u8]) -> bool {
+        self.shards
+            .get(shard_of(key, self.context.shards))
+            .is_some()
+    }
+
+    /// Begins a put within this call. `None` if it needs [`Writes::put`], and then nothing has
+    /// happened: it would wait or go to another core, or its refusal would have to be confirmed.
+    pub fn stage_put(&self, request: &PutRequest) -> Option<Result<StagedPut, Error>> {
+        check::put(request).ok()?;
+        let cost = check::put_cost(request);
+        self.stage(None, request, request.stamp, (cost, cost as usize))
+    }
+
+    /// The same for a transaction that compares one key and puts it, if its compare holds.
+    /// [`TxnReply::of_swap`] makes its reply.
+    pub fn stage_swap(&self, plan: &TxnPlan, stamp: u64) -> Option<Result<StagedPut, Error>> {
+        let (compare, put) = plan.as_swap()?;
+        let staged = self.stage(Some(compare), put, stamp, (plan.quota_bytes, plan.bytes))?;
+        counts::add(&self.context.counts.txns, 1);
+        Some(staged)
+    }
+
+    fn stage(
+        &self,
+        compare: Option<&Compare>,
+        put: &PutRequest,
+        stamp: u64,
+        (quota_bytes, bytes): (u64, usize),
+    ) -> Option<Result<StagedPut, Error>> {
+        let context = &self.context;
+        let shard = self.shards.get(shard_of(&put.key, context.shards))?;
+        if context.space.exceeds_quota(quota_bytes) || self.check_alarms(true).is_err() {
+            return None;
+        }
+        let (responder, receiver) = match context.mailbox.local(Some(bytes)) {
+            Ok(channel) => channel,
+            Err(error) => return Some(Err(error)),
+        };
+        match here::put_at_once(shard, compare, put, stamp)? {
+            Ok(reply) => (context.settler).respond_at(reply.revision, responder, reply.erase()),
+            Err(Error::KeyNotFound | Error::LeaseNotFound) => return None,
+            Err(error) => return Some(Err(error)),
+        }
+        Some(Ok(StagedPut(receiver)))
     }
 
     /// Deletes keys.

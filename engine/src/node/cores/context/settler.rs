@@ -65,7 +65,7 @@ impl Settler {
         if revision <= self.order.settled() {
             return self.mailbox.respond(responder, Ok(answer));
         }
-        {
+        let is_first = {
             let mut waiters = self.waiters.borrow_mut();
             let mut at = waiters.len();
             // Search from the back: only responses to multi-shard operations and no-ops arrive out
@@ -81,8 +81,11 @@ impl Settler {
                     answer,
                 },
             );
+            at == 0
+        };
+        if is_first {
+            self.publish();
         }
-        self.publish();
     }
 
     /// Number of responses waiting for their revision to settle.

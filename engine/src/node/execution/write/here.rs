@@ -7,16 +7,17 @@ use futures::FutureExt;
 use smallvec::SmallVec;
 
 use crate::env::task::start;
+use crate::error::Error;
 use crate::node::cores::message::{Responder, RunTxn};
 use crate::node::execution::shards::Shards;
 use crate::node::execution::write::commit::{Preconditions, stage_sent};
 use crate::node::execution::write::evaluate::Evaluator;
 use crate::node::execution::write::steps::{Committed, Prepared, conclude, respond};
-use crate::node::shard::admission;
 use crate::node::shard::effort::Stop;
+use crate::node::shard::{Shard, admission};
 use crate::request::footprint::Footprint;
 use crate::request::txn::job::Halt;
-use crate::request::{OpReply, TxnReply};
+use crate::request::{Compare, PutReply, PutRequest, TxnReply};
 
 /// After so many loads a write keeps a claim, so that others cannot outdate its pages forever.
 const UNCLAIMED_LOADS_MAX: usize = 16;
@@ -33,23 +34,30 @@ pub(crate) fn serve(shards: Rc<Shards>, txn: RunTxn, responder: Responder) {
 
 /// Runs a swap as a put, if its compare holds and it waits for nothing.
 fn swap(shards: &Shards, txn: &RunTxn) -> Option<Result<Committed, Halt>> {
-    let ((compare, put), context) = (txn.plan.as_swap()?, &shards.context);
+    let (compare, put) = txn.plan.as_swap()?;
     let shard = shards.own(txn.plan.op_owners[0]?);
-    Preconditions::begin(context, txn.stamp).ok()?;
+    let ended = put_at_once(shard, Some(compare), put, txn.stamp)?;
+    let committed = |put| (Box::new(TxnReply::of_swap(put)), true);
+    Some(ended.map(committed).map_err(Halt::from))
+}
+
+/// Stages `put` unless it would have to wait, or its key fails `compare`.
+pub(crate) fn put_at_once(
+    shard: &Shard,
+    compare: Option<&Compare>,
+    put: &PutRequest,
+    stamp: u64,
+) -> Option<Result<PutReply, Error>> {
+    let context = &shard.context;
+    Preconditions::begin(context, stamp).ok()?;
     if !admission::is_unhindered(shard) || context.claims.is_taken(|| Footprint::of_put(put)) {
         return None;
     }
-    let reply = match shard.writer.put_if(Some(compare), put) {
-        Ok(reply) => reply?,
-        Err(Stop::Refused(_, error)) => return Some(Err(error.into())),
-        Err(_) => return None,
-    };
-    let reply = TxnReply {
-        revision: reply.revision,
-        succeeded: true,
-        responses: vec![OpReply::Put(reply)],
-    };
-    Some(Ok((Box::new(reply), true)))
+    match shard.writer.put_if(compare, put) {
+        Ok(reply) => reply.map(Ok),
+        Err(Stop::Refused(_, error)) => Some(Err(error)),
+        Err(_) => None,
+    }
 }
 
 async fn run(shards: &Shards, txn: &RunTxn) -> Result<Committed, Halt> {
