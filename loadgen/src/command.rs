@@ -4,6 +4,9 @@
 use std::process::ExitCode;
 use std::rc::Rc;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+
 use crate::client::Options;
 use crate::guard::{Guard, Safety, Scope};
 use crate::progress::Stop;
@@ -51,7 +54,10 @@ pub fn run<T>(
 fn on_one_thread<T>(measure: impl AsyncFnOnce(Stop) -> Result<T, String>) -> Result<T, String> {
     let stop = Stop::listen().map_err(|e| format!("cannot install signal handlers: {e}"))?;
     let runtime = crate::threads::runtime().map_err(|e| format!("cannot start: {e}"))?;
-    tokio::task::LocalSet::new().block_on(&runtime, measure(stop))
+    // The set polls its main future whenever any task is woken. This passes on only its own wakes.
+    let mut main = FuturesUnordered::from_iter([measure(stop)]);
+    let ended = tokio::task::LocalSet::new().block_on(&runtime, main.next());
+    ended.expect("it has one future")
 }
 
 /// Prints why the command `name` cannot be run.

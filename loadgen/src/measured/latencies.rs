@@ -25,6 +25,10 @@ impl Latencies {
         self.0.saturating_record(nanos);
     }
 
+    pub fn note_times(&mut self, nanos: u64, count: u64) {
+        self.0.saturating_record_n(nanos, count);
+    }
+
     pub fn add(&mut self, other: &Latencies) {
         self.0.add(&other.0).expect("their bounds are the same");
     }

@@ -60,7 +60,12 @@ impl Record {
 
     /// Notes an operation that succeeded at `now`, and whose latency runs from `since`.
     pub fn took(&self, name: &'static str, due: Instant, since: Instant, now: Instant) {
-        self.with(|window| window.took(name, due, nanos(now - since), now));
+        self.with(|window| window.took((name, 1), due, nanos(now - since), now));
+    }
+
+    /// The same for `count` operations that were sent together when they were `due`.
+    pub(super) fn all_took(&self, name: &'static str, count: u64, due: Instant, now: Instant) {
+        self.with(|window| window.took((name, count), due, nanos(now - due), now));
     }
 
     pub fn failed(&self, status: &Status, due: Instant, count: u64) {
@@ -109,7 +114,13 @@ impl Window {
         self.results.steps.get_mut(last.min(place as usize))
     }
 
-    fn took(&mut self, name: &'static str, due: Instant, latency_ns: u64, now: Instant) {
+    fn took(
+        &mut self,
+        (name, count): (&'static str, u64),
+        due: Instant,
+        latency_ns: u64,
+        now: Instant,
+    ) {
         if now < self.from || due >= self.to {
             return;
         }
@@ -119,18 +130,21 @@ impl Window {
             self.tallies.len() - 1
         });
         if self.contains(due) {
-            self.tallies[place].1.latencies.note(latency_ns);
+            self.tallies[place]
+                .1
+                .latencies
+                .note_times(latency_ns, count);
             if let Some(step) = self.step(due) {
-                step.tally.latencies.note(latency_ns);
+                step.tally.latencies.note_times(latency_ns, count);
             }
         }
         if self.contains(now) {
-            self.tallies[place].1.completed += 1;
+            self.tallies[place].1.completed += count;
             if let Some(step) = self.step(now) {
-                step.tally.completed += 1;
+                step.tally.completed += count;
             }
             self.advance(now - self.from);
-            self.interval.note(latency_ns);
+            self.interval.note_times(latency_ns, count);
         }
     }
 

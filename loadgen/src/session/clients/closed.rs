@@ -27,6 +27,7 @@ pub(super) async fn run<S: Source>(
     let mut clients = Vec::from_iter(clients.into_iter().map(Some));
     let mut away = FuturesUnordered::new();
     let (mut now, mut in_flight, mut ended) = (Instant::now(), 0, Vec::new());
+    let mut succeeded = Vec::new();
     loop {
         let is_running = now < all.timetable.end() && !all.stopping.get();
         let channel = slot.usable();
@@ -65,12 +66,17 @@ pub(super) async fn run<S: Source>(
             let client = clients[place].as_mut().expect("it waits here");
             let due = current[place].take().expect("it has an operation");
             match pipeline.answer(place, |start| client.answered(start)) {
-                Ok(Ok(name)) => all.record.took(name, due, due, now),
+                Ok(Ok(name)) => succeeded.push((due, name)),
                 Ok(Err(status)) | Err(status) => all.record.failed(&status, due, 1),
             }
             in_flight -= 1;
             free.push(place);
         }
+        for alike in succeeded.chunk_by(PartialEq::eq) {
+            let (due, name) = alike[0];
+            all.record.all_took(name, alike.len() as u64, due, now);
+        }
+        succeeded.clear();
         // Operations that never wait must not starve the connection's task.
         tokio::task::coop::consume_budget().await;
     }

@@ -116,6 +116,10 @@ impl<S> Connection<S> {
             return Ok(());
         }
         let result = self.header_list(&block, handler);
+        if self.role == Role::Client {
+            let whole = (block.frames == 0).then_some(piece);
+            (self.prediction).learn(whole, block.end_stream, &mut self.list);
+        }
         self.list.clear();
         result
     }

@@ -2,6 +2,7 @@
 //! and `send` writes frames. This file holds their shared state.
 
 mod headers;
+mod prediction;
 mod receive;
 mod schedule;
 mod send;
@@ -15,6 +16,7 @@ use crate::error::{Code, ConnectionError};
 use crate::frame::{self, PREFACE, WINDOW_DEFAULT, kind, setting};
 use crate::hpack::{self, Fields};
 use crate::output::Output;
+use prediction::Prediction;
 use schedule::Schedule;
 pub use send::{Block, Encoded};
 pub use streams::Closed;
@@ -90,6 +92,7 @@ pub struct Connection<S> {
     decoder: hpack::Decoder,
     encoder: hpack::Encoder,
     list: hpack::List,
+    prediction: Prediction,
     /// The part of the client preface that is still expected.
     preface: &'static [u8],
     /// Whether the peer's initial SETTINGS frame has arrived.
@@ -159,6 +162,7 @@ impl<S> Connection<S> {
             decoder: hpack::Decoder::default(),
             encoder: hpack::Encoder::default(),
             list: hpack::List::default(),
+            prediction: Prediction::default(),
             preface: if role == Role::Server { PREFACE } else { &[] },
             greeted: false,
             partial: Vec::new(),

@@ -62,6 +62,10 @@ impl<S> Connection<S> {
             }
         }
         while self.work < work_max {
+            if let Some(rest) = self.predicted(input, handler) {
+                input = rest?;
+                continue;
+            }
             let frame = Head::read(input).map(check_len).transpose()?;
             let frame =
                 frame.and_then(|head| Some((head, input.get(HEAD_BYTES..)?.get(..head.len)?)));

@@ -150,6 +150,30 @@ fn answer(server: &mut Side, id: u32, body: Vec<u8>) {
 }
 
 #[test]
+fn repeated_header_block_means_what_the_table_says_now() {
+    // A new status takes the place of the last in the table, so its second block has the same byte.
+    let statuses = ["0", "0", "0", "5", "5", "5", "0", "14", "14", "5", "5"];
+    let (mut client, mut server) = pair();
+    let ids = statuses.map(|_| open(&mut client, "/call", true));
+    settle(&mut client, &mut server, usize::MAX);
+    for (id, status) in ids.iter().zip(statuses) {
+        let head = |block: &mut Block<'_>| block.common(b":status", b"200");
+        server.h2.headers_out(*id, false, head).unwrap();
+        let body = Bytes::from(id.to_string());
+        server.h2.data_out(*id, body.into(), false).unwrap();
+        let trailers = [(&b"grpc-status"[..], status.as_bytes(), true)];
+        server.h2.trailers_out(*id, &trailers).unwrap();
+    }
+    settle(&mut client, &mut server, usize::MAX);
+    let expected = ids.into_iter().zip(statuses.map(String::from));
+    assert_eq!(client.notes.trailers, Vec::from_iter(expected));
+    for id in ids {
+        assert_eq!(client.notes.bodies[&id], id.to_string().as_bytes());
+    }
+    assert_eq!(client.h2.open_streams(), 0);
+}
+
+#[test]
 fn calls_survive_any_fragmentation() {
     for cut in [1, 5, 9, 100, 16_393, usize::MAX] {
         let (mut client, mut server) = pair();
