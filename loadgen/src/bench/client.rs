@@ -79,9 +79,9 @@ impl Shared {
             first = u64::try_from(since.as_nanos()).unwrap_or(u64::MAX);
         }
         let start = (number as usize).wrapping_mul(31) % (size.max(MARK_BYTES) + 1);
-        let mark = (self.load.seed.to_be_bytes(), first.to_be_bytes());
-        value.extend_from_slice(&mark.1[..size.min(8)]);
-        value.extend_from_slice(&mark.0[..(size - value.len()).min(8)]);
+        let mark = u128::from(first) << 64 | u128::from(self.load.seed);
+        value.extend_from_slice(&mark.to_be_bytes());
+        value.truncate(size);
         let left = size - value.len();
         value.extend_from_slice(&self.noise[start..start + left]);
     }

@@ -348,7 +348,15 @@ impl Transport {
             path.clone_into(last_path);
             *head = Encoded::default();
         }
-        let Some(id) = h2.open(reader, false, |block| block.repeated(head, fields)) else {
+        let (mut frames, fields) = (frames.peekable(), |block: &mut Block<'_>| {
+            block.repeated(head, fields)
+        });
+        let is_only = last && frames.len() == 1;
+        let opened = match frames.next_if(|frame| is_only && h2.can_send_whole(frame.len())) {
+            Some(frame) => h2.open_whole(reader, fields, &frame),
+            None => h2.open(reader, false, fields),
+        };
+        let Some(id) = opened else {
             // In-flight calls continue. Marking the connection broken makes later callers
             // reconnect.
             let why = Status::unavailable("the connection has run out of stream IDs");

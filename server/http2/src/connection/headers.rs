@@ -130,7 +130,7 @@ impl<S> Connection<S> {
         handler: &mut H,
     ) -> Result {
         let (id, end) = (block.id, block.end_stream);
-        if self.streams.get(id).is_some() {
+        if self.streams.get_mut(id).is_some() {
             return self.more_headers(block, handler);
         }
         if self.role == Role::Client {

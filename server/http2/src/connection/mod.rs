@@ -1,6 +1,7 @@
 //! One endpoint of a connection. `receive` handles incoming frames, `headers` handles header blocks
 //! and `send` writes frames. This file holds their shared state.
 
+mod awaiting;
 mod headers;
 mod prediction;
 mod receive;
@@ -167,7 +168,7 @@ impl<S> Connection<S> {
             greeted: false,
             partial: Vec::new(),
             block: None,
-            streams: Streams::default(),
+            streams: Streams::new(config.stream_window_bytes),
             sending: Schedule::default(),
             forgotten: VecDeque::new(),
             skipped: VecDeque::new(),

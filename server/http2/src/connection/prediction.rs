@@ -1,10 +1,8 @@
-//! Header prediction for a client. Most responses are three adjacent frames, whose two header blocks
+//! Header prediction for a client. Most responses are three adjacent frames, whose header blocks
 //! have the same bytes as in the response before. Those are taken together, and not decoded again.
 
 use super::receive::FRAME_WORK;
-use super::streams::End;
 use super::{Connection, Handler};
-use crate::error::Result;
 use crate::frame::{HEAD_BYTES, Head, PAYLOAD_BYTES_DEFAULT, flag, kind};
 use crate::hpack::List;
 
@@ -46,15 +44,16 @@ impl Prediction {
         }
         let id = Head::read(input)?.stream;
         let mut payload = |kind, flags| {
-            let head = Head::read(input)?;
-            let (payload, rest) = input[HEAD_BYTES..].split_at_checked(head.len)?;
-            *input = rest;
-            ((head.kind, head.flags, head.stream) == (kind, flags, id)).then_some(payload)
+            let (&[a, b, c, ref tail @ ..], rest) = input.split_first_chunk::<HEAD_BYTES>()?;
+            let [s0, s1, s2, s3] = id.to_be_bytes();
+            let payload;
+            (payload, *input) = rest.split_at_checked(u32::from_be_bytes([0, a, b, c]) as usize)?;
+            (*tail == [kind, flags, s0, s1, s2, s3]).then_some(payload)
         };
-        payload(kind::HEADERS, flag::END_HEADERS).filter(|it| it.iter().eq(headers))?;
+        payload(kind::HEADERS, flag::END_HEADERS).filter(|it| *it == headers)?;
         let data = payload(kind::DATA, 0)?;
         payload(kind::HEADERS, flag::END_HEADERS | flag::END_STREAM)
-            .filter(|it| it.iter().eq(trailers))?;
+            .filter(|it| *it == trailers)?;
         (1..=PAYLOAD_BYTES_DEFAULT)
             .contains(&data.len())
             .then_some((id, data))
@@ -62,32 +61,31 @@ impl Prediction {
 }
 
 impl<S> Connection<S> {
-    /// Handles the response with which `input` begins, if it is as predicted, and returns the rest.
-    /// The handler gets the same calls as from the three frames.
+    /// Handles the response with which `input` begins, if it is as predicted and its request was
+    /// sent whole, and returns the rest. The handler gets the same calls as from the three frames.
     pub(super) fn predicted<'a, H: Handler<Stream = S>>(
         &mut self,
         mut input: &'a [u8],
         handler: &mut H,
-    ) -> Option<Result<&'a [u8]>> {
+    ) -> Option<&'a [u8]> {
         let (id, data) = self.prediction.take(&mut input)?;
-        let (stream, len) = (self.streams.get_mut(id)?, data.len() as i64);
-        let is_usual = matches!(stream.end, End::Sent) && !stream.received_end;
-        if !is_usual || self.block.is_some() || len > stream.receive_window.min(self.receive_window)
-        {
+        let (len, window) = (data.len() as i64, self.config.stream_window_bytes);
+        if self.block.is_some() || len > self.receive_window.min(window.into()) {
             return None;
         }
+        let mut user = self.streams.take_sent(id)?;
         let [headers, trailers] = self.prediction.0.each_ref().map(|it| it.list.fields());
-        let handled = (handler.headers(id, &mut stream.user, headers, false))
-            .and_then(|()| handler.data(id, &mut stream.user, data, false))
-            .and_then(|_| handler.headers(id, &mut stream.user, trailers, true));
+        let handled = (handler.headers(id, &mut user, headers, false))
+            .and_then(|()| handler.data(id, &mut user, data, false))
+            .and_then(|_| handler.headers(id, &mut user, trailers, true));
         self.receive_window -= len;
         self.consumed(len);
         self.work += 3 * FRAME_WORK + data.len();
         (self.finished, self.idle_frames) = (self.finished + 3, 0);
-        match handled {
-            Ok(()) => drop(self.take_out(id)),
-            Err(code) => return Some(self.fail(id, code, handler).map(|()| input)),
+        if let Err(code) = handled {
+            // The stream has ended on both sides, so the peer needs no reset.
+            handler.reset(id, user, code, 0);
         }
-        Some(Ok(input))
+        Some(input)
     }
 }

@@ -63,7 +63,7 @@ impl<S> Connection<S> {
         }
         while self.work < work_max {
             if let Some(rest) = self.predicted(input, handler) {
-                input = rest?;
+                input = rest;
                 continue;
             }
             let frame = Head::read(input).map(check_len).transpose()?;

@@ -43,6 +43,11 @@ impl Schedule {
         self.initial + stream.distance
     }
 
+    /// The send window of a new stream.
+    pub fn initial(&self) -> i64 {
+        self.initial
+    }
+
     /// Applies the peer's new initial window size.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! Writes outgoing frames.
 
+use super::awaiting::Sent;
 use super::streams::{Closed, End, OwnedField, SendState, Stream};
 use super::{Connection, GoAwayState, Handler, KEEPALIVE_PING, Role, SHUTDOWN_PING};
 use crate::error::Code;
@@ -14,6 +15,9 @@ const OUTPUT_MARK_BYTES: usize = 512 << 10;
 
 /// Largest DATA frame, whatever the peer allows. Other streams cannot pass a frame.
 const DATA_BYTES_MAX: usize = 64 << 10;
+
+/// A longer body is not worth a copy.
+const WHOLE_BYTES_MAX: usize = 4 << 10;
 
 /// Encodes the fields of a header block. Add pseudo-headers first.
 #[derive(Debug)]
@@ -60,12 +64,7 @@ impl<S> Connection<S> {
     /// Opens a stream (clients only). Returns `None` and drops `user` if the peer's stream limit is
     /// reached, the peer has sent GOAWAY or stream IDs are exhausted.
     pub fn open(&mut self, user: S, end: bool, fields: impl FnOnce(&mut Block<'_>)) -> Option<u32> {
-        let full = self.streams.len() >= self.peer_streams_max as usize;
-        if full || self.peer_goaway.is_some() || i64::from(self.own_next) > WINDOW_MAX {
-            return None;
-        }
-        let id = self.own_next;
-        self.own_next += 2;
+        let id = self.next_id()?;
         let window = i64::from(self.config.stream_window_bytes);
         let mut stream = Stream::new(user, window, self.turn);
         if end {
@@ -74,6 +73,38 @@ impl<S> Connection<S> {
         self.streams.insert(id, stream);
         self.write_headers(id, end, fields);
         Some(id)
+    }
+
+    /// Whether a body of `len` bytes is short and could be sent now.
+    #[must_use]
+    pub fn can_send_whole(&self, len: usize) -> bool {
+        let window = self.sending.initial().min(self.send_window);
+        len <= WHOLE_BYTES_MAX && len as i64 <= window && self.out.len() < OUTPUT_MARK_BYTES
+    }
+
+    /// As [`Connection::open`], and sends the whole `body`, which it [can](Self::can_send_whole).
+    pub fn open_whole(
+        &mut self,
+        user: S,
+        fields: impl FnOnce(&mut Block<'_>),
+        body: &[u8],
+    ) -> Option<u32> {
+        assert!(self.can_send_whole(body.len()), "the windows have room");
+        let (id, body_bytes) = (self.next_id()?, body.len() as u32);
+        self.write_headers(id, false, fields);
+        frame::write(self.out.tail(), kind::DATA, flag::END_STREAM, id, body);
+        self.send_window -= i64::from(body_bytes);
+        self.streams.insert_sent(id, Sent { user, body_bytes });
+        Some(id)
+    }
+
+    fn next_id(&mut self) -> Option<u32> {
+        let full = self.streams.len() >= self.peer_streams_max as usize;
+        if full || self.peer_goaway.is_some() || i64::from(self.own_next) > WINDOW_MAX {
+            return None;
+        }
+        self.own_next += 2;
+        Some(self.own_next - 2)
     }
 
     /// Sends headers on an open stream.

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
+use super::awaiting::{Awaiting, Sent};
 use crate::pieces::Pieces;
 
 /// The stream is not open, or was ended from this side.
@@ -114,21 +115,25 @@ impl Hasher for IdHasher {
 pub(super) struct Streams<S> {
     /// Boxed, since the table would move each several times.
     by_id: HashMap<u32, Box<Stream<S>>, BuildHasherDefault<IdHasher>>,
+    /// Each moves to `by_id` when it is looked at.
+    awaiting: Awaiting<S>,
+    /// The receive window with which those begin.
+    window_bytes: u32,
     #[cfg(test)]
     pub looks: std::cell::Cell<usize>,
 }
 
-impl<S> Default for Streams<S> {
-    fn default() -> Self {
+impl<S> Streams<S> {
+    pub fn new(window_bytes: u32) -> Self {
         Self {
             by_id: HashMap::default(),
+            awaiting: Awaiting::default(),
+            window_bytes,
             #[cfg(test)]
             looks: std::cell::Cell::default(),
         }
     }
-}
 
-impl<S> Streams<S> {
     #[cfg(test)]
     fn looked(&self, count: usize) {
         self.looks.set(self.looks.get() + count);
@@ -138,19 +143,49 @@ impl<S> Streams<S> {
     fn looked(&self, _: usize) {}
 
     pub fn len(&self) -> usize {
-        self.by_id.len()
+        self.by_id.len() + self.awaiting.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
+        self.len() == 0
     }
 
+    /// Adds a stream whose request has been sent whole.
+    pub fn insert_sent(&mut self, id: u32, sent: Sent<S>) {
+        self.awaiting.push(id, sent);
+        while let Some(straggler) = self.awaiting.straggler() {
+            self.move_to_table(straggler);
+        }
+    }
+
+    /// Removes such a stream, unless it has been looked at.
+    pub fn take_sent(&mut self, id: u32) -> Option<S> {
+        self.awaiting.take(id).map(|sent| sent.user)
+    }
+
+    #[inline]
+    fn move_to_table(&mut self, id: u32) {
+        if let Some(sent) = self.awaiting.take(id) {
+            let mut stream = Stream::new(sent.user, self.window_bytes.into(), 0);
+            (stream.distance, stream.end) = (-i64::from(sent.body_bytes), End::Sent);
+            self.insert(id, stream);
+        }
+    }
+
+    fn move_all_to_table(&mut self) {
+        while let Some(first) = self.awaiting.first() {
+            self.move_to_table(first);
+        }
+    }
+
+    /// Only for a stream that has been looked at, or has had data to send.
     pub fn get(&self, id: u32) -> Option<&Stream<S>> {
         self.looked(1);
         self.by_id.get(&id).map(Box::as_ref)
     }
 
     pub fn get_mut(&mut self, id: u32) -> Option<&mut Stream<S>> {
+        self.move_to_table(id);
         self.looked(1);
         self.by_id.get_mut(&id).map(Box::as_mut)
     }
@@ -169,11 +204,13 @@ impl<S> Streams<S> {
     }
 
     pub fn remove(&mut self, id: u32) -> Option<Box<Stream<S>>> {
+        self.move_to_table(id);
         self.looked(1);
         self.by_id.remove(&id)
     }
 
     pub fn all(&mut self) -> impl Iterator<Item = (u32, &mut Stream<S>)> {
+        self.move_all_to_table();
         self.looked(self.by_id.len());
         self.by_id
             .iter_mut()
@@ -181,6 +218,7 @@ impl<S> Streams<S> {
     }
 
     pub fn drain(&mut self) -> impl Iterator<Item = Stream<S>> {
+        self.move_all_to_table();
         self.looked(self.by_id.len());
         self.by_id.drain().map(|(_, stream)| *stream)
     }

@@ -125,15 +125,23 @@ fn pair() -> (Side, Side) {
     (client, Side::new(Role::Server, Config::default()))
 }
 
-fn open(client: &mut Side, path: &str, end: bool) -> u32 {
-    let fields = |block: &mut Block<'_>| {
+fn request_fields(path: &str) -> impl FnOnce(&mut Block<'_>) {
+    move |block| {
         block.common(b":method", b"POST");
         block.common(b":scheme", b"http");
         block.common(b":path", path.as_bytes());
         block.common(b":authority", b"http://any:text");
         block.common(b"te", b"trailers");
-    };
-    client.h2.open((), end, fields).unwrap()
+    }
+}
+
+fn open(client: &mut Side, path: &str, end: bool) -> u32 {
+    client.h2.open((), end, request_fields(path)).unwrap()
+}
+
+fn open_whole(client: &mut Side) -> u32 {
+    let fields = request_fields("/call");
+    client.h2.open_whole((), fields, b"request").unwrap()
 }
 
 fn answer(server: &mut Side, id: u32, body: Vec<u8>) {
@@ -154,7 +162,7 @@ fn repeated_header_block_means_what_the_table_says_now() {
     // A new status takes the place of the last in the table, so its second block has the same byte.
     let statuses = ["0", "0", "0", "5", "5", "5", "0", "14", "14", "5", "5"];
     let (mut client, mut server) = pair();
-    let ids = statuses.map(|_| open(&mut client, "/call", true));
+    let ids = statuses.map(|_| open_whole(&mut client));
     settle(&mut client, &mut server, usize::MAX);
     for (id, status) in ids.iter().zip(statuses) {
         let head = |block: &mut Block<'_>| block.common(b":status", b"200");
@@ -171,6 +179,33 @@ fn repeated_header_block_means_what_the_table_says_now() {
         assert_eq!(client.notes.bodies[&id], id.to_string().as_bytes());
     }
     assert_eq!(client.h2.open_streams(), 0);
+}
+
+#[test]
+fn whole_requests_end_in_any_order_and_in_any_way() {
+    for cut in [1, 40, usize::MAX] {
+        let (mut client, mut server) = pair();
+        let [slow, cancelled, refused, large] = [(); 4].map(|()| open_whole(&mut client));
+        for _ in 0..1000 {
+            let id = open_whole(&mut client);
+            settle(&mut client, &mut server, cut);
+            assert_eq!(server.notes.bodies.remove(&id).unwrap(), b"request");
+            answer(&mut server, id, b"quick".to_vec());
+        }
+        assert!(client.h2.reset_out(cancelled, Code::CANCEL).is_some());
+        server.h2.reset_out(refused, Code::REFUSED_STREAM);
+        answer(&mut server, large, vec![7; 100_000]);
+        answer(&mut server, slow, b"slow".to_vec());
+        let unanswered = open_whole(&mut client);
+        settle(&mut client, &mut server, cut);
+        assert_eq!(client.notes.trailers.len(), 1002);
+        assert_eq!(client.notes.bodies[&slow], b"slow");
+        assert_eq!(client.notes.bodies[&large].len(), 100_000);
+        assert_eq!(client.notes.reset, [(refused, Code::REFUSED_STREAM.0)]);
+        assert_eq!(server.notes.reset, [(cancelled, Code::CANCEL.0)]);
+        assert!(server.notes.ended.contains(&unanswered));
+        assert_eq!(client.h2.take_streams().len(), 1);
+    }
 }
 
 #[test]
