@@ -24,6 +24,7 @@ mod divergence;
 mod etcdctl;
 mod far_apart;
 mod faults;
+mod forwarded;
 mod founders;
 mod go_client;
 mod hand_over;

@@ -1,6 +1,6 @@
-//! A leader's short way for the most common writes: a put, or a swap whose compare holds, on a shard
-//! of this core and without authentication. It is staged within one call and needs no future of its
-//! own. Whatever it does not take goes the general way of `kv`, with the same result.
+//! A leader's short way for the most common writes: a put, or a swap whose compare holds, on a
+//! shard of this core and without authentication. It is staged within one call and needs no future
+//! of its own. Whatever it does not take goes the general way of `kv`, with the same result.
 
 use bytes::Bytes;
 use engine::error::Error;
