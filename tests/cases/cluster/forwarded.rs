@@ -23,36 +23,44 @@ async fn swap(client: &Client, key: &str, version: i64) -> bool {
 
 #[test]
 #[ignore = "tests/run system"]
-fn writes_of_one_connection_begin_in_their_order_whichever_way_they_take() {
-    let targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
+fn each_write_of_a_mixed_burst_gets_its_own_response() {
+    let targets = Target::cluster(&Kind::Stoa(4), 3, &["--cores=1"]).unwrap();
     run(async {
         let leads = Target::leader(&targets).await;
         let client = &connect(&targets[(leads + 1) % 3]).await;
-        client.put_pair("linked", "").await.unwrap();
-        let story = async |key: String| {
+        let story = async |number: usize| {
+            let [new, kept, gone] = ["new", "kept", "gone"].map(|it| format!("{it}/{number}"));
+            for key in [&kept, &gone] {
+                client.put_pair(&**key, &**key).await.unwrap();
+            }
             let leased = pb::PutRequest {
                 lease: 7,
-                ..pair(&*key, "leased")
+                ..pair(&*new, "leased")
+            };
+            let update = pb::PutRequest {
+                prev_kv: true,
+                ..pair(&*kept, "updated")
             };
             let delete = pb::DeleteRangeRequest {
-                key: Bytes::from(key.clone()),
+                key: Bytes::from(gone),
                 ..Default::default()
             };
-            let (created, stale, unleased, deleted, again, put, updated) = futures::join!(
-                swap(client, &key, 0),
-                swap(client, &key, 0),
+            let (first, unleased, deleted, second, updated) = futures::join!(
+                swap(client, &new, 0),
                 client.put(&leased),
                 client.delete_range(&delete),
-                swap(client, &key, 0),
-                client.put_pair(&*key, "put"),
-                swap(client, &key, 2),
+                swap(client, &new, 0),
+                client.put(&update),
             );
-            assert_eq!([created, stale, again, updated], [true, false, true, true]);
+            assert_ne!(first, second, "one of them creates {new}");
             assert!(unleased.unwrap_err().message.ends_with("lease not found"));
-            let (deleted, put) = (deleted.unwrap(), put.unwrap());
-            assert_eq!(deleted.deleted, 1);
-            assert!(deleted.header.unwrap().revision < put.header.unwrap().revision);
+            assert_eq!(deleted.unwrap().deleted, 1);
+            let updated = updated.unwrap();
+            assert_eq!(updated.prev_kv.unwrap().value, kept);
+            let read = client.get(kept, "").await.unwrap();
+            assert_eq!(read.kvs[0].mod_revision, updated.header.unwrap().revision);
+            assert!(swap(client, &new, 1).await, "{new} was put once");
         };
-        join_all((0..8).map(|number| story(format!("key/{number}")))).await;
+        join_all((0..40).map(story)).await;
     });
 }

@@ -62,10 +62,13 @@ impl Links {
         (context.distances).note_round_trip(peer, round_trip, context.clock.now_ns());
         let hello = hello::to(&cores[at], peer, 0);
         let connection = Connection::new(&hello, 0, own == self.from, Arc::default());
-        let mut calls = (member.servers.borrow()[at].forwarded)(peer, connection.outbox.clone());
+        let server = member.servers.borrow()[at].clone();
         let net = self.net.clone();
         let open = connection.clone();
         drop(spawn_on(member.life.get(), at, async move {
+            // It spawns a task, which has to live and die with this member.
+            let mut calls = (server.forwarded)(peer, open.outbox.clone());
+            drop(server);
             let receive = |frame: Frame| {
                 net.frames.update(|frames| frames + 1);
                 match frame.kind {
