@@ -18,7 +18,14 @@ use crate::side_by_side::workload::{Disk, Figure, Workload, chosen};
 use crate::{Failure, NO_QUOTA, markdown, options, repeat, wait};
 
 /// What mem_etcd has the calls for.
-const LOADS: [&str; 5] = ["put-1", "put-64", "put-512", "get-64", "swap-2k"];
+const LOADS: [&str; 6] = [
+    "put-1",
+    "put-64",
+    "put-1152",
+    "get-1152",
+    "swap-1152",
+    "swap-one-conn",
+];
 
 const WARM_UP: Duration = Duration::from_millis(300);
 

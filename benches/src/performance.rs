@@ -36,7 +36,7 @@ pub struct Args {
     /// Stoa binary to use instead of the one built from these sources
     #[arg(long, value_name = "PATH")]
     stoa: Option<PathBuf>,
-    /// Executors of each member in three-nodes, distance and shards; all share this machine
+    /// Executors of each member in three-nodes, saturated, distance and shards, on this machine
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     executors: u16,
 }
@@ -44,6 +44,7 @@ pub struct Args {
 #[derive(Clone, Copy, ValueEnum)]
 enum Part {
     ThreeNodes,
+    Saturated,
     Distance,
     Shards,
     ClusterKubernetes,
@@ -73,11 +74,12 @@ impl Args {
     /// The command lines that measure `part`.
     fn lines(&self, part: Part) -> Vec<String> {
         let line = self.line(part);
-        let Part::Distance = part else {
-            return vec![line];
-        };
         let at = |role| format!("{line} --distance 20ms --{role}-only");
-        ["leader", "follower"].map(at).to_vec()
+        match part {
+            Part::Distance => ["leader", "follower"].map(at).to_vec(),
+            Part::Saturated => vec![line.clone(), format!("{line} --tls")],
+            _ => vec![line],
+        }
     }
 
     fn line(&self, part: Part) -> String {
@@ -99,6 +101,10 @@ impl Args {
             Part::ThreeNodes => {
                 let loads = "--only put-1,put-64,put-512,mutex,get-2k,prefix-5,page-500,swap-2k";
                 compare(3, 3000, &format!("{cluster} --shards 8 --tls {loads}"))
+            }
+            Part::Saturated => {
+                let loads = "--only put-1152,get-1152,swap-1152,swap-one-conn";
+                compare(3, 2000, &format!("{cluster} --shards 8 {loads}"))
             }
             Part::Distance => {
                 let loads = "--only get-steady,put-steady,grant-steady,renew-steady";
