@@ -3,7 +3,7 @@
 mod leases;
 mod plain;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
@@ -72,8 +72,10 @@ impl Shared {
         value.into()
     }
 
+    /// Appends it to `value`.
     fn write_value(&self, number: u64, due: Instant, value: &mut Vec<u8>) {
         let (size, mut first) = (self.load.value_size, number);
+        let end = value.len() + size;
         if self.load.is_fanout() {
             let since = due.saturating_duration_since(self.zero);
             first = u64::try_from(since.as_nanos()).unwrap_or(u64::MAX);
@@ -81,8 +83,8 @@ impl Shared {
         let start = (number as usize).wrapping_mul(31) % (size.max(MARK_BYTES) + 1);
         let mark = u128::from(first) << 64 | u128::from(self.load.seed);
         value.extend_from_slice(&mark.to_be_bytes());
-        value.truncate(size);
-        let left = size - value.len();
+        value.truncate(end);
+        let left = end - value.len();
         value.extend_from_slice(&self.noise[start..start + left]);
     }
 }
@@ -95,16 +97,22 @@ impl Source for Shared {
     }
 }
 
+thread_local! {
+    /// All clients of a thread make their keys here, so it stays in the CPU's cache.
+    static KEY: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
 impl Caller for Client {
     async fn call(&mut self, due: Instant) -> Called {
         let operation = self.choose();
         self.chosen = Some(operation);
         let channel = self.slot.usable();
         let channel = channel.filter(|_| operation != Operation::CompareAndPut);
-        let plain = channel.and_then(|it| Some((it, self.request(due)?)));
+        let mut frame = Vec::new();
+        let plain = channel.and_then(|it| Some((it, self.request(due, &mut frame)?)));
         (self.due, self.chosen) = (due, None);
         let done = match plain {
-            Some((channel, (path, request))) => channel.count(path, request).await.map(|_| due),
+            Some((channel, path)) => channel.count(path, frame.into()).await.map(|_| due),
             // Boxed, since hundreds of clients must fit the CPU's cache.
             None => Box::pin(self.make(operation)).await,
         };
@@ -115,7 +123,7 @@ impl Caller for Client {
         }
     }
 
-    fn request(&mut self, due: Instant) -> Option<(&'static str, Bytes)> {
+    fn request(&mut self, due: Instant, frame: &mut Vec<u8>) -> Option<&'static str> {
         let operation = self.choose();
         self.chosen = Some(operation);
         let (path, number, mod_revision) = match operation {
@@ -129,16 +137,18 @@ impl Caller for Client {
             }
             _ => return None,
         };
-        let request = plain::encode(mod_revision, |request| {
-            self.shared.keys.write(number, &mut request.key);
-            request.serializable = operation == Operation::SerializableGet;
-            if path != paths::RANGE {
-                self.last_value += 1;
-                (self.shared).write_value(self.last_value, due, &mut request.value);
+        KEY.with_borrow_mut(|key| {
+            key.clear();
+            self.shared.keys.write(number, key);
+            if let Operation::Get | Operation::SerializableGet = operation {
+                return plain::get(frame, key, operation == Operation::SerializableGet);
             }
+            plain::begin_put(frame, key, self.shared.load.value_size, mod_revision);
+            self.last_value += 1;
+            self.shared.write_value(self.last_value, due, frame);
         });
         (self.requested, self.chosen) = (operation, None);
-        Some((path, request))
+        Some(path)
     }
 
     fn answered(&mut self, start: &[u8]) -> Result<&'static str, Status> {

@@ -115,12 +115,14 @@ impl Keys {
 
 /// Appends `number`, padded with zeros to `width`. `format!` would pad byte by byte.
 fn push_number(key: &mut Vec<u8>, mut number: u64, width: usize) {
-    let digits = number.checked_ilog10().map_or(0, |log| log as usize + 1);
-    key.resize(key.len() + width.max(digits), b'0');
-    for digit in key.iter_mut().rev().take(digits) {
-        *digit += (number % 10) as u8;
+    let (mut digits, mut first) = ([b'0'; 20], 20);
+    while number > 0 {
+        first -= 1;
+        digits[first] += (number % 10) as u8;
         number /= 10;
     }
+    key.resize(key.len() + width.saturating_sub(digits.len()), b'0');
+    key.extend_from_slice(&digits[first.min(digits.len().saturating_sub(width))..]);
 }
 
 /// A large stride whose multiples reach every number below `count`.

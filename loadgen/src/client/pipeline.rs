@@ -2,8 +2,6 @@
 
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
-
 use super::gate::Permit;
 use super::{Channel, Gate, Status, calls};
 
@@ -25,7 +23,13 @@ impl<'a> Pipeline<'a> {
 
     /// Starts a call at a free `place`, on a channel that [has room](Channel::has_room). Returns
     /// false if it would have to wait for the gate or for a new connection.
-    pub fn try_call(&mut self, place: usize, channel: &Channel, path: &str, frame: Bytes) -> bool {
+    pub fn try_call(
+        &mut self,
+        place: usize,
+        channel: &Channel,
+        path: &str,
+        frame: &mut Vec<u8>,
+    ) -> bool {
         let permit = match self.gate.filter(|_| calls::paths::WRITES.contains(&path)) {
             Some(gate) => match gate.try_admit(frame.len()) {
                 None => return false,

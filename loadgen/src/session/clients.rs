@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use tokio::sync::Notify;
 use tokio::task::{JoinSet, yield_now};
 
@@ -39,9 +38,9 @@ pub trait Caller {
         async {}
     }
 
-    /// The method and the request of the next operation, if that is one unary call. This is
-    /// cheaper than [`Caller::call`], which must follow if there is none or it cannot be sent.
-    fn request(&mut self, _due: Instant) -> Option<(&'static str, Bytes)> {
+    /// If the next operation is one unary call, replaces `frame` by its request and returns its
+    /// method. That is cheaper than [`Caller::call`], which must follow unless it is sent.
+    fn request(&mut self, _due: Instant, _frame: &mut Vec<u8>) -> Option<&'static str> {
         None
     }
 

@@ -328,8 +328,39 @@ impl Transport {
         frames: impl ExactSizeIterator<Item = Bytes>,
         last: bool,
     ) -> Result<u32, Status> {
-        let token = self.token.borrow();
-        let fields = |block: &mut Block<'_>| {
+        let (mut left, mut frames) = (frames.len(), frames.peekable());
+        if let Some(only) = frames.next_if(|it| last && left == 1 && h2.can_send_whole(it.len())) {
+            return self.open_whole(h2, reader, path, &only);
+        }
+        let opened = h2.open(reader, false, |block| self.write_head(path, block));
+        let id = opened.ok_or_else(|| self.run_out_of_ids())?;
+        for frame in frames {
+            left -= 1;
+            let sent = h2.data_out(id, frame.into(), last && left == 0);
+            sent.map_err(|_| Status::unavailable("the stream has ended"))?;
+        }
+        Ok(id)
+    }
+
+    /// The same for a call's only `frame`, if that can be sent whole.
+    fn open_whole(
+        &self,
+        h2: &mut Connection<Reader>,
+        reader: Reader,
+        path: &str,
+        frame: &[u8],
+    ) -> Result<u32, Status> {
+        let opened = h2.open_whole(reader, |block| self.write_head(path, block), frame);
+        opened.ok_or_else(|| self.run_out_of_ids())
+    }
+
+    fn write_head(&self, path: &str, block: &mut Block<'_>) {
+        let (last_path, head) = &mut *self.last_head.borrow_mut();
+        if last_path != path {
+            path.clone_into(last_path);
+            *head = Encoded::default();
+        }
+        block.repeated(head, |block| {
             block.common(b":method", b"POST");
             block.common(b":scheme", self.scheme.as_bytes());
             block.common(b":path", path.as_bytes());
@@ -339,37 +370,18 @@ impl Transport {
             if self.leader_path.get() == Some(path) {
                 block.common(b"hasleader", b"true");
             }
-            if let Some(token) = &*token {
+            if let Some(token) = &*self.token.borrow() {
                 block.common(b"token", token.as_bytes());
             }
-        };
-        let (last_path, head) = &mut *self.last_head.borrow_mut();
-        if last_path != path {
-            path.clone_into(last_path);
-            *head = Encoded::default();
-        }
-        let (mut frames, fields) = (frames.peekable(), |block: &mut Block<'_>| {
-            block.repeated(head, fields)
         });
-        let is_only = last && frames.len() == 1;
-        let opened = match frames.next_if(|frame| is_only && h2.can_send_whole(frame.len())) {
-            Some(frame) => h2.open_whole(reader, fields, &frame),
-            None => h2.open(reader, false, fields),
-        };
-        let Some(id) = opened else {
-            // In-flight calls continue. Marking the connection broken makes later callers
-            // reconnect.
-            let why = Status::unavailable("the connection has run out of stream IDs");
-            *self.broken.borrow_mut() = Some(why.clone());
-            return Err(why);
-        };
-        let mut left = frames.len();
-        for frame in frames {
-            left -= 1;
-            let sent = h2.data_out(id, frame.into(), last && left == 0);
-            sent.map_err(|_| Status::unavailable("the stream has ended"))?;
-        }
-        Ok(id)
+    }
+
+    /// Calls in flight go on. Marking the connection broken makes later callers reconnect.
+    #[cold]
+    fn run_out_of_ids(&self) -> Status {
+        let why = Status::unavailable("the connection has run out of stream IDs");
+        *self.broken.borrow_mut() = Some(why.clone());
+        why
     }
 
     /// Starts a call to `path`, or queues it if the stream limit is reached. `last` closes the send

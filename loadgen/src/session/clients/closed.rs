@@ -27,15 +27,15 @@ pub(super) async fn run<S: Source>(
     let mut clients = Vec::from_iter(clients.into_iter().map(Some));
     let mut away = FuturesUnordered::new();
     let (mut now, mut in_flight, mut ended) = (Instant::now(), 0, Vec::new());
-    let mut succeeded = Vec::new();
+    let (mut frame, mut succeeded) = (Vec::new(), Vec::new());
     loop {
         let is_running = now < all.timetable.end() && !all.stopping.get();
         let channel = slot.usable();
         for place in free.drain(..).filter(|_| is_running) {
             let client = clients[place].as_mut().expect("a free client is here");
             if let Some(channel) = channel.as_ref().filter(|it| it.has_room())
-                && let Some((path, frame)) = client.request(now)
-                && pipeline.try_call(place, channel, path, frame)
+                && let Some(path) = client.request(now, &mut frame)
+                && pipeline.try_call(place, channel, path, &mut frame)
             {
                 current[place].set(Some(now));
                 in_flight += 1;

@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use bytes::Bytes;
 use http2::Code;
 
 use super::{Reader, Transport};
@@ -88,6 +87,7 @@ impl Pipeline {
     }
 
     /// Starts a call at a free `place`, on a connection that [has room](Transport::has_room).
+    /// A short `frame` is copied, and a long one taken.
     ///
     /// # Errors
     /// The connection has run out of stream IDs.
@@ -95,7 +95,7 @@ impl Pipeline {
         &mut self,
         place: usize,
         link: &Rc<Transport>,
-        (path, frame): (&str, Bytes),
+        (path, frame): (&str, &mut Vec<u8>),
     ) -> Result<(), Status> {
         let response = &mut self.responses.borrow_mut().places[place];
         response.len = 0;
@@ -105,8 +105,20 @@ impl Pipeline {
             turn: response.turn,
         });
         let h2 = &mut link.h2.borrow_mut();
-        let id = link.open(h2, reader, path, std::iter::once(frame), true)?;
-        self.streams[place] = Some((link.clone(), id));
+        let id = match h2.can_send_whole(frame.len()) {
+            true => link.open_whole(h2, reader, path, frame)?,
+            false => link.open(
+                h2,
+                reader,
+                path,
+                [std::mem::take(frame).into()].into_iter(),
+                true,
+            )?,
+        };
+        match &mut self.streams[place] {
+            Some(stream) if Rc::ptr_eq(&stream.0, link) => stream.1 = id,
+            stream => *stream = Some((link.clone(), id)),
+        }
         link.wake();
         Ok(())
     }
