@@ -85,12 +85,13 @@ impl Proposer {
             false => 0,
         };
         let (order, rounds) = (&context.order, &context.writes.rounds);
+        let round_trip = (!context.is_alone()).then(|| context.distances.to_quorum());
         while let Some(first) = { self.head.borrow().growing() }.filter(|_| order.is_open())
             && let unsettled = (order.settled(), order.last())
             && let Some(hold) = rounds.hold(
                 first,
                 unsettled,
-                (context.shards, context.distances.to_quorum()),
+                (context.shards, round_trip),
                 (context.clock.now_ns(), delay_end_ns),
             )
         {

@@ -11,7 +11,10 @@ use crate::group::distance::{FAR, hold_max};
 const BUSY_REVISIONS: i64 = 8;
 
 /// Batches of this many revisions gain little by growing.
-const AMPLE_REVISIONS: i64 = 64;
+const AMPLE_REVISIONS: i64 = 16;
+
+/// The same between near members, each of which pays for a batch.
+const NEAR_AMPLE_REVISIONS: i64 = 64;
 
 /// The clients of a round write again once it has settled. The next one waits for them, for 1/N of
 /// the time that it took.
@@ -45,21 +48,26 @@ pub(crate) struct Hold {
 
 impl Rounds {
     /// `None` if a batch that begins with revision `first` is to be proposed now. `round_trip` is
-    /// that to the nearest quorum. The batch begins no round before `delay_end_ns`.
+    /// that to the nearest quorum, unless the member is alone. The batch begins no round before
+    /// `delay_end_ns`.
     pub(crate) fn hold(
         &self,
         first: i64,
         (settled, last): (i64, i64),
-        (shards, round_trip): (u16, Duration),
+        (shards, round_trip): (u16, Option<Duration>),
         (now_ns, delay_end_ns): (u64, u64),
     ) -> Option<Hold> {
         let mut round = self.round.lock().unwrap_or_else(PoisonError::into_inner);
         if first <= round.last && shards > 1 {
             return None;
         }
+        let (ample, longest) = match round_trip {
+            Some(near) if near < FAR => (NEAR_AMPLE_REVISIONS, NEAR_HOLD_MAX),
+            _ => (AMPLE_REVISIONS, hold_max(round_trip.unwrap_or_default())),
+        };
         let until = Some(round.last).filter(|last| *last > settled);
         if until.is_none() {
-            let is_ample = last - settled >= AMPLE_REVISIONS * i64::from(shards);
+            let is_ample = last - settled >= ample * i64::from(shards);
             let linger_ns = now_ns.saturating_sub(round.began_ns) / LINGER_PARTS;
             round.due_ns = round
                 .due_ns
@@ -71,10 +79,6 @@ impl Rounds {
             let time = Duration::from_nanos(end_ns - now_ns);
             return Some(Hold { time, until });
         }
-        let longest = match round_trip < FAR {
-            true => NEAR_HOLD_MAX,
-            false => hold_max(round_trip),
-        };
         *round = Round {
             last,
             began_ns: now_ns,
@@ -89,7 +93,7 @@ mod tests {
     use super::*;
 
     const ROUND_NS_MAX: u64 = 20_000_000;
-    const NEAR: (u16, Duration) = (16, Duration::ZERO);
+    const NEAR: (u16, Option<Duration>) = (16, Some(Duration::ZERO));
 
     fn held(ns: u64, until: Option<i64>) -> Option<Hold> {
         let time = Duration::from_nanos(ns);
@@ -98,7 +102,7 @@ mod tests {
 
     #[test]
     fn far_members_hold_a_write_for_a_fifth_of_their_round_trip() {
-        let (rounds, far) = (Rounds::default(), (16, Duration::from_millis(5)));
+        let (rounds, far) = (Rounds::default(), (16, Some(Duration::from_millis(5))));
         assert_eq!(rounds.hold(2, (1, 20), far, (0, 0)), None);
         assert_eq!(
             rounds.hold(21, (1, 30), far, (0, 0)),
@@ -127,6 +131,18 @@ mod tests {
         assert_eq!(rounds.hold(31, (20, 40), NEAR, (480, 0)), held(20, None));
         assert_eq!(rounds.hold(21, (20, 50), NEAR, (500, 0)), None);
         assert_eq!(rounds.hold(31, (20, 51), NEAR, (501, 0)), None);
+    }
+
+    #[test]
+    fn only_near_members_wait_for_more_than_sixteen_writes_a_shard() {
+        for (distance, hold) in [(NEAR, held(100, None)), ((16, None), None)] {
+            let rounds = Rounds::default();
+            assert_eq!(rounds.hold(2, (1, 20), distance, (0, 0)), None);
+            assert_eq!(
+                rounds.hold(21, (20, 20 + 16 * 16), distance, (400, 0)),
+                hold
+            );
+        }
     }
 
     #[test]
