@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod doors;
+mod envelopes;
 mod wire;
 
 use std::net::SocketAddr;

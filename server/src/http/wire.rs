@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::BytesMut;
 use futures::future::{Either, select};
-use http::StatusCode;
+use http::{HeaderName, HeaderValue, StatusCode};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::Response;
@@ -77,28 +77,38 @@ impl ResponseOptions {
         // Writing to a Vec cannot fail.
         let _ = write!(
             out,
-            "HTTP/{version} {} {reason}\r\ndate: {date}\r\n",
+            "HTTP/{version} {} {reason}\r\nDate: {date}\r\n",
             status.as_u16()
         );
         match (self.keep_alive, self.is_1_1) {
-            (false, _) => out.extend_from_slice(b"connection: close\r\n"),
-            (true, false) => out.extend_from_slice(b"connection: keep-alive\r\n"),
+            (false, _) => out.extend_from_slice(b"Connection: close\r\n"),
+            (true, false) => out.extend_from_slice(b"Connection: keep-alive\r\n"),
             (true, true) => {}
         }
     }
+}
+
+/// Appends a header, with a capital for each word of its name. Go spells names so, and some clients
+/// of etcd know no other spelling.
+pub fn write_header(out: &mut Vec<u8>, name: &HeaderName, value: &HeaderValue) {
+    for word in name.as_str().split_inclusive('-') {
+        let start = out.len();
+        out.extend_from_slice(word.as_bytes());
+        out[start].make_ascii_uppercase();
+    }
+    out.extend_from_slice(b": ");
+    out.extend_from_slice(value.as_bytes());
+    out.extend_from_slice(b"\r\n");
 }
 
 pub fn encode(response: &Response, options: ResponseOptions) -> Vec<u8> {
     let mut out = Vec::with_capacity(256 + response.body.len());
     options.begin(&mut out, response.status);
     for (name, value) in &response.headers {
-        out.extend_from_slice(name.as_str().as_bytes());
-        out.extend_from_slice(b": ");
-        out.extend_from_slice(value.as_bytes());
-        out.extend_from_slice(b"\r\n");
+        write_header(&mut out, name, value);
     }
     // Writing to a Vec cannot fail.
-    let _ = write!(out, "content-length: {}\r\n\r\n", response.body.len());
+    let _ = write!(out, "Content-Length: {}\r\n\r\n", response.body.len());
     if !options.head_only {
         out.extend_from_slice(&response.body);
     }

@@ -20,8 +20,18 @@ pub struct Head {
 
 impl Head {
     pub fn header(&self, name: &str) -> Option<&str> {
-        let found = self.headers.iter().find(|(n, _)| n == name);
+        let found = self
+            .headers
+            .iter()
+            .find(|(n, _)| n.eq_ignore_ascii_case(name));
         found.map(|(_, value)| value.as_str())
+    }
+
+    /// The names of the headers as they were spelt, in order of the alphabet.
+    pub fn names(&self) -> Vec<&str> {
+        let mut names = Vec::from_iter(self.headers.iter().map(|(name, _)| name.as_str()));
+        names.sort_unstable();
+        names
     }
 }
 
@@ -55,7 +65,7 @@ impl Http {
             let Some((name, value)) = line.split_once(':') else {
                 return Head { status, headers };
             };
-            headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
+            headers.push((name.to_owned(), value.trim().to_owned()));
         }
     }
 

@@ -24,7 +24,7 @@ use crate::grpc::{Code, Status};
 use crate::http::Response;
 use crate::http::wire::{
     BODIES_BYTES_MAX, REQUEST_TIMEOUT, ResponseOptions, SMALL_BODY_BYTES, WRITE_TIMEOUT, encode,
-    poll_fill, write,
+    poll_fill, write, write_header,
 };
 use crate::net::drain::Drain;
 
@@ -86,14 +86,12 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
             let grpc = [GRPC];
             let of_lines = if line.is_empty() { &[][..] } else { &grpc[..] };
             if !line.is_empty() {
-                wire.extend_from_slice(b"content-type: application/json\r\n");
+                wire.extend_from_slice(b"Content-Type: application/json\r\n");
             }
             for (name, value) in of_lines.iter().chain(&self.cors) {
-                let _ = write!(wire, "{name}: ");
-                wire.extend_from_slice(value.as_bytes());
-                wire.extend_from_slice(b"\r\n");
+                write_header(&mut wire, name, value);
             }
-            let chunked = "transfer-encoding: chunked\r\n";
+            let chunked = "Transfer-Encoding: chunked\r\n";
             let _ = write!(wire, "{}\r\n", if self.is_1_1 { chunked } else { "" });
         }
         if !line.is_empty() {

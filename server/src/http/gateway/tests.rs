@@ -108,7 +108,7 @@ fn http_1_0_stream_is_not_chunked() {
         ended.await.unwrap().unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
         assert!(
-            !head.contains("chunked") && head.contains("connection: close"),
+            !head.contains("chunked") && head.contains("Connection: close"),
             "{head}"
         );
         assert!(

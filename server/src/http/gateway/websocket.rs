@@ -41,10 +41,10 @@ pub fn accept(headers: &HeaderMap) -> Option<String> {
         return None;
     }
     let accept = derive_accept_key(key.as_bytes());
-    let bearer = bearer(headers).map_or("", |_| "sec-websocket-protocol: Bearer\r\n");
+    let bearer = bearer(headers).map_or("", |_| "Sec-WebSocket-Protocol: Bearer\r\n");
     Some(format!(
-        "HTTP/1.1 101 Switching Protocols\r\nupgrade: websocket\r\nconnection: Upgrade\r\n\
-         sec-websocket-accept: {accept}\r\n{bearer}\r\n"
+        "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+         Sec-WebSocket-Accept: {accept}\r\n{bearer}\r\n"
     ))
 }
 

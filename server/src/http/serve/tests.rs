@@ -23,7 +23,7 @@ async fn exchange(server: &Server, wire: &[u8]) -> String {
 fn without_dates(answers: &str) -> String {
     let heads = answers.matches("HTTP/1.").count();
     let lines = answers.split_inclusive("\r\n");
-    let (dates, rest): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("date: "));
+    let (dates, rest): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("Date: "));
     assert_eq!(dates.len(), heads, "{answers}");
     assert!(dates.iter().all(|date| date.ends_with(" GMT\r\n")));
     rest.concat()
@@ -39,15 +39,15 @@ fn pipelined_requests_are_answered_in_order() {
             GET /nope HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n\
             GET /never HTTP/1.1\r\nHost: h\r\n\r\n";
         let got = exchange(&server, wire).await;
-        let json = "content-type: application/json\r\ncontent-length: 29\r\n\r\n";
-        let text = "content-type: text/plain; charset=utf-8\r\n";
+        let json = "Content-Type: application/json\r\nContent-Length: 29\r\n\r\n";
+        let text = "Content-Type: text/plain; charset=utf-8\r\n";
         let want = [
             format!("HTTP/1.1 200 OK\r\n{json}{{\"health\":\"true\",\"reason\":\"\"}}"),
-            format!("HTTP/1.1 200 OK\r\n{text}content-length: 10\r\n\r\nPOST q abc"),
+            format!("HTTP/1.1 200 OK\r\n{text}Content-Length: 10\r\n\r\nPOST q abc"),
             format!("HTTP/1.1 200 OK\r\n{json}"),
-            "HTTP/1.1 404 Not Found\r\nconnection: close\r\n".to_owned(),
-            format!("{text}x-content-type-options: nosniff\r\n"),
-            "content-length: 19\r\n\r\n404 page not found\n".to_owned(),
+            "HTTP/1.1 404 Not Found\r\nConnection: close\r\n".to_owned(),
+            format!("{text}X-Content-Type-Options: nosniff\r\n"),
+            "Content-Length: 19\r\n\r\n404 page not found\n".to_owned(),
         ];
         assert_eq!(got, want.concat());
     });
@@ -65,7 +65,7 @@ fn bad_requests_close_connection() {
         for wire in wires {
             let got = exchange(&server, wire).await;
             assert!(got.starts_with("HTTP/1.1 400 Bad Request\r\n"), "{got}");
-            assert!(got.contains("connection: close"), "{got}");
+            assert!(got.contains("Connection: close"), "{got}");
         }
     });
 }
@@ -141,7 +141,7 @@ fn drain_closes_idle_and_finishes_active_connections() {
         let mut out = String::new();
         begun.read_to_string(&mut out).await.unwrap();
         assert!(
-            out.starts_with("HTTP/1.1 200 OK") && out.contains("connection: close"),
+            out.starts_with("HTTP/1.1 200 OK") && out.contains("Connection: close"),
             "{out}"
         );
     });
@@ -154,10 +154,10 @@ fn http_1_0_keep_alive_is_confirmed() {
         let server = Server::new(Limits::default());
         let get = b"GET /health HTTP/1.0\r\nConnection: keep-alive\r\n\r\n";
         let got = exchange(&server, &[&get[..], &get[..]].concat()).await;
-        let head = "HTTP/1.0 200 OK\r\nconnection: keep-alive\r\n";
+        let head = "HTTP/1.0 200 OK\r\nConnection: keep-alive\r\n";
         assert_eq!(got.matches(head).count(), 2, "{got}");
         let got = exchange(&server, b"GET /health HTTP/1.0\r\n\r\n").await;
-        let head = "HTTP/1.0 200 OK\r\nconnection: close\r\n";
+        let head = "HTTP/1.0 200 OK\r\nConnection: close\r\n";
         assert!(got.starts_with(head), "{got}");
     });
 }
@@ -174,7 +174,7 @@ fn unclean_path_is_redirected() {
             let wire = format!("PUT {path} HTTP/1.1\r\nHost: h\r\n\r\n");
             let got = exchange(&server, wire.as_bytes()).await;
             assert!(got.starts_with("HTTP/1.1 307 Temporary Redirect\r\n"));
-            assert!(got.contains(&format!("\r\nlocation: {to}\r\n")), "{got}");
+            assert!(got.contains(&format!("\r\nLocation: {to}\r\n")), "{got}");
         }
     });
 }

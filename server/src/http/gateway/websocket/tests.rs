@@ -39,7 +39,7 @@ fn handshake_matches_rfc_6455_example() {
         "dGhlIHNhbXBsZSBub25jZQ==".try_into().unwrap(),
     );
     let head = accept(&headers).unwrap();
-    assert!(head.contains("sec-websocket-accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n"));
+    assert!(head.contains("Sec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=\r\n"));
     assert!(!head.contains("Bearer"));
     headers.insert(
         "sec-websocket-protocol",
@@ -49,7 +49,7 @@ fn handshake_matches_rfc_6455_example() {
     assert!(
         accept(&headers)
             .unwrap()
-            .ends_with("sec-websocket-protocol: Bearer\r\n\r\n")
+            .ends_with("Sec-WebSocket-Protocol: Bearer\r\n\r\n")
     );
 }
 
