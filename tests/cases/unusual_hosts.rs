@@ -1,5 +1,5 @@
-//! Hosts with large sectors, a tight limit on threads, or a supervisor that restarts the server
-//! again and again.
+//! Hosts with large sectors, a tight limit on threads, no IPv6, an eye on I/O pressure, or a
+//! supervisor that restarts the server again and again.
 #![allow(clippy::unwrap_used)]
 
 use std::os::unix::fs::PermissionsExt;
@@ -101,4 +101,67 @@ fn restarts_do_not_add_to_the_memory_of_an_empty_store() {
     }
     let most = resident_mib.iter().max().unwrap();
     assert!(*most < resident_mib[0] + 48, "{resident_mib:?}");
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn ipv6_wildcard_serves_ipv4_on_a_kernel_without_ipv6() {
+    for kind in Kind::Stoa(1).and_etcd() {
+        let launch = Launch {
+            no_ipv6: true,
+            ..Launch::default()
+        };
+        let mut target = Target::prepare_as(kind, &[], launch).unwrap();
+        let url = format!("http://[::]:{}", target.addr().port());
+        target.set_extra(&["--listen-client-urls", &url]);
+        target.restart().unwrap();
+        run(target.status()).unwrap();
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn an_idle_member_shows_no_io_pressure() {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let version = Vec::from_iter(
+        release
+            .split('.')
+            .take(2)
+            .map(|it| it.parse::<u32>().unwrap()),
+    );
+    // What the manual advises for the kernels that count every wait on a ring.
+    let counts_waits = (&[6, 5][..]..&[6, 15][..]).contains(&&version[..]);
+    let runtime = if counts_waits { "epoll" } else { "uring" };
+    let roots = ["/sys/fs/cgroup/unified", "/sys/fs/cgroup"].map(std::path::Path::new);
+    let root = roots
+        .iter()
+        .find(|it| it.join("cgroup.controllers").exists());
+    let group = tempfile::tempdir_in(root.expect("cgroups v2 are mounted"))
+        .unwrap()
+        .keep();
+    let launch = Launch {
+        cgroups: vec![group.clone()],
+        ..Launch::default()
+    };
+    let mut target = Target::prepare_as(Kind::Stoa(1), &["--runtime", runtime], launch).unwrap();
+    target.restart().unwrap();
+    let stalled_us = || {
+        let pressure = std::fs::read_to_string(group.join("io.pressure")).unwrap();
+        let total = pressure
+            .split_whitespace()
+            .find_map(|it| it.strip_prefix("total="));
+        (
+            total.unwrap().parse::<u128>().unwrap(),
+            std::time::Instant::now(),
+        )
+    };
+    // A new member first fills its WAL with zeros.
+    let mut last = stalled_us();
+    testkit::wait::until(|| {
+        let (before, since) = std::mem::replace(&mut last, stalled_us());
+        let passed_us = since.elapsed().as_micros();
+        passed_us > 100_000 && last.0 - before < passed_us / 10
+    });
+    target.kill();
+    std::fs::remove_dir(group).unwrap();
 }

@@ -12,7 +12,7 @@ use crate::endpoint::Endpoint;
 use crate::status::Status;
 use crate::{span, text};
 
-const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
+pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
 const PASSWORD_FILE_BYTES_MAX: usize = 4096;
 
 /// Connection options, named as in etcdctl.

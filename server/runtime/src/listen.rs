@@ -1,7 +1,7 @@
 //! Implements the `seam` traits on the executor: listeners, time and task spawning.
 
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::sync::OnceLock;
@@ -90,15 +90,17 @@ impl Listener {
     }
 }
 
-/// The address to bind for `addr`. As in Go servers, 0.0.0.0 becomes the dual-stack wildcard if the
-/// kernel supports IPv6.
+/// The address to bind for `addr`. As in Go servers, both 0.0.0.0 and `::` stand for all addresses
+/// of the families that the kernel supports.
 pub fn dual_stack_addr(addr: SocketAddr) -> SocketAddr {
     static HAS_IPV6: OnceLock<bool> = OnceLock::new();
-    let all = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), addr.port());
     let has_ipv6 = || TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok();
-    match addr.ip().is_unspecified() && *HAS_IPV6.get_or_init(has_ipv6) {
-        true => all,
-        false => addr,
+    if !addr.ip().is_unspecified() {
+        addr
+    } else if *HAS_IPV6.get_or_init(has_ipv6) {
+        (Ipv6Addr::UNSPECIFIED, addr.port()).into()
+    } else {
+        (Ipv4Addr::UNSPECIFIED, addr.port()).into()
     }
 }
 

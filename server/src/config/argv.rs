@@ -92,9 +92,13 @@ pub fn read(
         return Ok(Request::Version);
     }
     let mut env: BTreeMap<String, String> = env.collect();
-    // The unit's default must not conflict with a flag that the operator adds to it.
+    // The defaults of the unit, and of the drop-in that `tuning/host/check` writes, must not
+    // conflict with a flag that the operator adds.
     if given.contains_key("data-dir") && env.get("ETCD_DATA_DIR") == env.get("STATE_DIRECTORY") {
         env.remove("ETCD_DATA_DIR");
+    }
+    if given.contains_key("pin-cores") {
+        env.remove("ETCD_PIN_CORES");
     }
     let file = given.remove(CONFIG_FILE).map(|file| file.value);
     let files = file.iter().chain(env.get("ETCD_CONFIG_FILE"));
@@ -216,7 +220,7 @@ fn not_a_flag(word: &str, bare_switch: Option<&str>) -> String {
         (_, Some(name)) if parse_bool(word).is_some() => {
             format!("{word:?} is not a flag; write --{name}={word}")
         }
-        _ => format!("{word:?} is not a flag; flags begin with a dash"),
+        _ => format!("{word:?} is not a flag or a command; stoa --help lists them"),
     }
 }
 

@@ -61,7 +61,7 @@ pub fn check(mut flags: Flags, settings: Settings) -> Result<Config, String> {
     }
     let initial_cluster = first_cluster(&mut flags, &settings, &data_dir, &mut notes)?;
     let timing = timing(&flags)?;
-    check_sizes(&flags, &mut notes)?;
+    check_sizes(&mut flags, &mut notes)?;
     let profile = flags.tuning_profile.as_deref().map(|which| {
         tuning::Profile::load_with(which, |path| crate::reexec::read_settings_text(path))
     });
@@ -407,12 +407,19 @@ fn timing(flags: &Flags) -> Result<Option<Raft>, String> {
     }))
 }
 
-fn check_sizes(flags: &Flags, notes: &mut Vec<String>) -> Result<(), String> {
-    if flags.max_request_bytes == 0 || flags.max_request_bytes > REQUEST_BYTES_MAX {
+fn check_sizes(flags: &mut Flags, notes: &mut Vec<String>) -> Result<(), String> {
+    if flags.max_request_bytes == 0 {
         return Err(format!(
-            "--max-request-bytes is {}; give 1 to {REQUEST_BYTES_MAX}",
+            "--max-request-bytes is 0; give 1 to {REQUEST_BYTES_MAX}"
+        ));
+    }
+    if flags.max_request_bytes > REQUEST_BYTES_MAX {
+        notes.push(format!(
+            "--max-request-bytes={} is over Stoa's limit; requests of more than \
+             {REQUEST_BYTES_MAX} bytes are refused",
             flags.max_request_bytes
         ));
+        flags.max_request_bytes = REQUEST_BYTES_MAX;
     }
     if flags.quota_backend_bytes > QUOTA_BYTES_ADVISED {
         notes.push(format!(
@@ -425,16 +432,16 @@ fn check_sizes(flags: &Flags, notes: &mut Vec<String>) -> Result<(), String> {
 
 /// Parses the retention for `mode`. In periodic mode a bare number means hours, as in etcd.
 fn auto_compaction(mode: &str, retention: &str) -> Result<AutoCompaction, String> {
-    let number = retention.parse::<u32>().ok();
+    let number = retention.parse::<i64>().ok().filter(|it| *it >= 0);
     match (mode, number) {
         _ if retention.is_empty() => Ok(AutoCompaction::Off),
         (_, Some(0)) => Ok(AutoCompaction::Off),
-        ("revision", Some(count)) => Ok(AutoCompaction::Revision(i64::from(count))),
+        ("revision", Some(count)) => Ok(AutoCompaction::Revision(count)),
         ("revision", None) => Err(format!(
             "{retention:?} is not a number of revisions (mode revision)"
         )),
         (_, Some(hours)) => Ok(AutoCompaction::Periodic(Duration::from_secs(
-            u64::from(hours) * 3600,
+            hours.unsigned_abs().min(u32::MAX.into()) * 3600,
         ))),
         (_, None) => match span::parse(retention)? {
             Duration::ZERO => Ok(AutoCompaction::Off),

@@ -15,7 +15,7 @@ use tracing::Level;
 
 use super::gates::Gates;
 use super::integrity::IntegrityFlags;
-use super::number::{go_bool, go_int, go_uint};
+use super::number::{go_bool, go_int, go_limit, go_uint};
 use super::urls::{self, Url};
 use super::{ClusterState, LogFormat, PinCores, discovery, tls};
 
@@ -40,6 +40,7 @@ Commands (each has its own --help):
   backup            Keep snapshots and changes, and restore any revision or moment
   migrate           Move a running etcd cluster to Stoa
   kubeadm           Act on the member that runs as kubeadm's static pod
+  salvage           Save what is sound in a damaged data directory as a snapshot
   usage             Show what fills the store, by prefix and by key
 
 {all-args}{after-help}";
@@ -73,8 +74,8 @@ pub type Origins = Vec<String>;
     mut_args = as_in_go,
     after_help = "Flags take one or two dashes, as in etcd. Instead of a flag, you can set ETCD_ \
                   and its name in capitals (ETCD_DATA_DIR); setting both is an error.\n\
-                  A DURATION has units, as in 300ms, 10s or 1h30m. Write a BOOL as --flag or \
-                  --flag=false.\n\
+                  A DURATION has units, as in 300ms, 10s or 1h30m. A BOOL is true or \
+                  false.\n\
                   etcd's flags that Stoa does not need, such as --snapshot-count or \
                   --pre-vote=false, are accepted with a warning.\n\
                   --version prints the versions, and --help prints this page."
@@ -135,7 +136,7 @@ pub struct Flags {
     #[arg(help_heading = TUNING)]
     pub runtime: Runtime,
     /// Maximum bytes of values cached in memory. The cache shrinks when memory is scarce [default:
-    /// what the rest leaves of three quarters of the memory]
+    /// three quarters of the memory, less all that the member needs otherwise]
     #[arg(long, value_name = "BYTES", value_parser = go_uint::<u64>, help_heading = TUNING)]
     pub page_cache_bytes: Option<u64>,
     /// Write-ahead log settings for a kind of disk: nvme-plp, nvme-consumer, virtio, cloud-volume,
@@ -179,10 +180,10 @@ pub struct Flags {
     #[arg(long, default_value = "true", help_heading = LISTENERS)]
     pub enable_grpc_gateway: bool,
     /// Maximum number of operations in a transaction.
-    #[arg(long, value_name = "N", value_parser = go_uint::<u32>, default_value = "128")]
+    #[arg(long, value_name = "N", value_parser = go_limit, default_value = "128")]
     #[arg(help_heading = LISTENERS)]
     pub max_txn_ops: u32,
-    /// Maximum request size in bytes, up to 64 MiB [default: 1572864, which is 1.5 MiB]
+    /// Maximum request size in bytes, capped at 64 MiB [default: 1572864, which is 1.5 MiB]
     #[arg(long, value_name = "BYTES", value_parser = go_uint::<u64>, default_value = "1572864")]
     #[arg(help_heading = LISTENERS)]
     pub max_request_bytes: u64,
@@ -232,7 +233,7 @@ pub struct Flags {
     #[arg(long, default_value = "true", help_heading = CLUSTER)]
     pub strict_reconfig_check: bool,
     /// Maximum number of learners in the cluster.
-    #[arg(long, value_name = "N", value_parser = go_uint::<u32>, default_value = "1")]
+    #[arg(long, value_name = "N", value_parser = go_limit, default_value = "1")]
     #[arg(help_heading = CLUSTER)]
     pub max_learners: u32,
     /// Form a one-member cluster from this member's data, to recover from permanent loss of quorum.
@@ -266,11 +267,11 @@ pub struct Flags {
     #[arg(help_heading = SECURITY)]
     pub auth_token: String,
     /// Seconds that a simple token stays valid after its last use; 0 means 300.
-    #[arg(long, value_name = "SECONDS", value_parser = go_uint::<u32>, default_value = "300")]
+    #[arg(long, value_name = "SECONDS", value_parser = go_limit, default_value = "300")]
     #[arg(help_heading = SECURITY)]
     pub auth_token_ttl: u32,
     /// bcrypt cost for new password hashes, 4 to 31; each step doubles the time.
-    #[arg(long, value_name = "COST", value_parser = go_uint::<u32>, default_value = "10")]
+    #[arg(long, value_name = "COST", value_parser = go_limit, default_value = "10")]
     #[arg(help_heading = SECURITY)]
     pub bcrypt_cost: u32,
 
@@ -321,6 +322,9 @@ fn as_in_go(arg: Arg) -> Arg {
             .action(ArgAction::Set)
             .value_parser(go_bool)
             .value_name("BOOL")
+            .num_args(0..=1)
+            .require_equals(true)
+            .default_missing_value("true")
             .default_value(default.unwrap_or("false".into())),
         _ => arg.hide_default_value(is_stated || default.is_some_and(|it| it.is_empty())),
     }

@@ -182,7 +182,7 @@ fn one_line(error: &clap::Error, settings: &settings::Settings) -> String {
         let text = error.to_string();
         return text.lines().next().unwrap_or("bad flags").to_owned();
     };
-    let name = arg.trim_start_matches('-').split([' ', '=']).next();
+    let name = arg.trim_start_matches('-').split([' ', '=', '[']).next();
     let origin = settings.origin(name.unwrap_or_default());
     let value = text(ContextKind::InvalidValue).unwrap_or_default();
     let source = std::error::Error::source(error);

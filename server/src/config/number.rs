@@ -18,6 +18,11 @@ pub fn go_uint<N: TryFrom<i128>>(text: &str) -> Result<N, String> {
     in_range(magnitude(text))
 }
 
+/// As [`go_uint`], for a limit that has 64 bits in etcd. One that nothing can reach is capped.
+pub fn go_limit(text: &str) -> Result<u32, String> {
+    go_uint::<u64>(text).map(|limit| limit.try_into().unwrap_or(u32::MAX))
+}
+
 fn in_range<N: TryFrom<i128>>(number: Option<i128>) -> Result<N, String> {
     let number = number.ok_or("expected an integer, such as 100, 0x10 or 1_000, without a unit")?;
     N::try_from(number).map_err(|_| "the number is out of range".to_owned())

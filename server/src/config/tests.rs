@@ -255,7 +255,9 @@ fn invalid_flags_give_one_line_error() {
         ("--shards 0", "--shards"),
         ("--shards 1025", "--shards"),
         ("--cores x", "--cores"),
-        ("--max-request-bytes 99999999", "give 1 to 67108864"),
+        ("help", "--help lists"),
+        ("--unsafe-no-fsync=maybe", "--unsafe-no-fsync: "),
+        ("--max-request-bytes 0", "give 1 to 67108864"),
         ("--log-level loud", "give debug, info"),
         ("--log-format xml", "not one of json, console"),
         ("--log-outputs default,stdout", "cannot be combined"),
@@ -283,6 +285,29 @@ fn invalid_flags_give_one_line_error() {
 }
 
 #[test]
+fn generous_limits_are_capped() {
+    let large = config("--max-request-bytes=104857600");
+    assert_eq!(large.flags.max_request_bytes, 64 << 20);
+    assert!(large.notes[0].contains("more than 67108864 bytes"));
+    let many = config("--max-txn-ops=10000000000 --auth-token-ttl=10000000000").flags;
+    assert_eq!([many.max_txn_ops, many.auth_token_ttl], [u32::MAX; 2]);
+    let long = config("--auto-compaction-mode=revision --auto-compaction-retention=10000000000");
+    assert_eq!(
+        long.auto_compaction,
+        AutoCompaction::Revision(10_000_000_000)
+    );
+}
+
+#[test]
+fn pin_cores_flag_overrides_the_variable_of_the_units_drop_in() {
+    for (when, pin) in [("always", PinCores::Always), ("never", PinCores::Never)] {
+        let env = [("ETCD_PIN_CORES".to_owned(), "always".to_owned())];
+        let parsed = parse(&[format!("--pin-cores={when}")], env.into_iter()).unwrap();
+        assert!(matches!(parsed, Parsed::Run(config) if config.flags.pin_cores == pin));
+    }
+}
+
+#[test]
 fn error_names_the_environment_variable() {
     let env = [("ETCD_ELECTION_TIMEOUT".to_owned(), "abc".to_owned())];
     let error = parse(&[], env.into_iter()).unwrap_err();
@@ -302,6 +327,8 @@ fn help_and_version_output() {
         assert!(text("--help").contains(flag));
     }
     assert!(text("--help").contains("--pre-vote=false"));
+    assert!(text("--help").contains("--unsafe-no-fsync[=<BOOL>]"));
+    assert!(!text("--help").contains(" <BOOL>"));
     assert!(matches!(try_parse("--version"), Ok(Parsed::Version)));
     let version = super::version::page("unknown");
     assert!(version.starts_with("etcd Version: 3.7"), "{version}");

@@ -5,6 +5,9 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 
+/// What separates an IPv6 address from its zone in a URL, as in `[fe80::1%25eth0]`.
+const ZONE: &str = "%25";
+
 /// A validated URL. Sorts by its text, which is the order in which etcd hashes member URLs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Url {
@@ -67,7 +70,7 @@ impl Url {
         }
         Ok(Self {
             text: text.to_owned(),
-            host: host.to_owned(),
+            host: host.replacen(ZONE, "%", 1),
             port,
             socket: None,
             is_tls,
@@ -152,7 +155,7 @@ impl Url {
 
     /// The host that a server's certificate must be valid for.
     pub fn server_name(&self) -> &str {
-        host_and_port(self.authority()).map_or("localhost", |(host, _)| host)
+        host_and_port(self.authority()).map_or("localhost", |(host, _)| without_zone(host))
     }
 
     pub fn port(&self) -> u16 {
@@ -164,7 +167,7 @@ impl Url {
     }
 
     /// The address to listen on, for all but Unix sockets. As in etcd the host has to be an IP
-    /// address or `localhost`, which is the IPv4 loopback.
+    /// address or `localhost`, which is the IPv4 loopback. As in Go, `::ffff:A.B.C.D` is IPv4.
     pub fn bind_addr(&self) -> Result<SocketAddr, String> {
         if self.socket.is_some() {
             return Err(format!("{:?} has a path and no address", self.text));
@@ -173,7 +176,7 @@ impl Url {
             return Ok(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), self.port));
         }
         match self.host.parse::<IpAddr>() {
-            Ok(ip) => Ok(SocketAddr::new(ip, self.port)),
+            Ok(ip) => Ok(SocketAddr::new(ip.to_canonical(), self.port)),
             Err(_) => Err(format!(
                 "{:?}: give an IP address to listen on, not a name",
                 self.text
@@ -234,12 +237,16 @@ pub fn join(urls: &[Url]) -> String {
     urls.iter().map(Url::as_str).collect::<Vec<_>>().join(",")
 }
 
+fn without_zone(host: &str) -> &str {
+    host.split_once(ZONE).map_or(host, |(address, _)| address)
+}
+
 /// Splits at the port. A colon inside the host is allowed only in brackets.
 fn host_and_port(text: &str) -> Option<(&str, u16)> {
     let (host, port) = match text.strip_prefix('[') {
         Some(rest) => {
             let (host, after) = rest.split_once(']')?;
-            host.parse::<std::net::Ipv6Addr>().ok()?;
+            without_zone(host).parse::<std::net::Ipv6Addr>().ok()?;
             (host, after.strip_prefix(':')?)
         }
         None => {

@@ -153,7 +153,7 @@ impl<'a> Registration<'a> {
         match is_in || members.len() < size {
             true => Ok(()),
             false => Err(self.token_error(&format!(
-                "the cluster already has its {size} members; start another cluster with a new \
+                "the cluster already has its size of {size}; start another cluster with a new \
                  token, or add this member with `etcdctl member add`"
             ))),
         }

@@ -9,13 +9,22 @@ use super::method::Method;
 use crate::rpc::scan;
 
 const SHOWN_BYTES_MAX: usize = 256;
+/// The characters from here on are invisible or private.
+const TAGS: char = '\u{e0000}';
 
 /// The start of a key or name, with escapes for all that is not printable UTF-8.
 pub fn printable(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes[..bytes.len().min(SHOWN_BYTES_MAX)].utf8_chunks() {
-        let quoted = format!("{:?}", chunk.valid());
-        text.push_str(&quoted[1..quoted.len() - 1]);
+        for (at, letter) in chunk.valid().char_indices() {
+            // Rust would escape the marks that combine with the letter before them.
+            let continues_word = at > 0 && letter < TAGS && unicode_ident::is_xid_continue(letter);
+            if continues_word || letter == '\'' {
+                text.push(letter);
+            } else {
+                text.extend(letter.escape_debug());
+            }
+        }
         text.extend(chunk.invalid().escape_ascii().map(char::from));
     }
     if bytes.len() > SHOWN_BYTES_MAX {
@@ -94,6 +103,15 @@ pub(super) fn content(method: Method, request: &Bytes) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_unprintable_text_is_escaped() {
+        for plain in ["हिन्दी", "ที่นี่", "cafe\u{301}", "it's"] {
+            assert_eq!(printable(plain.as_bytes()), plain);
+        }
+        assert_eq!(printable(b"\\'\n\x1b\xff"), r"\\'\n\u{1b}\xff");
+        assert_eq!(printable("\u{301}\u{202e}".as_bytes()), r"\u{301}\u{202e}");
+    }
 
     #[test]
     fn logged_request_omits_values() {

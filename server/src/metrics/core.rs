@@ -238,7 +238,7 @@ core_metrics! {
     /// Bytes of its clients' writes that the member lets into the cluster at once. All cores share
     /// that window, and show the same value.
     write_window: Gauge => each "stoa_core_write_window_bytes";
-    /// Bytes of this core's writes that wait for room in that window.
+    /// Bytes of this core's writes that wait for room in the member's window of writes.
     write_queue: Gauge => each "stoa_core_write_queue_bytes";
 }
 

@@ -264,9 +264,12 @@ impl Hello {
         }
         if self.shards != own.shards {
             return refused(format!(
-                "member {:x} has {} shards, and member {:x} has {}; if this persists, move the \
+                "member {:x} has {}, and member {:x} has {}; if this persists, move the \
                  new member's data aside and start it with the cluster's --shards",
-                self.from, self.shards, own.from, own.shards
+                self.from,
+                client::plural(self.shards, "shard"),
+                own.from,
+                own.shards
             ));
         }
         Ok(())

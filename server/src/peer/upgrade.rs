@@ -78,7 +78,14 @@ pub fn check_response(head: &[u8]) -> io::Result<()> {
             Some(it) if it.code == 404 && it.header(SHARDS_HEADER).is_some() => {
                 hello::too_old(UNVERSIONED)
             }
-            Some(it) => format!("HTTP {} {}", it.code, it.reason),
+            // A proxy that cannot reach the member says so with these codes.
+            Some(it) if (502..=504).contains(&it.code) => {
+                format!("HTTP {} {}", it.code, it.reason)
+            }
+            Some(it) => format!(
+                "HTTP {} {}; a proxy between members must allow WebSocket upgrades of {PATH}",
+                it.code, it.reason
+            ),
             None => "the response is not HTTP".to_owned(),
         },
     ))
@@ -108,6 +115,8 @@ mod tests {
     fn failed_upgrade_error_describes_response() {
         for (head, why) in [
             ("HTTP/1.1 502 Bad Gateway\r\n\r\n", "HTTP 502 Bad Gateway"),
+            ("HTTP/1.1 403 Forbidden\r\n\r\n", "allow WebSocket upgrades"),
+            ("HTTP/1.1 200 OK\r\n\r\n", "allow WebSocket upgrades"),
             ("HTTP/1.1 404 Not Found\r\n\r\n", "HTTP 404"),
             ("HTTP/1.1 404 No\r\nx-stoa-shards: 1\r\n\r\n", "protocol 5"),
             ("HTTP/1.1 101 Swi", "not HTTP"),

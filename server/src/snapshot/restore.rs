@@ -168,11 +168,12 @@ impl Target {
         });
         match written {
             Ok(end) => Ok(format!(
-                "{}: {shards} shards at revision {}, compacted at {}, with {} leases\n",
+                "{}: {} at revision {}, compacted at {}, with {}\n",
                 dir.path.display(),
+                client::plural(shards, "shard"),
                 end.revision,
                 end.compacted,
-                end.leases.len()
+                client::plural(end.leases.len(), "lease")
             )),
             Err(error) => {
                 dir.clear();

@@ -37,7 +37,17 @@ fn help_lists_every_subcommand() {
     let snapshot = help(&["snapshot"]);
     let expected = commands(&snapshot).into_iter();
     let mut expected: Vec<String> = expected.map(|it| format!("snapshot {it}")).collect();
-    expected.extend(["gateway start", "backup", "migrate", "kubeadm", "usage"].map(str::to_owned));
+    expected.extend(
+        [
+            "gateway start",
+            "backup",
+            "migrate",
+            "kubeadm",
+            "salvage",
+            "usage",
+        ]
+        .map(str::to_owned),
+    );
     assert_eq!(commands(&page), expected, "{page}");
     for command in expected {
         let own = help(&command.split(' ').collect::<Vec<_>>());

@@ -79,7 +79,7 @@ pub enum BootError {
     #[error("the index does not fit in {0} MiB of memory; give this member more")]
     NoMemory(u64),
     /// `--shards` differs from what the data directory was made with.
-    #[error("the data directory has {found} shards, which cannot change; --shards says {wanted}")]
+    #[error("the data directory was made with --shards {found}, which cannot change to {wanted}")]
     ShardCount {
         /// The count in the superblock.
         found: u16,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::{Fd, FsyncFlags, SubmitArgs, Timespec};
-use io_uring::{IoUring, Probe, cqueue, opcode};
+use io_uring::{EnterFlags, IoUring, Probe, cqueue, opcode};
 
 use super::operation::Operation;
 
@@ -36,6 +36,8 @@ pub(super) struct Uring {
     /// Whether the kernel supports waking other rings with `MSG_RING`.
     messages: bool,
     pub(super) has_lost_message: Cell<bool>,
+    /// The keys of the operations on files that have not completed.
+    on_disk: RefCell<Vec<usize>>,
 }
 
 impl Uring {
@@ -60,6 +62,7 @@ impl Uring {
             set_aside: RefCell::default(),
             messages,
             has_lost_message: Cell::new(false),
+            on_disk: RefCell::default(),
         })
     }
 
@@ -69,6 +72,12 @@ impl Uring {
     }
 
     pub(super) fn start(&self, operation: Operation, key: usize) {
+        if !matches!(
+            operation,
+            Operation::Poll { .. } | Operation::ReadEvent { .. }
+        ) {
+            self.on_disk.borrow_mut().push(key);
+        }
         self.push(entry(operation).user_data(key as u64));
     }
 
@@ -118,10 +127,18 @@ impl Uring {
             // The kernel does not know of these completions and would wait for more.
             _ if !self.set_aside.borrow().is_empty() => submitter.submit(),
             None if want == 0 => submitter.submit(),
-            None => submitter.submit_and_wait(want),
-            Some(timeout) => {
-                let timespec = Timespec::from(timeout);
-                submitter.submit_with_args(want, &SubmitArgs::new().timespec(&timespec))
+            _ => {
+                let timespec = timeout.map(Timespec::from);
+                let args = timespec
+                    .iter()
+                    .fold(SubmitArgs::new(), SubmitArgs::timespec);
+                // The kernel counts any wait on a ring as one for the disk. An idle member would
+                // show full I/O pressure, since its sockets are always polled.
+                let mut flags = EnterFlags::empty();
+                if ring.params().is_feature_no_iowait() && self.on_disk.borrow().is_empty() {
+                    flags = EnterFlags::NO_IOWAIT;
+                }
+                submitter.submit_with_args_and_flags(want, &args, flags)
             }
         };
         let Err(error) = result else { return };
@@ -140,7 +157,11 @@ impl Uring {
             match completion.user_data() {
                 MESSAGE | IGNORED => {}
                 LOST_MESSAGE => self.has_lost_message.set(true),
-                key => return Some((key as usize, completion.result())),
+                key => {
+                    let key = key as usize;
+                    self.on_disk.borrow_mut().retain(|other| *other != key);
+                    return Some((key, completion.result()));
+                }
             }
         }
     }

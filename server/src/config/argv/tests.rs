@@ -87,7 +87,7 @@ fn unknown_flags_and_positionals_are_reported() {
         ("--name", "--name needs a value"),
         ("--pre-vote false", "is not a flag; write --pre-vote=false"),
         ("--unsafe-no-fsync 0", "write --unsafe-no-fsync=0"),
-        ("--pre-vote --name x false", "flags begin with a dash"),
+        ("--pre-vote --name x false", "--help lists them"),
         ("-- x", "\"x\" is not a flag"),
         ("---name x", "bad flag syntax"),
         ("--=x", "bad flag syntax"),

@@ -10,6 +10,7 @@ fn parses_http_urls_and_keeps_text() {
         ("http://127.0.0.1:2379", "127.0.0.1", 2379),
         ("http://localhost:2380", "localhost", 2380),
         ("http://[::1]:80", "::1", 80),
+        ("http://[fe80::1%25eth0]:80", "fe80::1%eth0", 80),
         (" http://node-1.example:0 ", "node-1.example", 0),
     ] {
         let url = Url::parse(text).unwrap();
@@ -73,6 +74,8 @@ fn binds_to_addresses_and_localhost_only() {
         "127.0.0.1:1"
     );
     assert_eq!(bind("http://0.0.0.0:2").unwrap().to_string(), "0.0.0.0:2");
+    let mapped = bind("http://[::ffff:10.0.0.1]:2").unwrap();
+    assert_eq!(mapped.to_string(), "10.0.0.1:2");
     assert_eq!(bind("http://[::]:3").unwrap().to_string(), "[::]:3");
     assert!(
         bind("http://example.com:4")
@@ -80,6 +83,16 @@ fn binds_to_addresses_and_localhost_only() {
             .contains("IP address")
     );
     assert!(bind("http://:5").is_err());
+}
+
+#[test]
+fn zone_of_a_link_local_address_selects_the_interface() {
+    let url = Url::parse("https://[fe80::1%25lo]:80").unwrap();
+    assert_eq!(
+        url.addresses(),
+        ["[fe80::1%1]:80".parse::<std::net::SocketAddr>().unwrap()]
+    );
+    assert_eq!(url.server_name(), "fe80::1");
 }
 
 #[test]

@@ -71,7 +71,10 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
         Command::Verify { dir } => {
             let (directory, _hold) = Directory::read_and_hold(&dir)?;
             verify(&directory, subcommand::print)?;
-            format!("{} files are intact\n", directory.entries.len())
+            match directory.entries.len() {
+                1 => "1 file is intact\n".to_owned(),
+                count => format!("{count} files are intact\n"),
+            }
         }
         Command::Restore { wanted, args } => point::restore(&args, &wanted)?,
     };

@@ -205,9 +205,9 @@ impl Pair {
         self.stoa
             .change(Action::Accounts(accounts.encode(0)))
             .await?;
-        let (users, roles) = (accounts.users.len(), accounts.roles.len());
-        self.progress
-            .step(&format!("copied {users} users and {roles} roles"));
+        let users = client::plural(accounts.users.len(), "user");
+        let roles = client::plural(accounts.roles.len(), "role");
+        self.progress.step(&format!("copied {users} and {roles}"));
         Ok(())
     }
 }

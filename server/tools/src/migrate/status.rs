@@ -43,7 +43,10 @@ pub async fn status(pair: &Pair) -> Result<()> {
             "the standby cannot catch up unless `start` or `follow` still has the changes that \
              etcd has compacted; otherwise {BEGIN_AGAIN}"
         ),
-        _ => format!("the standby is {} revisions behind", etcd.revision - own),
+        _ => format!(
+            "the standby is {} behind",
+            client::plural(etcd.revision - own, "revision")
+        ),
     });
     Ok(())
 }

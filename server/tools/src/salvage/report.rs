@@ -135,9 +135,9 @@ fn losses(report: &Report) -> Vec<String> {
     }
     if report.regranted_leases > 0 {
         lines.push(format!(
-            "{} leases of keys are lost, and get a TTL of {UNKNOWN_LEASE_TTL_S} s. Unless clients \
-             renew them, their keys then expire.",
-            report.regranted_leases
+            "The TTL of {} is lost, and is now {UNKNOWN_LEASE_TTL_S} s. Unless a client renews \
+             such a lease, its keys then expire.",
+            client::plural(report.regranted_leases, "lease")
         ));
     }
     lines

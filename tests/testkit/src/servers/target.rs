@@ -67,6 +67,8 @@ pub struct Launch {
     pub peers_secured: bool,
     /// Makes io_uring setup fail with this errno.
     pub no_io_uring: Option<i32>,
+    /// Makes IPv6 sockets fail, as on a kernel without them.
+    pub no_ipv6: bool,
     /// The `GOMAXPROCS` of an etcd.
     pub go_max_procs: Option<u16>,
     /// Startup timeout.
@@ -89,6 +91,7 @@ impl Default for Launch {
             peer_delay: None,
             peers_secured: false,
             no_io_uring: None,
+            no_ipv6: false,
             go_max_procs: None,
             limit: process::START_TIMEOUT,
             stop: None,
@@ -258,6 +261,9 @@ impl Target {
         }
         if let Some(errno) = self.launch.no_io_uring {
             seccomp::refuse_io_uring(&mut command, errno);
+        }
+        if self.launch.no_ipv6 {
+            seccomp::refuse_ipv6(&mut command);
         }
         command
             .args(["--name", &self.name, "--data-dir"])
