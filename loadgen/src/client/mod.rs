@@ -66,9 +66,14 @@ impl Channel {
         self.link.has_room()
     }
 
-    /// Makes later calls of `path` fail while the member has no leader.
-    pub fn require_leader(&self, path: &'static str) {
+    /// Makes later calls of `path` fail while the member has no leader, and no others.
+    pub fn require_leader(&self, path: Option<&'static str>) {
         self.link.require_leader(path);
+    }
+
+    /// Makes the connection send the PINGs of etcd's Go client.
+    pub fn probe_bandwidth(&self) {
+        self.link.probe_bandwidth();
     }
 
     /// The same connection without its [`Gate`], for transactions that only read.

@@ -69,7 +69,11 @@ impl Connection {
             .unwrap_or(next);
         self.next.set(used + 1);
         let endpoint = &self.endpoints[used % count];
-        let result = endpoint.slot.call(call).await;
+        let as_in_go = async |channel: Channel| {
+            channel.probe_bandwidth();
+            call(channel).await
+        };
+        let result = endpoint.slot.call(as_in_go).await;
         match result.as_ref().map_err(|status| status.code) {
             Err(Status::UNAVAILABLE | Status::DEADLINE_EXCEEDED)
                 if count > 1 && !endpoint.is_down.replace(true) =>
@@ -89,7 +93,7 @@ impl Connection {
         request: pb::WatchCreateRequest,
     ) -> Result<Stream<pb::WatchResponse>, Status> {
         self.call(async |channel| {
-            channel.require_leader(paths::WATCH);
+            channel.require_leader(Some(paths::WATCH));
             channel.watch(request)
         })
         .await

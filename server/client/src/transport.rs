@@ -41,6 +41,7 @@ pub struct Transport {
     scheme: &'static str,
     token: RefCell<Option<String>>,
     leader_path: Cell<Option<&'static str>>,
+    probes_bandwidth: Cell<bool>,
     /// The path and the headers of the last call.
     last_head: RefCell<(String, Encoded)>,
 }
@@ -204,6 +205,7 @@ pub fn open(
         scheme,
         token: RefCell::new(None),
         leader_path: Cell::new(None),
+        probes_bandwidth: Cell::new(false),
         last_head: RefCell::default(),
     });
     let task = serve(Rc::downgrade(&link), io);
@@ -234,10 +236,16 @@ impl Drop for Transport {
 }
 
 impl Transport {
-    /// Sends `hasleader` with later calls of `path`.
-    pub fn require_leader(&self, path: &'static str) {
-        self.leader_path.set(Some(path));
-        self.last_head.take();
+    /// Sends `hasleader` with later calls of `path`, and with no others.
+    pub fn require_leader(&self, path: Option<&'static str>) {
+        if self.leader_path.replace(path) != path {
+            self.last_head.take();
+        }
+    }
+
+    /// From now on answers data with a PING and a WINDOW_UPDATE, as etcd's Go client does.
+    pub fn probe_bandwidth(&self) {
+        self.probes_bandwidth.set(true);
     }
 
     /// Sets the authentication token of later calls.
@@ -286,6 +294,9 @@ impl Transport {
             if let Err(broken) = h2.receive(buf.filled(), &mut Responses) {
                 return Poll::Ready(broken.to_string());
             }
+        }
+        if self.probes_bandwidth.get() {
+            h2.probe_bandwidth();
         }
         self.open_waiting(h2);
         if let Poll::Ready(Err(e)) = poll_send(h2, io, &mut Responses, cx) {

@@ -133,6 +133,8 @@ pub struct Connection<S> {
     /// Number of consecutive no-op frames.
     idle_frames: usize,
     pings: u32,
+    /// `receive_owed` when the last bandwidth probe was answered. `None` while one is on its way.
+    owed_at_probe: Option<i64>,
     has_sent: bool,
     leaving: GoAwayState,
     peer_goaway: Option<u32>,
@@ -152,6 +154,8 @@ enum GoAwayState {
 const SHUTDOWN_PING: [u8; 8] = *b"leaving!";
 
 const KEEPALIVE_PING: [u8; 8] = *b"alive?\0\0";
+
+const PROBE_PING: [u8; 8] = *b"how far?";
 
 impl<S> Connection<S> {
     /// Creates a connection and queues its preface and SETTINGS in the output.
@@ -178,6 +182,7 @@ impl<S> Connection<S> {
             receive_window: i64::from(config.window_bytes).max(WINDOW_DEFAULT),
             receive_owed: 0,
             withholds_credit: false,
+            owed_at_probe: Some(0),
             announced_window_bytes: config.stream_window_bytes,
             peer_payload_max: frame::PAYLOAD_BYTES_DEFAULT,
             peer_streams_max: u32::MAX,

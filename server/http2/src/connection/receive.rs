@@ -227,6 +227,8 @@ impl<S> Connection<S> {
         if head.has(flag::ACK) {
             if echo == SHUTDOWN_PING && self.leaving == GoAwayState::Begun {
                 self.go_away(Code::NO_ERROR);
+            } else if echo == super::PROBE_PING {
+                self.owed_at_probe = Some(self.receive_owed);
             }
             return Ok(());
         }

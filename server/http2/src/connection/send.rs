@@ -291,6 +291,16 @@ impl<S> Connection<S> {
         self.write_ping(0, KEEPALIVE_PING);
     }
 
+    /// Sends a WINDOW_UPDATE and a PING if data has arrived since the last such PING was answered.
+    /// gRPC for Go estimates the bandwidth so.
+    pub fn probe_bandwidth(&mut self) {
+        if self.receive_owed > 0 && self.owed_at_probe.is_some_and(|it| it != self.receive_owed) {
+            self.owed_at_probe = None;
+            self.give_credit();
+            self.write_ping(0, super::PROBE_PING);
+        }
+    }
+
     /// Starts a graceful shutdown. Open streams run to completion, as do those that the peer opens
     /// before it receives the GOAWAY.
     pub fn leave(&mut self) {
@@ -431,10 +441,14 @@ impl<S> Connection<S> {
     pub(super) fn consumed(&mut self, bytes: i64) {
         self.receive_owed += bytes;
         if !self.withholds_credit && self.receive_owed * 2 >= i64::from(self.config.window_bytes) {
-            self.receive_window += self.receive_owed;
-            let owed = std::mem::take(&mut self.receive_owed) as u32;
-            frame::write_number(self.out.tail(), kind::WINDOW_UPDATE, 0, owed);
+            self.give_credit();
         }
+    }
+
+    fn give_credit(&mut self) {
+        self.receive_window += self.receive_owed;
+        let owed = std::mem::take(&mut self.receive_owed) as u32;
+        frame::write_number(self.out.tail(), kind::WINDOW_UPDATE, 0, owed);
     }
 }
 
