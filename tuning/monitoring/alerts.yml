@@ -165,6 +165,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has set a damaged store aside. Check its device."
 
+      - alert: StoaSkipsSyncs
+        expr: stoa_unsafe_no_fsync{job="stoa"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} runs with --unsafe-no-fsync. A power cut can lose its data."
+
       - alert: StoaCertificateExpires
         expr: stoa_certificate_days_left{job="stoa"} < 30
         labels: {severity: warning}

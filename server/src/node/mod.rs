@@ -319,6 +319,23 @@ fn fit_to_host(
         etcd_version = crate::config::version::ETCD,
         "starting"
     );
+    pages::SETTINGS.get_or_init(|| {
+        serde_json::json!({
+            "runtime": in_use.name(),
+            "profile": tuning.name,
+            "cpus": cpus.why,
+            "wals": lanes.count,
+            "separate_wal_dir": config.wal_dir.is_some(),
+            "durable_writes": tuned::durable(tuning),
+            "segment_bytes": lanes.segment_bytes,
+            "group_commit_delay_us": tuning.wal.group_commit_delay_us,
+            "spin_before_park_us": tuning.runtime.spin_before_park_us,
+            "page_cache_bytes": cache_bytes,
+            "heartbeat_ms": timing.heartbeat_ms,
+            "election_ms": timing.election_ms,
+            "auto_compaction_retention": config.flags.auto_compaction_retention,
+        })
+    });
     let mut executors = ExecutorConfig::new(cores);
     executors.runtime = runtime;
     executors.pinning = cpus.pinning;

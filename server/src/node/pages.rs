@@ -26,6 +26,9 @@ use crate::http::{Handler, Request, Response, STATUS_PAGE, gzip};
 use crate::metrics::Metrics;
 use crate::metrics::node::alarm_name;
 
+/// The settings in effect that bear on speed, for `/debug/vars`. The load generator records them.
+pub(super) static SETTINGS: std::sync::OnceLock<serde_json::Value> = std::sync::OnceLock::new();
+
 /// How often a core publishes its counters in the absence of scrapes.
 const PUBLISH_EVERY: Duration = Duration::from_secs(15);
 
@@ -249,6 +252,7 @@ impl Pages {
         let body = serde_json::json!({
             "cmdline": arguments,
             "file_descriptor_limit": files.current,
+            "stoa.settings": SETTINGS.get(),
             "raft.status": {
                 "id": format!("{member:x}"),
                 "term": status.raft_term,

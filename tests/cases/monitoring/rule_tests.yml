@@ -44,6 +44,16 @@ tests:
         exp_samples: [{labels: '{alertname="StoaStoreSetAside", instance="ill"}', value: 1}]
   - interval: 1m
     input_series:
+      - series: 'stoa_unsafe_no_fsync{job="stoa", instance="ill"}'
+        values: 1x10
+      - series: 'stoa_unsafe_no_fsync{job="stoa", instance="well"}'
+        values: 1x5 0x4
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="StoaSkipsSyncs", instance="ill"}', value: 1}]
+  - interval: 1m
+    input_series:
       - series: 'stoa_backup_last_success_timestamp_seconds{job="stoa-backup", instance="ill"}'
         values: 60x200
       - series: 'stoa_backup_last_success_timestamp_seconds{job="stoa-backup", instance="well"}'
