@@ -29,5 +29,6 @@ pub mod server_process;
 pub mod session;
 mod shape;
 pub mod threads;
+mod typed;
 
 pub use ::client::span;

@@ -3,6 +3,7 @@
 //! are in `docs/reference/loadgen.md`, and a test compares the figures with a real
 //! kube-apiserver's.
 
+mod disk;
 mod inputs;
 
 use std::fmt;
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use crate::shape::Written;
 
+pub use disk::{DiskDemand, ENTRY_BYTES};
 pub use inputs::{Inputs, Release};
 
 pub const NODES_MAX: u32 = 100_000;
@@ -114,7 +116,7 @@ impl Verb {
 
 /// The other resources that kube-apiserver 1.34 lists and watches, below `/registry/`. The model
 /// leaves them empty. Service accounts have two caches.
-pub const IDLE_RESOURCES: &str = "\
+const IDLE_RESOURCES: &str = "\
     apiextensions.k8s.io/customresourcedefinitions apiregistration.k8s.io/apiservices \
     certificatesigningrequests clusterrolebindings clusterroles configmaps controllerrevisions \
     controllers cronjobs csidrivers csinodes csistoragecapacities daemonsets deviceclasses \
@@ -126,6 +128,11 @@ pub const IDLE_RESOURCES: &str = "\
     servicecidrs services/endpoints services/specs statefulsets storageclasses \
     validatingadmissionpolicies validatingadmissionpolicybindings validatingwebhookconfigurations \
     volumeattachments volumeattributesclasses";
+
+/// Those that kube-apiserver 1.37 has besides.
+const IDLE_RESOURCES_OF_1_37: &str = "\
+    clustertrustbundles devicetaintrules mutatingadmissionpolicies mutatingadmissionpolicybindings \
+    podcertificaterequests storageversionmigrations";
 
 /// A burst of load on top of the steady one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -338,6 +345,17 @@ impl Model {
             sum + Written::of(rate * time.as_secs_f64(), KEY_BYTES + value)
         };
         self.writes().into_iter().fold(Written::default(), add)
+    }
+
+    /// What the store holds just before a compaction, with an hour of events.
+    pub fn store(&self) -> Written {
+        self.live(Duration::MAX) + self.history(2 * HISTORY)
+    }
+
+    /// Operations per second while a zone fails, which is the hardest storm.
+    pub fn peak_per_second(&self) -> f64 {
+        let seconds = 2.0 * STORM_SPREAD.as_secs_f64();
+        self.operations_per_second() + self.storm(Storm::Zone).versions / seconds
     }
 
     /// About what a storm writes.

@@ -1,11 +1,16 @@
-//! Finds out which server a run loads: product, version, members, cores and shards.
+//! Finds out which server a run loads: product, version, members, cores, shards and settings.
+
+mod settings;
+
+use std::collections::BTreeMap;
 
 use bytes::BytesMut;
+use futures::future::join_all;
 use proto::etcdserverpb as pb;
 use serde::{Deserialize, Serialize};
 
 use crate::client::{Channel, Options, Status, frame, metrics, within};
-use crate::report::{self, Report};
+use crate::report::{self, Part, Report, Tone, number};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -52,6 +57,12 @@ pub struct Shape {
     /// Stoa's executors or etcd's GOMAXPROCS.
     pub cores: Option<usize>,
     pub shards: Option<usize>,
+    /// The least that a member of Stoa may use.
+    pub memory_limit_bytes: Option<u64>,
+    /// Whether any member acknowledges writes without syncing them.
+    pub skips_syncs: Option<bool>,
+    #[serde(default)]
+    pub settings: BTreeMap<String, String>,
 }
 
 /// The labels and value of each sample of the metric `name` on a `/metrics` page.
@@ -77,13 +88,17 @@ async fn members(options: &Options) -> Result<Vec<pb::Member>, Status> {
 }
 
 impl Shape {
-    /// Asks the first endpoint.
+    /// Asks all endpoints for their settings, and the first for the rest.
     pub async fn read(options: &Options) -> Shape {
-        let (status, members, page) = tokio::join!(
+        let endpoints = || 0..options.endpoints.len();
+        let (status, members, pages, variables) = tokio::join!(
             status(options, 0),
             members(options),
-            metrics::page(options, 0)
+            join_all(endpoints().map(|number| metrics::page(options, number))),
+            join_all(endpoints().map(|number| metrics::variables(options, number))),
         );
+        let pages = || pages.iter().flatten();
+        let limits = pages().filter_map(|page| metrics::value(page, "stoa_memory_limit_bytes"));
         let count = |is_learner| {
             let all = members.as_ref().ok()?.iter();
             Some(all.filter(|one| one.is_learner == is_learner).count())
@@ -94,9 +109,12 @@ impl Shape {
             api_version: status.ok().map(|status| status.version),
             members: count(false),
             learners: count(true),
+            memory_limit_bytes: limits.map(|bytes| bytes as u64).min(),
+            skips_syncs: pages().filter_map(|page| settings::skips_syncs(page)).max(),
+            settings: settings::of(variables.iter().flatten()),
             ..Shape::default()
         };
-        let page = page.unwrap_or_default();
+        let page = pages().next().cloned().unwrap_or_default();
         if let Some((labels, _)) = samples(&page, "stoa_build_info").next() {
             let mut labels = labels.split(['{', ',', '}']);
             let version = labels.find_map(|label| label.strip_prefix("version="));
@@ -113,6 +131,20 @@ impl Shape {
             shape.shards = Some(1);
         }
         shape
+    }
+
+    /// Looks again for skipped syncs, which etcd shows only once it has written.
+    pub async fn after_run(mut self, options: &Options) -> Shape {
+        if self.product == Some(Product::Etcd) {
+            let pages = (0..options.endpoints.len()).map(|number| metrics::page(options, number));
+            let pages = join_all(pages).await;
+            let found = pages
+                .iter()
+                .flatten()
+                .filter_map(|page| settings::skips_syncs(page));
+            self.skips_syncs = found.chain(self.skips_syncs).max();
+        }
+        self
     }
 
     /// Estimates how much of the quota `written` takes. etcd leaves its pages partly empty.
@@ -145,6 +177,37 @@ impl Shape {
             ("server cores", count(self.cores)),
             ("shards", count(self.shards)),
         ]));
+        let limit = self.memory_limit_bytes.map(number::bytes);
+        report
+            .facts
+            .extend(limit.map(|it| ("server memory limit".to_owned(), it)));
+        let syncs = match self.skips_syncs {
+            Some(true) => "skipped",
+            Some(false) => "made",
+            None => UNTOLD,
+        };
+        report
+            .facts
+            .push(("server's syncs".to_owned(), syncs.to_owned()));
+        if !self.settings.is_empty() {
+            let rows = self
+                .settings
+                .iter()
+                .map(|(name, it)| [name.clone(), it.clone()]);
+            let table = report::Table::new("", ["setting", "value"], rows);
+            report.parts.extend([
+                Part::Heading("The server's settings".to_owned()),
+                Part::Table(table),
+            ]);
+        }
+        if self.skips_syncs == Some(true) {
+            let warning = "A member runs with --unsafe-no-fsync, so it does not wait for its disk, \
+                           and a power cut can lose its data. Measure again without that flag.";
+            report.parts.insert(0, Part::Warning(warning.to_owned()));
+            let caveat = "The server skipped its syncs (--unsafe-no-fsync), so this does not hold \
+                          for one that keeps its data.";
+            report.qualify(Tone::Fair, caveat);
+        }
         report.json["server"] = serde_json::json!(self);
         report
     }

@@ -507,3 +507,14 @@ fn bad_arguments_give_clear_errors() {
         assert!(!said.contains("panicked"), "{said}");
     }
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn an_open_loop_writes_each_sequential_key_once_and_keeps_its_connections() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let words = "--workload put --key-space sequential --keys 1000000 --rate 5000 --clients 1 \
+                 --connections 3 --threads 2 --duration 200ms --warmup 0s --keep-keys";
+    let (_, json) = run(target.addr(), words);
+    assert_eq!([&json["operations"], &json["connections"]], [1000, 3]);
+    assert_eq!(keys_at(&target, 0).len(), 1000);
+}

@@ -100,6 +100,40 @@ fn a_cluster_above_the_quota_does_not_fit() {
 }
 
 #[test]
+#[ignore = "tests/run system"]
+fn a_question_gets_the_same_sizes_without_a_server_as_from_every_command() {
+    // In a network of its own, nothing listens at the default endpoint.
+    let mut command = Command::new("unshare");
+    command.arg("--net").arg(loadgen().unwrap());
+    let words = ["capacity", "--question", "10,000 nodes", "--json", "-"];
+    let out = command.args(words).output().unwrap();
+    let said = String::from_utf8_lossy(&out.stderr);
+    assert!(
+        out.status.success() && said.contains("Disk's random reads"),
+        "{said}"
+    );
+    let alone: Value = serde_json::from_slice(&out.stdout).unwrap();
+    assert_eq!(alone["question"]["fits"], Value::Null);
+
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let advice = format!("--quota-backend-bytes={}", 6_u64 << 30);
+    let checked = capacity(&target, "--question 10000~nodes", 3, &advice);
+    for key in [
+        "memory_bytes",
+        "cores",
+        "quota_bytes",
+        "disk_bytes",
+        "disk_sync_p99_us",
+    ] {
+        let [alone, checked] = [&alone, &checked].map(|it| &it["searches"][0]["plan"][key]);
+        assert_eq!(alone["basis"], "estimated", "{key}");
+        assert_eq!(alone["value"], checked["value"], "{key}");
+    }
+    let play = guard::start(&target, "kubernetes --nodes 10000");
+    assert!(guard::end(play).1.contains(&advice));
+}
+
+#[test]
 #[ignore = "tests/run compat"]
 fn a_search_may_write_more_than_the_quota() {
     for target in Kind::Stoa(2).and_etcd().into_iter().map(with_small_quota) {
@@ -167,6 +201,13 @@ fn bad_arguments_give_clear_errors() {
         (["--question", "many nodes"], "5000 nodes, 150000 pods"),
         (["--question", "1 node, 1.500 changes"], "ambiguous"),
         (["--hold", "0s"], "longer than 0s"),
+        (["--value-size", "1,024"], "write 1024, not 1,024"),
+        (["--value-size", "16,384"], "For one number, write 16384"),
+        (
+            ["--question", "10000 nodes"],
+            "an estimated 4 GiB of memory",
+        ),
+        (["--conns", "1"], "cannot connect to 127.0.0.1:"),
         (["--seed", "1"], "cannot connect to 127.0.0.1:"),
     ] {
         let mut command = Command::new(loadgen().unwrap());

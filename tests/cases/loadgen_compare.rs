@@ -118,6 +118,8 @@ fn a_rate_is_ranked_only_if_its_run_supports_that() {
         [9000, { "operations_in_time": 800, "measured_seconds": 1 }, "A"],
         [9000, { "errors": 7 }, "errors"],
         [9000, { "complete": false }, "ended early"],
+        [9000, { "server": { "skips_syncs": true } }, "skipped syncs"],
+        [500, { "server": { "skips_syncs": true } }, "skipped syncs"],
         [9000, { "value_size": 1 }, "different loads"],
         [9000, { "arguments": ["bench", "--range-keys=1"] }, "different loads"],
         [9000, { "arguments": ["bench", "--range-keys=100"] }, "B"],
@@ -157,6 +159,68 @@ fn bounds_noise_and_unsafe_disks_decide_no_ranking() {
         (disk(1, "note"), disk(9, "unfit"), syncs, "may lose data"),
     ] {
         assert_eq!(ranking(a, b, name), expected);
+    }
+}
+
+#[test]
+fn a_doubt_covers_only_a_gap_that_it_can_explain() {
+    let disk = |rate: u32, p99: u32, waited: f64, doubt: Value| {
+        let number = json!({
+            "what": "reads", "unit": "1/s", "measured": rate, "is_limit": false, "doubt": doubt,
+        });
+        let pattern = json!({
+            "pattern": "wal", "block_bytes": 1, "depth": 1, "logs": 1,
+            "latency_us": { "p99": p99, "mean": 100 },
+        });
+        let disk = json!({
+            "stoa": { "numbers": [number] }, "measurements": [pattern],
+            "attention": { "waited": waited },
+        });
+        json!({ "command": "disk", "disks": [disk] })
+    };
+    let busy = |rate, p99| disk(rate, p99, 0.07, json!("busy-host"));
+    let brief = |rate| disk(rate, 0, 0.0, json!("few-samples"));
+    let (reads, p99) = ("Stoa: reads, 1/s", "wal, 1 B, depth 1, logs 1, p99");
+    for (b, name, expected) in [
+        (busy(120, 0), reads, "A"),
+        (busy(20_000, 0), reads, "busy host"),
+        (busy(50_000, 0), reads, "B"),
+        (busy(1, 800), p99, "busy host"),
+        (busy(1, 9000), p99, "A"),
+        (brief(120), reads, "A"),
+        (brief(9000), reads, "in doubt"),
+    ] {
+        let a = disk(22_464, 200, 0.0, Value::Null);
+        assert_eq!(ranking(a, b.clone(), name), expected, "{b}");
+    }
+}
+
+#[test]
+#[ignore = "tests/run compat"]
+fn a_server_that_skips_its_syncs_is_named_and_not_ranked() {
+    for kind in [Kind::Stoa(1), Kind::Etcd] {
+        let other = ["--unsafe-no-fsync", "--heartbeat-interval=150"];
+        let [safe, unsafe_] = [&[][..], &other].map(|flags| {
+            let target = Target::start(kind.clone(), flags).unwrap();
+            let words =
+                "bench --workload get --keys 200 --duration 200ms --warmup 0s --json - --endpoints";
+            let mut command = Command::new(loadgen().unwrap());
+            command.args(words.split(' ')).arg(target.endpoint());
+            command.output().unwrap().stdout
+        });
+        let names_it = |report: &Vec<u8>| {
+            let json: Value = serde_json::from_slice(report).unwrap();
+            json["summary"]["verdict"]
+                .to_string()
+                .contains("--unsafe-no-fsync")
+        };
+        assert_eq!([&safe, &unsafe_].map(names_it), [false, true], "{kind:?}");
+        let out = compare(safe, unsafe_);
+        let differences = columns(&out.json["differences"], ["b", "section", "name"]).to_string();
+        for row in [r#""true","server","skips_syncs""#, r#""150","server""#] {
+            assert!(differences.contains(row), "{kind:?}: {differences}");
+        }
+        assert!(out.said.contains("Neither run is shown"), "{}", out.said);
     }
 }
 

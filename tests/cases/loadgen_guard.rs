@@ -265,7 +265,7 @@ fn a_quota_that_is_too_small_is_named_before_anything_is_written() {
     let target = with_small_quota(Kind::Stoa(1));
     let quick = "capacity --value-size 1000 --max-rate 9 --trial 1s --hold 1s";
     for (words, exit, quota) in [
-        ("kubernetes --nodes 1000".to_owned(), 3, "512 MiB"),
+        ("kubernetes --nodes 1000".to_owned(), 3, "768 MiB"),
         // This fits the quota, but not the part that a run may use.
         (
             "kubernetes --nodes 75 --pod-bytes 2500".to_owned(),

@@ -5,12 +5,17 @@
 mod real;
 mod recorder;
 
+use std::io::{Read, Write};
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
 use testkit::client::{Client, pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::process::Process;
+use testkit::proxy::{Direction, intercept};
+use testkit::raw::{frame, kind};
 use testkit::target::{Kind, Target};
 
 use crate::loadgen_guard::{closed_endpoint, keys, wait_until};
@@ -222,6 +227,55 @@ fn a_few_writes_earn_no_pass() {
 }
 
 #[test]
+#[ignore = "tests/run compat"]
+fn a_change_of_leader_is_counted_and_marked_on_the_plots() {
+    for kind in [Kind::Stoa(2), Kind::Etcd] {
+        let three = Target::cluster(&kind, 3, &[]).unwrap();
+        let mut played = play(&three[0], &format!("--duration 1h {LAX}")).under_load(&three[0]);
+        let leader = run(Target::move_leader(&three)).unwrap();
+        let status = || run(three[leader].status()).unwrap();
+        let (id, revision) = (status().leader, status().header.unwrap().revision);
+        // Two seconds of the load, so that the plots reach beyond the change.
+        wait_until(&mut played.0, || {
+            status().header.unwrap().revision > revision + 400
+        });
+        played.0.signal(libc::SIGINT).unwrap();
+        played.0.wait_exit(WAIT_TIMEOUT).unwrap();
+        let html = std::fs::read_to_string(played.1.path().join("html")).unwrap();
+        let json = played.end();
+        let change = json["leader_changes"].as_array().unwrap().last().unwrap();
+        assert_eq!(change["leader"], format!("{id:x}"), "{kind:?}");
+        assert!(change["to_seconds"].as_f64() > Some(0.0), "{change}");
+        assert!(html.contains("The leader changed"), "{kind:?}");
+        assert!(html.contains(&format!("s: new leader, term {}</li>", change["term"])));
+    }
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn play_answers_data_with_pings_as_the_go_client_does() {
+    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
+    let pings = Arc::new(AtomicUsize::new(0));
+    let (seen, ping) = (pings.clone(), frame(kind::PING, 0, 0, &[0; 8]));
+    let relay = intercept(target.addr(), move |direction, mut from, mut to| {
+        let mut bytes = vec![0; 1 << 16];
+        while let len @ 1.. = from.read(&mut bytes)? {
+            if direction == Direction::Requests {
+                let heads = bytes[..len].windows(9).filter(|head| *head == &ping[..9]);
+                seen.fetch_add(heads.count(), Ordering::Relaxed);
+            }
+            to.write_all(&bytes[..len])?;
+        }
+        Ok(())
+    });
+    let flags = format!("{SMALL} {LAX} --duration 2s");
+    let json = Run::start(&relay.unwrap().to_string(), &flags).end();
+    expect(&json, json!({"errors": 0}), "");
+    // At least each cache's connection has had data.
+    assert!(pings.load(Ordering::Relaxed) >= 2 * 56);
+}
+
+#[test]
 #[ignore = "tests/run system"]
 fn the_server_is_not_blamed_for_too_few_pods() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
@@ -319,6 +373,10 @@ fn play_writes_in_no_order_calls_every_endpoint_and_streams_periodic_lists() {
     assert!(json["list_us"]["count"].as_u64() >= Some(2 * 6));
     for (_, requests) in recorders {
         let shapes = &requests.lock().unwrap().shapes;
+        let streams = || shapes.keys().filter(|it| it.starts_with("RangeStream"));
+        // Only the list that fills a cache is one stream, and only that requires a leader.
+        assert!(streams().any(|it| it.contains("limit:10000")), "{shapes:?}");
+        assert!(streams().all(|it| it.contains("limit:") != it.ends_with("hasleader")));
         for start in ["Txn compare", "RangeStream"] {
             assert!(
                 shapes.keys().any(|it| it.starts_with(start)),

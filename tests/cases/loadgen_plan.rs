@@ -57,7 +57,7 @@ fn the_planned_store_size_comes_true() {
             assert_eq!(plan[key]["basis"], "estimated", "{plan}");
         }
         // Twice the smallest quota, and about 1 GiB for the WALs of any number of cores.
-        assert!(plan["disk_bytes"]["value"].as_f64() < Some(1.6e9), "{plan}");
+        assert!(plan["disk_bytes"]["value"].as_f64() < Some(2.2e9), "{plan}");
         assert_eq!(plan["rejoin_seconds"]["basis"], "unknown");
         for words in [
             server["version"].as_str().unwrap(),

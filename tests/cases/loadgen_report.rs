@@ -61,6 +61,7 @@ fn a_report_of_real_disks_is_readable_on_a_phone_and_on_a_desktop() {
     let is_judged = matches!(output.status.code(), Some(0 | 3 | 5));
     assert!(is_judged, "{}: {said}", output.status);
     let html = std::fs::read_to_string(html).unwrap();
+    assert_eq!(html.matches("<p class=\"verdict ").count(), 2);
     for width in WIDTHS {
         browser.picture("disk", &html, width, Scheme::Light);
         let found = browser.measure("disk", &html, width);

@@ -6,6 +6,7 @@ mod plain;
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ use super::keys::{Keys, Space};
 use super::load::{Load, Operation};
 use crate::client::calls::{self, paths};
 use crate::client::{Channel, Status, Stream, frame};
-use crate::session::{Called, Caller, Slot, Source};
+use crate::session::{Called, Caller, Schedule, Slot, Source};
 use crate::threads::lock;
 
 /// Length of the prefix that makes each value unique within a run.
@@ -33,6 +34,8 @@ pub(super) struct Shared {
     noise: Bytes,
     /// The keys that a client is deleting or putting back.
     deleting: Mutex<HashSet<u64>>,
+    /// The next key of a sequential space in an open loop, whose clients vary in number and work.
+    next_key: AtomicU64,
     /// Origin of the timestamps embedded in fan-out values.
     zero: Instant,
 }
@@ -47,6 +50,7 @@ impl Shared {
             noise: noise.into(),
             keys: load.own_keys(),
             deleting: Mutex::default(),
+            next_key: AtomicU64::new(0),
             zero: Instant::now(),
             load,
         }
@@ -177,7 +181,7 @@ pub(super) struct Client {
     chosen: Option<Operation>,
     /// That of the last [`Caller::request`].
     requested: Operation,
-    /// The next key of a sequential space.
+    /// The next key of a sequential space in a closed loop.
     next_key: u64,
     /// The number of its last value. Each client has a range of its own.
     last_value: u64,
@@ -258,6 +262,10 @@ impl Client {
     }
 
     fn draw(&mut self) -> u64 {
+        let load = &self.shared.load;
+        if load.key_space == Space::Sequential && load.schedule != Schedule::Closed {
+            self.next_key = self.shared.next_key.fetch_add(1, Ordering::Relaxed);
+        }
         self.shared.keys.draw(&mut self.random, &mut self.next_key)
     }
 

@@ -10,7 +10,7 @@ use super::run::Run;
 use super::show;
 use super::verdict::Conclusion;
 use crate::command;
-use crate::guard::Notes;
+use crate::guard::{LeaderChange, Notes, add_leader_changes};
 use crate::judge::{Doubt, Verdict};
 use crate::objective::Objective;
 use crate::report::number::{self, Unit};
@@ -47,6 +47,8 @@ struct Generator {
     run: Run,
     server: Shape,
     target: Notes,
+    /// Version 0.4.0 did not record them.
+    leader_changes: Option<Vec<LeaderChange>>,
     arguments: Value,
     machine: Value,
 }
@@ -200,7 +202,12 @@ fn add(sum: &mut Run, other: &Run) -> Result<(), String> {
 
 /// A report of `bench`, so that it compares with any other.
 fn report(sum: &Run, all: &[Generator]) -> Report {
-    let mut report = all[0].server.add_to(show::report(sum));
+    let mut server = all[0].server.clone();
+    server.skips_syncs = all.iter().filter_map(|one| one.server.skips_syncs).max();
+    let mut report = server.add_to(show::report(sum));
+    if let Some(changes) = all.iter().find_map(|one| one.leader_changes.as_ref()) {
+        report = add_leader_changes(changes, report);
+    }
     let columns = [
         "share",
         "report",

@@ -44,12 +44,12 @@ pub struct Args {
     /// Weighted mix of workloads, such as put=1,get=9
     #[arg(long, value_parser = Mix::parse)]
     mix: Option<Mix>,
-    /// Number of clients, each with one operation in flight
+    /// Number of clients, each with one operation in flight; a rate adds clients as needed
     #[arg(long, default_value_t = 64, value_parser = at_least_one)]
     clients: u64,
     /// Number of connections shared by the clients [default: 4 for each of the server's cores, at
     /// least 8]
-    #[arg(long, value_parser = at_least_one)]
+    #[arg(long, visible_alias = "connections", value_parser = at_least_one)]
     conns: Option<u64>,
     #[command(flatten)]
     threads: ThreadCount,
@@ -83,11 +83,14 @@ impl Args {
             (_, Some(schedule), _) | (_, _, Some(schedule)) => schedule.clone(),
             _ => Schedule::Closed,
         };
+        // An open loop has any number of clients.
+        let is_closed = schedule == Schedule::Closed;
+        let conns_max = if is_closed { self.clients } else { u64::MAX };
         let load = Load {
             mix,
             schedule,
             clients: self.clients as usize,
-            conns: self.conns.unwrap_or(1).min(self.clients) as usize,
+            conns: self.conns.unwrap_or(1).min(conns_max) as usize,
             threads: self.threads.threads.into(),
             ..self.load.clone()
         };
@@ -132,6 +135,7 @@ pub fn main(args: &Args) -> ExitCode {
             run.outcome.was_held_back = guard.take_held_back();
             Ok(run)
         },
+        |run| run.outcome.began,
         |run| {
             let mut report = show::report(run);
             if run.load.start_at.is_some() {
@@ -153,7 +157,7 @@ fn check_room(load: &Load, guard: &Guard) -> Result<(), String> {
     let rate = load.schedule.least().unwrap_or(0.0) * load.mix.share(Operation::Put);
     let all = keys + puts(rate * (load.warmup + load.duration).as_secs_f64());
     if let Some(shortage) = guard.shortage("the whole run, unless the server compacts", all) {
-        guard.announce(&format!("The run may end early: {}.", shortage.text));
+        crate::command::announce(&format!("The run may end early: {}.", shortage.text));
     }
     Ok(())
 }

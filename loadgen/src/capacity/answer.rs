@@ -15,11 +15,28 @@ const fn topic(key: &'static str, name: &'static str, unit: Unit) -> Topic {
     Topic { key, name, unit }
 }
 
-pub const TOPICS: [Topic; 8] = [
+pub const TOPICS: [Topic; 13] = [
     topic("store_bytes", "Store size", Unit::Bytes),
     topic("quota_bytes", "Quota", Unit::Bytes),
     topic("memory_bytes", "Memory per member", Unit::Bytes),
     topic("disk_bytes", "Disk per member", Unit::Bytes),
+    topic("cores", "Cores per member", Unit::Count),
+    topic(
+        "disk_sync_p99_us",
+        "Disk's sync, p99 at most",
+        Unit::Microseconds,
+    ),
+    topic("disk_reads_per_second", "Disk's random reads", Unit::Rate),
+    topic(
+        "disk_read_mb_per_second",
+        "Disk's sequential reads, MB/s",
+        Unit::Count,
+    ),
+    topic(
+        "disk_write_mb_per_second",
+        "Disk's sequential writes, MB/s",
+        Unit::Count,
+    ),
     topic("copy_seconds", "Catch-up of an empty member", Unit::Seconds),
     topic("rejoin_seconds", "Catch-up after an outage", Unit::Seconds),
     topic(

@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::model::Model;
 use crate::shape::Written;
 
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Demand {
     pub operations_per_second: f64,
     /// Whether the user gave the rate. Otherwise it is the highest that was found.
@@ -20,9 +20,24 @@ pub struct Demand {
     pub write_bytes: f64,
     /// The age of the oldest uncompacted revision.
     pub history_seconds: f64,
+    /// The Kubernetes cluster that it is the load of, if any.
+    #[serde(skip)]
+    pub cluster: Option<Model>,
 }
 
 impl Demand {
+    /// The load of the cluster of `--question`, whose `history` is not compacted.
+    pub fn of_question(model: &Model, history: Duration) -> Demand {
+        let demand = Demand {
+            operations_per_second: model.operations_per_second(),
+            given: true,
+            history_seconds: history.as_secs_f64(),
+            cluster: Some(*model),
+            ..Demand::default()
+        };
+        demand.of_cluster(model)
+    }
+
     /// The same rate and history for the objects of `model`, with an hour of events.
     pub fn of_cluster(self, model: &Model) -> Demand {
         let scale = self.operations_per_second / model.operations_per_second();

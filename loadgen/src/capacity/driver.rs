@@ -56,7 +56,7 @@ impl<'a> Driver<'a> {
         let room = guard.key_room_bytes().await as f64;
         if args.keys.is_none() && bytes > room * 0.63 {
             let needed = crate::report::number::bytes(guard::quota_for(bytes) as u64);
-            guard.announce(&format!(
+            crate::command::announce(&format!(
                 "Measuring with fewer keys: all need a quota of {needed} to themselves."
             ));
             workload.cut(room / bytes / 4.0);

@@ -5,7 +5,7 @@
 //! - `question`: parses the cluster description.
 //! - `driver`, `workload`, `compactor`: random operations and watches on a store of steady size.
 //! - `footprint`, `outage`: measure space and memory, and the cluster without one member.
-//! - `demand`, `sizing`, `answer`: the load to plan for, and what it needs.
+//! - `demand`, `sizing`, `answer`, `estimate`: the load to plan for, and what it needs.
 //! - `run`, `verdict`, `summary`: run each search, judge them and build the report.
 //! - `sweep`: measures a grid of loads instead.
 
@@ -13,6 +13,7 @@ pub(crate) mod answer;
 mod compactor;
 mod demand;
 mod driver;
+mod estimate;
 mod footprint;
 mod outage;
 mod question;
@@ -27,6 +28,7 @@ mod workload;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use client::DEFAULT_ENDPOINT;
 use sweep::Sweep;
 use verdict::Conclusion;
 use workload::Name;
@@ -38,10 +40,15 @@ use crate::objective::Objective;
 use crate::report::Outputs;
 use crate::shape::Shape;
 use crate::threads::ThreadCount;
-use crate::{command, span};
+use crate::{command, span, typed};
 
 /// Options of `stoa-loadgen capacity`.
 #[derive(Clone, Debug, clap::Args)]
+// Without a default, it shows whether the user has named a cluster.
+#[command(mut_arg("endpoints", |arg| {
+    let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+    arg.default_value(None).help(format!("{help} [default: {DEFAULT_ENDPOINT}]"))
+}))]
 pub struct Args {
     #[command(flatten)]
     client: Options,
@@ -64,7 +71,7 @@ pub struct Args {
     /// 256,2048,16384
     #[arg(long, value_name = "BYTES", value_delimiter = ',', default_value = "256",
           default_value_if("sweep", "true", "256,2048,16384"),
-          value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
+          value_parser = typed::listed_count::<1_048_576>)]
     value_size: Vec<u32>,
     /// Number of keys; for kubernetes, the maximum number of objects per type [default: those of
     /// --question or --plan-keys, else 10000; fewer if the quota is too small]
@@ -86,14 +93,14 @@ pub struct Args {
     read_percent: Vec<u32>,
     /// Numbers of clients in a sweep
     #[arg(long, value_delimiter = ',', default_value = "4,32,256", requires = "sweep",
-          value_parser = clap::value_parser!(u32).range(1..=100_000))]
+          value_parser = typed::listed_count::<100_000>)]
     clients: Vec<u32>,
     /// How often a sweep measures each load
     #[arg(long, default_value_t = 3, requires = "sweep",
           value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// Plays a Kubernetes cluster to see whether it fits, such as "5000 nodes, 150000 pods, 200
-    /// changes a second"
+    /// Estimates what a Kubernetes cluster needs, such as "5000 nodes" or "5000 nodes, 150000 pods,
+    /// 200 changes a second". If there is a server, plays the cluster to see whether it fits
     #[arg(long, value_parser = question::parse)]
     question: Option<Model>,
     #[command(flatten)]
@@ -119,7 +126,7 @@ pub struct Args {
           value_parser = clap::value_parser!(u32).range(0..=64))]
     apiservers: u32,
     /// Number of connections [default: 4 for each core of the server]
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    #[arg(long, visible_alias = "conns", value_parser = clap::value_parser!(u16).range(1..=1000))]
     connections: Option<u16>,
     #[command(flatten)]
     threads: ThreadCount,
@@ -234,18 +241,61 @@ pub fn main(args: &Args) -> ExitCode {
             "--member-down takes one workload and one value size",
         );
     }
+    for (flag, items) in [
+        ("--value-size", &args.value_size),
+        ("--clients", &args.clients),
+    ] {
+        typed::ambiguity(flag, items).inspect(|text| command::announce(text));
+    }
+    if args.question.is_some() {
+        let sizing = estimate::of_question(args);
+        if args.client.endpoints.is_empty() && !is_served_by_default() {
+            let outputs = &args.outputs;
+            let published = outputs
+                .check()
+                .and_then(|()| estimate::report(args, &sizing).publish(outputs));
+            return published.map_or_else(
+                |error| command::refuse("capacity", &error.to_string()),
+                |()| ExitCode::SUCCESS,
+            );
+        }
+        command::announce(&estimate::needs(args, &sizing));
+    }
+    let mut args = args.clone();
+    if args.client.endpoints.is_empty() {
+        args.client.endpoints.push(DEFAULT_ENDPOINT.to_owned());
+    }
+    measure(&args)
+}
+
+/// Whether anything listens at the default endpoint.
+fn is_served_by_default() -> bool {
+    let addr = DEFAULT_ENDPOINT.parse().expect("it is an address");
+    std::net::TcpStream::connect_timeout(&addr, Duration::from_secs(1)).is_ok()
+}
+
+fn measure(args: &Args) -> ExitCode {
     let target = (&args.client, &args.safety, args.scope());
     if args.sweep {
         let run = async |guard: &_, stop| Sweep::run(args, guard, stop).await;
         let report = |it: &Sweep| it.report(args);
         let code = |it: &Sweep| it.verdict().exit_code();
-        return command::run("capacity", &args.outputs, target, run, report, code);
+        return command::run(
+            "capacity",
+            &args.outputs,
+            target,
+            run,
+            |_| None,
+            report,
+            code,
+        );
     }
     command::run(
         "capacity",
         &args.outputs,
         target,
         async |guard, stop| run::run(args, guard, stop).await,
+        |_| None,
         |found| match found.all.iter().any(|it| it.name == Name::Kubernetes) {
             true => args.inputs.add_to(summary::report(args, found)),
             false => summary::report(args, found),

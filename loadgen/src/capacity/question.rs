@@ -1,6 +1,7 @@
 //! Parses capacity questions such as `5000 nodes, 150000 pods, 200 changes a second`.
 
 use crate::model::Model;
+use crate::typed::number;
 
 const HELP: &str = "expected a question such as \"5000 nodes, 150000 pods, 200 changes a \
                     second\"; pods and changes are optional";
@@ -42,33 +43,6 @@ pub fn parse(text: &str) -> Result<Model, String> {
     model.pods = pods.map_or(model.pods, |pods| pods as usize);
     model.changes = changes.unwrap_or(model.changes);
     Ok(model)
-}
-
-/// Reads `1,500`, `1 500`, `1.5k` and `0,5`. A count has no fraction, so its `1.500` is 1500.
-fn number(typed: &str, is_count: bool) -> Result<f64, &'static str> {
-    let (digits, exponent) = match (typed.strip_suffix('k'), typed.strip_suffix('m')) {
-        (Some(digits), _) => (digits.trim(), "e3"),
-        (_, Some(digits)) => (digits.trim(), "e6"),
-        _ => (typed, ""),
-    };
-    // The first separator groups thousands if three digits follow it each time.
-    let separator = digits
-        .chars()
-        .find(|c| c.is_whitespace() || ",.'’".contains(*c));
-    let groups: Vec<&str> = digits.split(separator.unwrap_or(',')).collect();
-    let has_three = |group: &&str| group.split([',', '.']).next().map(str::len) == Some(3);
-    let is_grouped = (1..=3).contains(&groups[0].len())
-        && !digits.starts_with('0')
-        && groups[1..].iter().all(has_three);
-    if is_grouped && separator == Some('.') && !(is_count && exponent.is_empty()) {
-        return Err("is ambiguous: its point may mark thousands or a fraction");
-    }
-    let plain = if is_grouped { &groups.concat() } else { digits };
-    match (plain.replace('_', "").replace(',', ".") + exponent).parse::<f64>() {
-        Ok(number) if !(0.0..=1e8).contains(&number) => Err("is not from 0 to 100 million"),
-        Ok(number) if is_count && number.fract() != 0.0 => Err("is not a whole number"),
-        parsed => parsed.map_err(|_| "does not begin with one number"),
-    }
 }
 
 #[cfg(test)]

@@ -47,6 +47,8 @@ pub struct AllFound {
     /// Never empty.
     pub all: Vec<Found>,
     pub is_cut: bool,
+    /// The server's, if it has one.
+    pub quota_bytes: Option<u64>,
 }
 
 pub async fn run(args: &Args, guard: &Rc<Guard>, stop: Stop) -> Result<AllFound, String> {
@@ -76,6 +78,7 @@ pub async fn run(args: &Args, guard: &Rc<Guard>, stop: Stop) -> Result<AllFound,
     Ok(AllFound {
         all,
         is_cut: stop.is_set(),
+        quota_bytes: guard.quota_bytes(),
     })
 }
 
@@ -109,8 +112,7 @@ impl Case<'_> {
         }
         let takes_long = keys.is_some() || self.args.searches().len() > 1;
         if let Some(Shortage { text, .. }) = self.unmeasured().over_quota.filter(|_| takes_long) {
-            self.guard
-                .announce(&format!("The plan will not fit: {text}."));
+            crate::command::announce(&format!("The plan will not fit: {text}."));
         }
         Ok(())
     }
@@ -127,15 +129,7 @@ impl Case<'_> {
     }
 
     fn unmeasured(&self) -> Found {
-        let sizing = Sizing {
-            shape: self.guard.shape.clone(),
-            demand: self.demand(0.0),
-            highest: 0.0,
-            limit: None,
-            footprint: Default::default(),
-            copy_speed: Err("the run ended before it was measured".to_owned()),
-            outage: None,
-        };
+        let sizing = Sizing::unmeasured(self.guard.shape.clone(), self.demand(0.0));
         Found {
             name: self.name,
             value_bytes: match self.name {
@@ -226,9 +220,10 @@ impl Case<'_> {
 
     fn demand(&self, highest: f64) -> Demand {
         let (args, is_cluster) = (self.args, self.name == Name::Kubernetes);
-        let asked = args.question.filter(|_| is_cluster);
-        let asked = asked.map(|model| model.operations_per_second());
-        let given = asked.or(args.plan_rate.map(f64::from));
+        if is_cluster && args.question.is_some() {
+            return Demand::of_question(&args.model(), args.plan_history);
+        }
+        let given = args.plan_rate.map(f64::from);
         let rate = given.unwrap_or(highest);
         let keys = f64::from(args.planned_keys(self.name));
         let write_bytes = (KEY_BYTES + self.size) as f64;
@@ -240,6 +235,7 @@ impl Case<'_> {
             writes_per_second: if self.name == Name::Put { rate } else { 0.0 },
             write_bytes,
             history_seconds: args.plan_history.as_secs_f64(),
+            cluster: None,
         };
         if is_cluster {
             demand.of_cluster(&self.args.model())

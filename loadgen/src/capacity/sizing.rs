@@ -1,11 +1,12 @@
-//! Sizes a cluster for a demand, from what a search measured and how each server stores its data.
-//! `docs/reference/loadgen.md` compares the estimates with real servers.
+//! Sizes a cluster for a demand, from how each server stores its data and from what a search has
+//! measured, if anything. `docs/reference/loadgen.md` compares the estimates with real servers.
 
-use super::answer::{Answer, TOPICS};
+use super::answer::{Answer, TOPICS, Topic};
 use super::demand::Demand;
 use super::footprint::Footprint;
 use super::outage::Outage;
 use crate::judge::Doubt;
+use crate::model::DiskDemand;
 use crate::report::number::{self, Unit};
 use crate::shape::{Product, Shape};
 
@@ -14,6 +15,12 @@ const MIB: f64 = (1 << 20) as f64;
 const ETCD_WAL_BYTES: f64 = 6.0 * 64e6;
 /// Stoa's reserve and WALs. However many those are, they share the space of one.
 const STOA_WAL_BYTES: f64 = 960.0 * MIB;
+
+/// What a member is assumed to take without its index and its values.
+const BASE_MEMORY_BYTES: f64 = 50e6;
+/// The leader's CPU time for an operation in a storm, with TLS and two apiservers that watch.
+const STOA_CPU_SECONDS: f64 = 100e-6;
+const ETCD_CPU_SECONDS: f64 = 500e-6;
 
 /// An answer, or why there is none.
 type Answered = Result<Answer, String>;
@@ -36,20 +43,53 @@ fn bytes(number: f64) -> String {
     Unit::Bytes.show(number)
 }
 
+fn round_up(bytes: f64, step_mib: f64) -> f64 {
+    (bytes / step_mib / MIB).ceil() * step_mib * MIB
+}
+
 impl Sizing {
-    /// The answers, in the order of [`TOPICS`].
-    pub fn answers(&self) -> [Answer; TOPICS.len()] {
-        let all = [
-            Ok(self.store()),
-            self.quota(),
-            self.memory(),
-            self.disk(),
-            self.copy(),
-            self.rejoin(),
-            self.member_down(),
-            self.headroom(),
+    /// A plan that rests on the model alone.
+    pub fn unmeasured(shape: Shape, demand: Demand) -> Sizing {
+        Sizing {
+            shape,
+            demand,
+            highest: 0.0,
+            limit: None,
+            footprint: Footprint::default(),
+            copy_speed: Err("the run ended before it was measured".to_owned()),
+            outage: None,
+        }
+    }
+
+    /// The topics that apply, with their answers.
+    pub fn answers(&self) -> Vec<(&'static Topic, Answer)> {
+        let [sync, reads, listed, written] = self
+            .disk_speed()
+            .map_or([None, None, None, None], |all| all.map(Some));
+        let known = |answer: Answered| Some(answer.unwrap_or_else(Answer::unknown));
+        let all: [_; TOPICS.len()] = [
+            Some(self.store()),
+            Some(self.quota()),
+            Some(self.memory()),
+            Some(self.disk()),
+            self.cores(),
+            sync,
+            reads,
+            listed,
+            written,
+            known(self.copy()),
+            known(self.rejoin()),
+            known(self.member_down()),
+            known(self.headroom()),
         ];
-        all.map(|answer| answer.unwrap_or_else(Answer::unknown))
+        let all = TOPICS.iter().zip(all);
+        all.filter_map(|(topic, answer)| Some((topic, answer?)))
+            .collect()
+    }
+
+    /// The value of the topic with this JSON key, if it applies and is known.
+    pub fn value(&self, key: &str) -> Option<f64> {
+        self.answers().iter().find(|it| it.0.key == key)?.1.value
     }
 
     fn store(&self) -> Answer {
@@ -76,15 +116,14 @@ impl Sizing {
         crate::guard::quota_for(self.store_bytes())
     }
 
-    fn quota(&self) -> Answered {
+    fn quota(&self) -> Answer {
         let from = "twice the store size, for late compactions and bursts, rounded up to 256 MiB";
-        Ok(Answer::estimated(self.quota_bytes(), from.to_owned()))
+        Answer::estimated(self.quota_bytes(), from.to_owned())
     }
 
-    fn product(&self) -> Result<Product, &'static str> {
-        self.shape
-            .product
-            .ok_or("the client port has no /metrics of etcd or Stoa")
+    /// The server that the plan is for: Stoa, unless it is known to be etcd.
+    pub fn product(&self) -> Product {
+        self.shape.product.unwrap_or(Product::Stoa)
     }
 
     /// The index in memory, with the slack of growing vectors and of Go's collector.
@@ -96,42 +135,94 @@ impl Sizing {
         self.demand.keys * key + self.demand.history() * version
     }
 
-    fn memory(&self) -> Answered {
-        let (product, store) = (self.product()?, self.store_bytes());
-        let seen = self
-            .footprint
-            .memory
-            .ok_or("no member's memory was measured")?;
-        // The part of the planned store that the measured memory does not include.
-        let rest = (1.0 - seen.store_bytes as f64 / store).max(0.0);
-        let index = self.index_bytes(product) * rest;
-        let (but, data, what) = match product {
-            Product::Stoa => (
-                ", not counting the cache",
-                self.demand.live_bytes,
-                "to cache the current values",
-            ),
-            Product::Etcd => ("", store * rest, "of mapped database"),
+    fn memory(&self) -> Answer {
+        let (product, store) = (self.product(), self.store_bytes());
+        // What comes on top of a memory that includes so many bytes of the planned store.
+        let rest = |included: u64| {
+            let rest = (1.0 - included as f64 / store).max(0.0);
+            let data = match product {
+                Product::Stoa => self.demand.live_bytes,
+                Product::Etcd => store * rest,
+            };
+            [self.index_bytes(product) * rest, data]
         };
+        let assumed = format!("{} assumed for the process", bytes(BASE_MEMORY_BYTES));
+        let mut best = (BASE_MEMORY_BYTES, rest(0), assumed);
+        let sum = |(base, [index, data], _): &(f64, [f64; 2], String)| base + index + data;
+        // A run may show that a member needs more than the model says, but not that less will do.
+        if let Some(seen) = self.footprint.memory {
+            let text = format!(
+                "{} resident in this run with a store of {}, not counting Stoa's cache",
+                number::bytes(seen.resident_bytes),
+                number::bytes(seen.store_bytes),
+            );
+            let measured = (seen.resident_bytes as f64, rest(seen.store_bytes), text);
+            if sum(&measured) > sum(&best) {
+                best = measured;
+            }
+        }
+        let what = match product {
+            Product::Stoa => "to cache the current values",
+            Product::Etcd => "of mapped database",
+        };
+        let (_, [index, data], base) = &best;
         let from = format!(
-            "{} resident in this run with a store of {}{but}, plus {} of index and {} {what}, all \
-             doubled for bursts and catching up; large lists and more watchers need more",
-            number::bytes(seen.resident_bytes),
-            number::bytes(seen.store_bytes),
-            bytes(index),
-            bytes(data),
+            "{base}, plus {} of index and {} {what}, all doubled for bursts and catching up, and \
+             rounded up to 512 MiB; large lists and more watchers need more",
+            bytes(*index),
+            bytes(*data),
         );
-        Ok(Answer::estimated(
-            2.0 * (seen.resident_bytes as f64 + index + data).round(),
-            from,
-        ))
+        Answer::estimated(round_up(2.0 * sum(&best), 512.0), from)
     }
 
-    fn disk(&self) -> Answered {
-        let (product, quota) = (self.product()?, self.quota_bytes());
+    fn cores(&self) -> Option<Answer> {
+        let peak = self.demand.cluster?.peak_per_second();
+        let each = match self.product() {
+            Product::Stoa => STOA_CPU_SECONDS,
+            Product::Etcd => ETCD_CPU_SECONDS,
+        };
+        let from = format!(
+            "{} while a zone fails, at {} of the leader's CPU each, doubled for lists and \
+             compactions; at least 2",
+            number::rate(peak),
+            Unit::Seconds.show(each),
+        );
+        Some(Answer::estimated((2.0 * peak * each).ceil().max(2.0), from))
+    }
+
+    /// The thresholds by which `disk` rates a disk for the planned cluster.
+    fn disk_speed(&self) -> Option<[Answer; 4]> {
+        let disk = DiskDemand::of(&self.demand.cluster?);
+        let (disk, why) = match self.product() {
+            Product::Stoa => (
+                disk,
+                "half of what lets a write wait for four syncs within 1 s",
+            ),
+            Product::Etcd => (disk.for_etcd(), "the limit in etcd's documentation"),
+        };
+        let all = [
+            (disk.commit * 1e3, why),
+            (
+                disk.reads,
+                "twice the writes and gets, in case nothing is cached",
+            ),
+            (
+                disk.listed,
+                "twice what lets two apiservers list all objects in a minute",
+            ),
+            (
+                disk.written,
+                "twice what the WAL, the store and its rewrites take",
+            ),
+        ];
+        Some(all.map(|(value, from)| Answer::estimated(value, from.to_owned())))
+    }
+
+    fn disk(&self) -> Answer {
+        let (product, quota) = (self.product(), self.quota_bytes());
         let (copies, why) = match (product, self.shape.members) {
             (Product::Etcd, _) => (2.0, "a copy to defragment or catch up"),
-            (Product::Stoa, Some(1)) => (2.0, "as much garbage"),
+            (Product::Stoa, Some(1)) if self.demand.cluster.is_none() => (2.0, "as much garbage"),
             (Product::Stoa, _) => (3.0, "as much garbage, a copy to catch up"),
         };
         let (rest, what) = match product {
@@ -151,10 +242,10 @@ impl Sizing {
             ),
         };
         let from = format!(
-            "a full quota, {why}, and {} of {what}; no backups",
+            "a full quota, {why}, and {} of {what}, rounded up to 1 GiB; no backups",
             bytes(rest)
         );
-        Ok(Answer::estimated((copies * quota + rest).round(), from))
+        Answer::estimated(round_up(copies * quota + rest, 1024.0), from)
     }
 
     fn copy(&self) -> Answered {

@@ -2,12 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::Args;
-use super::answer::{Answer, TOPICS, Topic};
 use super::run::{AllFound, Found};
 use super::sizing::Sizing;
 use super::trial::Trial;
 use super::verdict::Conclusion;
+use super::{Args, estimate};
 use crate::judge::{Doubt, Verdict};
 use crate::measured::errors_json;
 use crate::report::{self, Latency, Part, Plot, Report, Table, number};
@@ -19,7 +18,12 @@ pub fn report(args: &Args, found: &AllFound) -> Report {
     let played = found.all.iter().flat_map(|one| &one.played);
     parts.extend(played.flat_map(|played| played.tables()));
     parts.extend(has_trials.then(|| Part::Table(rates(found))));
-    parts.extend(found.all.iter().flat_map(plan));
+    parts.extend(
+        found
+            .all
+            .iter()
+            .flat_map(|one| plan(one, found.quota_bytes)),
+    );
     parts.extend(has_trials.then(|| Part::Heading("Trials".to_owned())));
     for one in searched() {
         parts.push(Part::Table(steps(args, one)));
@@ -125,47 +129,31 @@ fn curve(name: &str, searched: &Search<Trial>) -> Part {
     })
 }
 
-fn plan(one: &Found) -> Vec<Part> {
-    let (demand, answers) = (&one.sizing.demand, one.sizing.answers());
-    let load = format!(
-        "For {} operations a second{}, {} keys and {} s of history.",
-        number::plain(demand.operations_per_second),
-        if demand.given {
-            ""
-        } else {
-            " (the highest rate; see --plan-rate)"
-        },
-        number::plain(demand.keys),
-        number::plain(demand.history_seconds),
-    );
-    let row = |(topic, answer): (&Topic, &Answer)| {
-        let value = answer
-            .value
-            .map_or("–".to_owned(), |value| topic.unit.show(value));
-        let value = number::at_least(answer.at_least, &value);
-        [topic.name.to_owned(), value, answer.basis.to_owned()]
+fn plan(one: &Found, quota_bytes: Option<u64>) -> Vec<Part> {
+    let (sizing, shape) = (&one.sizing, &one.sizing.shape);
+    let has = |key: &str| match key {
+        "quota_bytes" => quota_bytes,
+        "memory_bytes" => shape.memory_limit_bytes,
+        "cores" => shape.cores.map(|cores| cores as u64),
+        _ => None,
     };
-    let all = || TOPICS.iter().zip(&answers);
+    let answers = sizing.answers();
+    let mut table = estimate::table(&answers);
+    table.columns.push("this cluster has".to_owned());
+    for (row, (topic, _)) in table.rows.iter_mut().zip(&answers) {
+        row.push(has(topic.key).map_or(String::new(), |it| topic.unit.show(it as f64)));
+    }
     let mut parts = vec![
         Part::Heading(format!("Plan: {}", name(one))),
-        Part::Text(load),
-        Part::Table(Table::new(
-            "Answers",
-            ["question", "answer", "basis"],
-            all().map(row),
-        )),
+        estimate::load(sizing),
+        Part::Table(table),
     ];
-    for (topic, answer) in all() {
-        parts.push(Part::Text(format!("{}: {}.", topic.name, answer.from)));
-    }
+    parts.extend(estimate::reasons(&answers));
     parts
 }
 
 fn plan_json(sizing: &Sizing) -> Value {
-    let mut plan = json!({ "demand": sizing.demand });
-    for (topic, answer) in TOPICS.iter().zip(sizing.answers()) {
-        plan[topic.key] = json!(answer);
-    }
+    let mut plan = estimate::json(sizing);
     if let Some(Ok(outage)) = &sizing.outage {
         plan["member_down_steps"] = outage.searched.steps.iter().map(step_json).collect();
     }

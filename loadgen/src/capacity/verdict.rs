@@ -1,5 +1,6 @@
 //! The conclusion from the searches, and whether the planned load fits.
 
+use client::plural;
 use serde_json::{Value, json};
 
 use super::Args;
@@ -7,7 +8,7 @@ use super::run::{AllFound, Found};
 use super::workload::Name;
 use crate::judge::{Doubt, Verdict};
 use crate::model::{Model, NODES_MAX};
-use crate::report::{Tone, number};
+use crate::report::{Tone, number, sentence};
 
 pub struct Conclusion {
     pub verdict: Verdict,
@@ -24,20 +25,17 @@ impl Conclusion {
         let mut verdict = cut.map_or(Verdict::Met, Verdict::Inconclusive);
         for one in &found.all {
             let (fits, why) = fits(args, one);
-            let says = match fits.is_met() {
-                Some(true) => format!("fits{why}."),
-                Some(false) => format!("does not fit: {why}."),
-                None => format!("no verdict: {why}."),
+            let says = |subject: &str| match fits.is_met() {
+                Some(true) => sentence(&format!("{subject} fits{why}")),
+                Some(false) => sentence(&format!("{subject} does not fit. {}", sentence(&why))),
+                None => format!("There is no verdict on {subject}. {}", sentence(&why)),
             };
-            if let Some(model) = args.question.filter(|_| one.name == Name::Kubernetes) {
-                let (nodes, pods, changes) =
-                    (model.nodes, model.pods, number::plain(model.changes));
-                let says =
-                    format!("{nodes} nodes, {pods} pods, {changes} changes a second: {says}");
+            if args.question.is_some() && one.name == Name::Kubernetes {
+                let says = says(&cluster(&args.model()));
                 question = answer(&args.model(), one, fits, &says);
                 sentences.insert(0, says);
             } else if one.sizing.demand.given || one.over_quota.is_some() {
-                sentences.push(format!("Plan for {}: {says}", one.name));
+                sentences.push(says(&format!("the planned {} load", one.name)));
             }
             verdict = verdict.max(fits);
             if !one.searched.steps.is_empty() {
@@ -45,7 +43,7 @@ impl Conclusion {
                 caveats.extend(caveats_of(args, one));
             }
         }
-        if cut.is_some_and(|it| !sentences.concat().contains(it.text())) {
+        if cut.is_some_and(|it| !sentences.concat().to_lowercase().contains(it.text())) {
             caveats.push("The run was ended early.".to_owned());
         }
         let is_limited = found.all.iter().any(|one| one.searched.limit().is_some());
@@ -119,12 +117,14 @@ fn fits(args: &Args, one: &Found) -> (Verdict, String) {
     // With --keys the user asks for an extrapolation, which says nothing of a cluster's lists.
     let needs_keys = is_cluster || args.plan_keys.is_some() && args.keys.is_none();
     match searched {
-        Verdict::Met if needs_keys && !one.has_planned_keys() => open("too few keys".to_owned()),
+        Verdict::Met if needs_keys && !one.has_planned_keys() => {
+            open("the run had too few keys".to_owned())
+        }
         Verdict::Met if is_cluster && played.is_none() => {
             open(format!("over {NODES_MAX} nodes cannot be played"))
         }
         Verdict::Met => (Verdict::Met, headroom),
-        Verdict::Inconclusive(Doubt::FewSamples) => open("too few samples".to_owned()),
+        Verdict::Inconclusive(Doubt::FewSamples) => open("the run had too few samples".to_owned()),
         Verdict::Inconclusive(_) => open(format!("the planned {asked} were not tested")),
         verdict => (verdict, format!("{asked} are above the highest rate")),
     }
@@ -156,11 +156,30 @@ fn answer(model: &Model, one: &Found, verdict: Verdict, says: &str) -> Value {
     let (fits, spare) = (verdict.is_met(), spare(one));
     let has_spare = fits == Some(spare >= 0.0) && !one.searched.steps.is_empty();
     let objectives = one.played.iter().flat_map(|it| &it.shown().objectives);
+    let mut all = question_json(model);
+    all["fits"] = json!(fits);
+    all["answer"] = json!(fits.map(|_| says));
+    all["spare"] = json!(has_spare.then_some(spare));
+    all["objectives"] = objectives.map(|one| one.json()).collect();
+    all
+}
+
+/// The JSON key `question`, still without an answer.
+pub fn question_json(model: &Model) -> Value {
     json!({
         "nodes": model.nodes, "pods": model.pods, "changes_per_second": model.changes,
         "operations_per_second": model.operations_per_second(),
         "writes_per_second": model.writes_per_second(), "object_bytes": model.bytes(),
-        "fits": fits, "answer": fits.map(|_| says), "spare": has_spare.then_some(spare),
-        "objectives": objectives.map(|one| one.json()).collect::<Value>(),
+        "fits": null, "answer": null, "spare": null, "objectives": [],
     })
+}
+
+/// The cluster of `--question`, as the subject of a sentence.
+pub fn cluster(model: &Model) -> String {
+    format!(
+        "a cluster of {} with {} and {} a second",
+        plural(number::count(model.nodes as u64), "node"),
+        plural(number::count(model.pods as u64), "pod"),
+        plural(number::plain(model.changes), "change"),
+    )
 }

@@ -1,4 +1,4 @@
-//! Reads `/metrics` and the time on a server's client port.
+//! Reads `/metrics`, `/debug/vars` and the time on a server's client port.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -48,6 +48,12 @@ pub async fn date(options: &Options, number: usize) -> Option<std::time::Duratio
 /// The whole response of the endpoint that `number` selects.
 pub async fn page(options: &Options, number: usize) -> Option<String> {
     get(options, number, "/metrics").await
+}
+
+/// The JSON at `/debug/vars` of the endpoint that `number` selects.
+pub async fn variables(options: &Options, number: usize) -> Option<serde_json::Value> {
+    let response = get(options, number, "/debug/vars").await?;
+    serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()
 }
 
 async fn get(options: &Options, number: usize, path: &str) -> Option<String> {

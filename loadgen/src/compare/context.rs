@@ -9,8 +9,8 @@ use serde_json::Value;
 use crate::report::saved::{items, text};
 use crate::{bench, capacity, kubernetes};
 
-/// Flags and properties that do not bear on a result.
-const IGNORED: [&str; 9] = [
+/// Flags and properties that do not bear on a result, or that are listed by their parts.
+const IGNORED: [&str; 10] = [
     "--json",
     "--html",
     "--with-hostname",
@@ -18,6 +18,7 @@ const IGNORED: [&str; 9] = [
     "--start-at",
     "--share",
     "cluster_id",
+    "settings",
     "booted",
     "unknown",
 ];
@@ -149,6 +150,9 @@ fn server(json: &Value) -> Properties {
     // Older builds recorded only this, and only for `kubernetes`.
     add(&mut all, "api_version", &json["server_version"]);
     add_all(&mut all, "", &json["server"]);
+    add_all(&mut all, "", &json["server"]["settings"]);
     add(&mut all, "quota_bytes", &json["target"]["quota_bytes"]);
+    let changes = json["leader_changes"].as_array().map(Vec::len);
+    add(&mut all, "leader changes", &changes.into());
     all
 }

@@ -12,6 +12,10 @@ use crate::report::saved::{Saved, items, text};
 
 const BOUND: &str = "lower bound";
 const ERRORS: &str = "errors";
+const BUSY: &str = "busy host";
+/// A disk's figure from under 30 samples, or with one long pause, is taken to be off by at most
+/// this factor.
+const FEW_SAMPLES_FACTOR: f64 = 10.0;
 
 struct Figures {
     /// The group and the evidence of the figures that are added next.
@@ -26,6 +30,7 @@ pub fn of(saved: &Saved, other: &Saved) -> Vec<Figure> {
     evidence.load = load_flags(json);
     let is_cut = [&json["ended_early"], &json["interrupted"]].contains(&&true.into());
     let is_cut = is_cut || json["complete"] == false || warns(json, "run was interrupted");
+    evidence.void(skips_syncs(json), "skipped syncs");
     evidence.void(is_cut, "ended early");
     let mut figures = Figures {
         group: "Results".to_owned(),
@@ -45,6 +50,25 @@ pub fn of(saved: &Saved, other: &Saved) -> Vec<Figure> {
 /// Older builds tell some things only in a warning.
 fn warns(json: &Value, words: &str) -> bool {
     text(&json["summary"]["warnings"]).contains(words)
+}
+
+fn skips_syncs(json: &Value) -> bool {
+    json["server"]["skips_syncs"] == true
+}
+
+/// Notes how much of a disk's `figure` may be due to its threads having `waited` for a CPU, which
+/// is a share of their time. `mean` is the mean latency, in the unit of a p99.
+fn allow_for_busy_host(figure: &mut Figure, waited: f64, mean: Option<f64>) {
+    if waited <= crate::disk::WAITED_MAX {
+        return;
+    }
+    if figure.higher_is_better {
+        // The share is a mean over several patterns, so one of them may have waited more.
+        return figure.held_back_by(1.0 / (1.0 - 2.0 * waited).max(1e-9), BUSY);
+    }
+    // All the waiting may have hit the slowest hundredth of the operations.
+    let best = mean.map_or(0.0, |mean| figure.value - 100.0 * waited * mean);
+    figure.evidence.may_reach.push((BUSY, best));
 }
 
 fn is_positive(value: &Value) -> bool {
@@ -85,7 +109,14 @@ impl Figures {
             if let Some(Figure { evidence, .. }) =
                 self.add(&name, Unit::Microseconds, &latency[key])
             {
-                evidence.void(count.log10() < nines.max(1) as f64, "few samples");
+                if count.log10() < nines.max(1) as f64 {
+                    // More samples may show a longer tail, but none below a firm median.
+                    let median = latency["p50"].as_f64().filter(|_| count >= 10.0);
+                    evidence.flattered(true, "few samples");
+                    evidence
+                        .may_reach
+                        .push(("few samples", median.unwrap_or(0.0)));
+                }
                 evidence.void(*key == "max", "one sample");
             }
         }
@@ -245,6 +276,7 @@ impl Figures {
             // A sweep that ends early leaves out the trial that was cut.
             evidence.load =
                 load_flags(json) + &text(&rounds["keys"]) + &text(&rounds["steady_state"]);
+            evidence.void(skips_syncs(json), "skipped syncs");
             evidence.flattered(is_positive(&rounds["errors"]), ERRORS);
             evidence.held_back(rounds["limited_by"].is_string(), BOUND);
             self.evidence = evidence;
@@ -272,8 +304,7 @@ impl Figures {
             let is_unsafe = |it: &Value| it["gravity"] == "unfit" || suspect.contains(&it["name"]);
             let is_unsafe = items(&disk["findings"]).iter().any(is_unsafe);
             self.evidence.flattered(is_unsafe, "may lose data");
-            let is_busy = disk["attention"]["waited"].as_f64() > Some(0.05);
-            self.evidence.held_back(is_busy, "busy host");
+            let waited = disk["attention"]["waited"].as_f64().unwrap_or(0.0);
             self.group = format!("Disk {n}: basis of the verdict");
             for (server, key) in [("etcd", "etcd"), ("Stoa", "stoa")] {
                 for number in items(&disk[key]["numbers"]) {
@@ -281,9 +312,13 @@ impl Figures {
                     let name = format!("{server}: {}, {unit}", crate::disk::metric_label(&what));
                     if let Some(figure) = self.add(&name, Unit::Count, &number["measured"]) {
                         figure.higher_is_better = number["is_limit"] == false;
-                        figure
-                            .evidence
-                            .held_back(number["doubt"].is_string(), "in doubt");
+                        let mean_ms = disk[key]["commits_alone"].as_f64().map(|rate| 1e3 / rate);
+                        allow_for_busy_host(figure, waited, mean_ms);
+                        let is_explained =
+                            number["doubt"] == "busy-host" && !figure.evidence.may_reach.is_empty();
+                        if number["doubt"].is_string() && !is_explained {
+                            figure.held_back_by(FEW_SAMPLES_FACTOR, "in doubt");
+                        }
                     }
                 }
             }
@@ -296,8 +331,12 @@ impl Figures {
                     let [pattern, block, depth, logs] =
                         ["pattern", "block_bytes", "depth", "logs"].map(|key| text(&one[key]));
                     let name = format!("{pattern}, {block} B, depth {depth}, logs {logs}");
+                    let first = self.all.len();
                     self.add(&name, Unit::Rate, &one["per_second"]);
                     self.latency(&name, &one["latency_us"], &["p99"]);
+                    for figure in &mut self.all[first..] {
+                        allow_for_busy_host(figure, waited, one["latency_us"]["mean"].as_f64());
+                    }
                 }
             }
         }

@@ -23,6 +23,8 @@ pub struct Evidence {
     pub cannot_win: Option<&'static str>,
     /// Why it may be better.
     pub cannot_lose: Option<&'static str>,
+    /// Doubts of a known reach: why the truth may be better, and the best that it may be.
+    pub may_reach: Vec<(&'static str, f64)>,
     /// The results of repeated rounds, or the ends of the range that a search has left.
     pub rounds: Vec<f64>,
 }
@@ -42,6 +44,17 @@ impl Evidence {
     }
 }
 
+impl Figure {
+    /// Notes that, for the reason `why`, the truth may be better by up to a `factor`.
+    pub fn held_back_by(&mut self, factor: f64, why: &'static str) {
+        let best = match self.higher_is_better {
+            true => self.value * factor,
+            false => self.value / factor,
+        };
+        self.evidence.may_reach.push((why, best));
+    }
+}
+
 /// `A`, `B` or `same`, or why the figures are not ranked.
 pub fn winner(a: &Figure, b: &Figure, within: u32) -> Result<&'static str, &'static str> {
     // A faster server is planned a larger store.
@@ -58,8 +71,16 @@ pub fn winner(a: &Figure, b: &Figure, within: u32) -> Result<&'static str, &'sta
     if let Some(why) = ahead.cannot_win.or(behind.cannot_lose) {
         return Err(why);
     }
-    if (a.value - b.value).abs() <= a.value.abs().min(b.value.abs()) * f64::from(within) / 100.0 {
+    let is_near =
+        |x: f64, y: f64| (x - y).abs() <= x.abs().min(y.abs()) * f64::from(within) / 100.0;
+    let leading = if name == "A" { a.value } else { b.value };
+    let catches_up = |best: f64| (best > leading) == a.higher_is_better || is_near(best, leading);
+    if let Some((why, _)) = behind.may_reach.iter().find(|it| catches_up(it.1)) {
+        return Err(why);
+    }
+    if is_near(a.value, b.value) {
         let doubt = ahead.cannot_lose.or(behind.cannot_win);
+        let doubt = doubt.or(ahead.may_reach.first().map(|it| it.0));
         return doubt.map_or(Ok("same"), Err);
     }
     let beats_all = |x: &f64| behind.rounds.iter().all(|y| (x > y) == a.higher_is_better);

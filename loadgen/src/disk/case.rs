@@ -5,10 +5,8 @@ use std::fmt;
 
 use serde::Serialize;
 
+pub use crate::model::ENTRY_BYTES;
 use crate::report::number;
-
-/// Entry size in the log patterns, roughly that of a Kubernetes object.
-pub const ENTRY_BYTES: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "kebab-case")]

@@ -69,11 +69,11 @@ impl Judged {
         self.nodes().map(Class::of)
     }
 
-    /// Whether the disk is of class `least` or better.
-    pub fn verdict(&self, least: Class) -> Verdict {
-        match self.class() {
-            Some(class) if class >= least => Verdict::Met,
-            _ if self.is_below(least as u32) => Verdict::Missed,
+    /// Whether the disk is fit for `least` nodes, which is one of the sizes that it was rated for.
+    pub fn verdict(&self, least: u32) -> Verdict {
+        match self.nodes() {
+            Some(nodes) if nodes >= least => Verdict::Met,
+            _ if self.is_below(least) => Verdict::Missed,
             _ => Verdict::Inconclusive(Doubt::Incomplete),
         }
     }

@@ -8,7 +8,6 @@
 mod advice;
 mod background;
 mod case;
-mod demand;
 mod doubt;
 mod etcd;
 mod exhaust;
@@ -39,6 +38,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use judged::Judged;
+pub(crate) use priority::WAITED_MAX;
 use run::Settings;
 use runtime::executor::{Runtime, check_io_uring};
 use verdict::Class;
@@ -94,9 +94,10 @@ pub struct Args {
     /// Time limit for --exhaust, per directory
     #[arg(long, value_name = "SPAN", default_value = "10m", value_parser = span::parse)]
     exhaust_limit: Duration,
-    /// Exits with code 3 if a disk is below this class
-    #[arg(long, value_name = "CLASS")]
-    require: Option<Class>,
+    /// Exits with code 3 unless each disk is fit for this many Kubernetes nodes; small is 50,
+    /// medium 250, large 1000 and xlarge 3000
+    #[arg(long, value_name = "NODES", value_parser = verdict::required_nodes)]
+    require: Option<u32>,
     /// Writes the tuning profile for the disk, or for the best of several, to this file
     #[arg(long, value_name = "FILE")]
     profile_out: Option<PathBuf>,
@@ -170,6 +171,7 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
         has_survey: args.survey,
         has_passed_power_cut: args.power_cut_passed,
         inputs: args.inputs,
+        required_nodes: args.require,
         exhaust: args.exhaust.then_some(args.exhaust_limit),
         stop: Stop::listen()?,
         is_realtime: args.realtime,
@@ -207,12 +209,13 @@ fn qualify(args: &Args) -> io::Result<ExitCode> {
         }
     }
     if let Some(least) = args.require {
+        let nodes = report::number::count(least.into());
         for disk in &disks {
             let dir = disk.results.dir.display();
             let text = match disk.verdict(least).is_met() {
                 Some(true) => continue,
-                Some(false) => format!("{dir} is below --require {least}"),
-                None => format!("whether {dir} meets --require {least} is inconclusive"),
+                Some(false) => format!("{dir} is below the {nodes} nodes of --require"),
+                None => format!("whether {dir} is fit for {nodes} nodes is inconclusive"),
             };
             let _ = print_error(&io::Error::other(text));
         }
@@ -235,8 +238,8 @@ fn write_profile(path: &std::path::Path, disks: &[Judged]) -> io::Result<()> {
 }
 
 /// The worst disk determines the exit code.
-fn exit_code(disks: &[Judged], require: Option<Class>) -> ExitCode {
-    let least = require.unwrap_or(Class::Small).max(Class::Small);
+fn exit_code(disks: &[Judged], require: Option<u32>) -> ExitCode {
+    let least = require.unwrap_or(Class::Small as u32);
     let worst = disks.iter().map(|disk| disk.verdict(least)).max();
     ExitCode::from(worst.map_or(0, crate::judge::Verdict::exit_code))
 }

@@ -12,6 +12,7 @@ use super::exhaust::Exhaustion;
 use super::measure::Measurement;
 use super::priority::CpuContention;
 use super::{doubt, stalls};
+use crate::measured;
 use crate::model::Inputs;
 
 /// A case that could not be measured.
@@ -95,6 +96,8 @@ pub struct Results {
     pub lacks_exhaustion: bool,
     pub has_passed_power_cut: bool,
     pub inputs: Inputs,
+    /// The size that `--require` names.
+    pub required_nodes: Option<u32>,
     pub is_partial: bool,
     /// Whether the threads had real-time priority.
     pub is_realtime: bool,
@@ -199,14 +202,16 @@ impl Results {
         Case { pattern, ..case }
     }
 
-    /// The worst p99.9 and maximum latency of `patterns`, with or without a background checkpoint.
+    /// The p99.9 and the second highest latency in all rounds of `patterns`, with or without a
+    /// background checkpoint. `None` if there are too few samples for that percentile.
     pub fn tail(&self, patterns: &[Pattern]) -> Option<(Duration, Duration)> {
         let cases = patterns.iter().map(|pattern| Case::new(*pattern));
         let cases = cases.flat_map(|case| [case, case.with_background()]);
         let rounds = |case| self.rounds.iter().filter(move |one| one.case == case);
-        let measured: Vec<&Measurement> = cases.flat_map(rounds).collect();
-        let tail = measured.iter().map(|one| one.quantile(0.999)).max()?;
-        Some((tail, measured.iter().map(|one| one.max()).max()?))
+        let pooled = measured::sum(cases.flat_map(rounds).map(|one| &one.recorder.histogram));
+        let at = |quantile| Duration::from_nanos(pooled.value_at_quantile(quantile));
+        let but_one = 1.0 - 1.5 / pooled.len() as f64;
+        (pooled.len() >= measured::samples_min(0.999)).then(|| (at(0.999), at(but_one)))
     }
 }
 

@@ -31,6 +31,7 @@ pub struct Settings {
     pub is_realtime: bool,
     pub has_passed_power_cut: bool,
     pub inputs: Inputs,
+    pub required_nodes: Option<u32>,
     pub runtime: Runtime,
     pub stop: Stop,
 }
@@ -63,6 +64,7 @@ pub fn directory(dir: &Path, zero: Instant, settings: &Settings) -> io::Result<R
         is_realtime: settings.is_realtime,
         has_passed_power_cut: settings.has_passed_power_cut,
         inputs: settings.inputs,
+        required_nodes: settings.required_nodes,
         ..Results::default()
     };
     let mut survey = plan::survey(settings.server, settings.logs_max());

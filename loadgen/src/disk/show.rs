@@ -1,16 +1,17 @@
 //! Builds the `disk` report: a verdict per disk, the metrics behind it, all measurements, and
-//! plots. Multiple disks share the same tables and plots.
+//! plots. Several disks first stand side by side, and then each has a section.
 
 mod plots;
 
 use runtime::executor::Runtime;
 
+use super::case::{Case, Pattern};
 use super::findings::Severity;
 use super::json;
 use super::judged::Judged;
 use super::verdict::{Class, Judgement, Number, metric_label};
 use crate::report::number::{self, plain};
-use crate::report::{self, Part, Report, Table, Tone};
+use crate::report::{self, Part, Report, Table, Tone, sentence};
 
 pub fn report(disks: &[Judged], runtime: Runtime, interrupted: bool) -> Report {
     let names: Vec<String> = disks.iter().map(name).collect();
@@ -19,24 +20,26 @@ pub fn report(disks: &[Judged], runtime: Runtime, interrupted: bool) -> Report {
         let text = "The run was ended early; results are partial.";
         parts.push(Part::Warning(text.to_owned()));
     }
-    parts.push(Part::Table(numbers("The tightest figures", disks, 3)));
-    for disk in disks {
-        summary(disk, disks.len() > 1, &mut parts);
+    match disks {
+        [one] => {
+            summary(one, &mut parts);
+            parts.push(Part::Heading("Basis of the verdict".to_owned()));
+            parts.push(Part::Table(numbers("All figures", one, usize::MAX)));
+            parts.push(Part::Heading("Measurements".to_owned()));
+            parts.push(Part::Plot(plots::percentiles(disks)));
+        }
+        _ => side_by_side(disks, &mut parts),
     }
-    if disks.len() > 1 {
-        parts.push(Part::Heading("Devices".to_owned()));
-        parts.push(Part::Table(facts_table(disks)));
-    }
-    parts.push(Part::Heading("Basis of the verdict".to_owned()));
-    parts.push(Part::Table(numbers("All figures", disks, usize::MAX)));
-    parts.push(Part::Heading("Measurements".to_owned()));
-    parts.push(Part::Plot(plots::percentiles(disks)));
     parts.push(Part::Plot(plots::rates(disks)));
     parts.push(Part::Plot(plots::over_time(disks)));
     for disk in disks {
         parts.extend(plots::exhaustion(disk).map(Part::Plot));
+        let title = match disks {
+            [_] => "Rates and latencies".to_owned(),
+            _ => format!("Rates and latencies of {}", name(disk)),
+        };
+        parts.push(Part::Table(measurements(&title, disk)));
     }
-    parts.push(Part::Table(measurements(disks)));
     for disk in disks {
         parts.extend(missing(disk).map(Part::Text));
         let unknown = disk.results.device.unknown.join("; ");
@@ -65,14 +68,39 @@ fn name(disk: &Judged) -> String {
     disk.results.dir.display().to_string()
 }
 
-fn verdict(disks: &[Judged]) -> (Tone, String) {
-    let worst = disks.iter().map(Judged::class).min().flatten();
-    let tone = match worst {
-        _ if disks.iter().any(|disk| disk.nodes() == Some(0)) => Tone::Bad,
-        None | Some(Class::Unfit) => Tone::Open,
+/// What leads the report of several disks, and a section for each.
+fn side_by_side(disks: &[Judged], parts: &mut Vec<Part>) {
+    let verdict = |disk| Part::Verdict(tone(disk), format!("{}.", describe(disk, true)));
+    parts.extend(disks.iter().map(verdict));
+    parts.push(Part::Table(by_disk("Syncs", disks, syncs)));
+    parts.push(Part::Plot(plots::percentiles(disks)));
+    parts.push(Part::Text(disks[0].results.inputs.sentence()));
+    for disk in disks {
+        parts.push(Part::Heading(name(disk)));
+        summary(disk, parts);
+    }
+    parts.push(Part::Heading("Devices".to_owned()));
+    parts.push(Part::Table(by_disk("", disks, facts)));
+    parts.push(Part::Heading("Basis of the verdicts".to_owned()));
+    for disk in disks {
+        let title = format!("All figures of {}", name(disk));
+        parts.push(Part::Table(numbers(&title, disk, usize::MAX)));
+    }
+    parts.push(Part::Heading("Measurements".to_owned()));
+}
+
+fn tone(disk: &Judged) -> Tone {
+    match disk.class() {
+        None => Tone::Open,
+        Some(Class::Unfit) => Tone::Bad,
         Some(Class::Small | Class::Medium) => Tone::Fair,
         Some(Class::Large | Class::Xlarge) => Tone::Good,
-    };
+    }
+}
+
+/// The worst disk sets the tone.
+fn verdict(disks: &[Judged]) -> (Tone, String) {
+    let tone = disks.iter().map(tone).max().unwrap_or(Tone::Open);
     let words: Vec<String> = disks
         .iter()
         .map(|disk| describe(disk, disks.len() > 1))
@@ -103,11 +131,9 @@ fn cluster(nodes: u32) -> String {
     format!("{nodes} Kubernetes nodes (class {class})")
 }
 
-/// Findings and advice for one disk.
-fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
-    if several {
-        parts.push(Part::Heading(name(disk)));
-    }
+/// The deciding figures, findings and advice for one disk.
+fn summary(disk: &Judged, parts: &mut Vec<Part>) {
+    parts.push(Part::Table(numbers("The tightest figures", disk, 3)));
     for finding in &disk.findings {
         parts.push(match finding.gravity {
             Severity::Note => Part::Text(sentence(&finding.text)),
@@ -125,14 +151,18 @@ fn summary(disk: &Judged, several: bool, parts: &mut Vec<Part>) {
     if let Some(timeouts) = disk.timeouts {
         let mut text = format!(
             "Recommended timeouts: heartbeat interval {} ms (twice the p99.9 sync), election \
-             timeout {} ms (ten heartbeats, or twice the longest sync plus two heartbeats), but \
-             no less than etcd's defaults. Add the network latency between members.",
+             timeout {} ms (ten heartbeats, or twice the second-slowest sync plus two heartbeats), \
+             but no less than etcd's defaults. Add the network latency between members.",
             timeouts.heartbeat_ms, timeouts.election_ms
         );
         if timeouts.is_beyond {
-            text.push_str(" The longest sync would need more than the maximum election timeout.");
+            text.push_str(" The slowest syncs would need more than the maximum election timeout.");
         }
         parts.push(Part::Text(text));
+    } else {
+        let text = "Timeouts can be recommended only from 1,000 syncs of a WAL. Give a longer \
+                    --duration.";
+        parts.push(Part::Text(text.to_owned()));
     }
     if let Some(advice) = &disk.advice {
         let text = format!(
@@ -166,14 +196,37 @@ fn commits((server, judgement): (&str, &Judgement)) -> String {
     format!("{server}: {class}. Its WAL made {alone} commits a second with one client{grouped}.")
 }
 
-fn sentence(text: &str) -> String {
-    let mut letters = text.chars();
-    let first: String = letters
-        .next()
-        .into_iter()
-        .flat_map(char::to_uppercase)
-        .collect();
-    format!("{first}{}.", letters.as_str().trim_end_matches('.'))
+/// The durable writes of one client, in the same order for every disk.
+fn syncs(disk: &Judged) -> Vec<(String, String)> {
+    let (results, mut rows) = (&disk.results, Vec::new());
+    let get = |case| results.get(results.as_server(case));
+    let mut add = |what: &str, figure: &str, value: Option<String>| {
+        rows.push((format!("{what}, {figure}"), value.unwrap_or("–".to_owned())));
+    };
+    let at = |case, quantile| Some(number::percentile(&get(case)?.recorder.histogram, quantile));
+    let (sync, what) = (
+        Case::new(Pattern::OverwriteFdatasync),
+        "write and fdatasync",
+    );
+    add(
+        what,
+        "rate",
+        get(sync).map(|it| number::rate(it.per_second())),
+    );
+    add(what, "p50", at(sync, 0.5));
+    add(what, "p99", at(sync, 0.99));
+    for (what, pattern) in [("etcd's WAL", Pattern::Etcd), ("Stoa's WAL", Pattern::Wal)] {
+        if results.server.needs(pattern) {
+            let log = Case::new(pattern);
+            add(what, "p99", at(log, 0.99));
+            add(
+                what,
+                "p99 beside a checkpoint",
+                at(log.with_background(), 0.99),
+            );
+        }
+    }
+    rows
 }
 
 /// Device properties as reported by the kernel, in the same order for every disk.
@@ -222,59 +275,43 @@ fn missing(disk: &Judged) -> Option<String> {
     (!lines.is_empty()).then(|| format!("Not measured on {}: {}.", name(disk), lines.join("; ")))
 }
 
-/// A table whose second column names the disk, if there are several.
-fn table(disks: &[Judged], title: &str, columns: &[&str], rows: Vec<Vec<String>>) -> Table {
-    let mut table = Table::new(title, columns.iter().copied(), rows);
-    if disks.len() == 1 {
-        for row in table.rows.iter_mut().chain([&mut table.columns]) {
-            row.remove(1);
-        }
-    }
-    table
+fn measurements(title: &str, disk: &Judged) -> Table {
+    let mut all = Vec::from_iter(&disk.results.measurements);
+    all.sort_by_key(|one| one.case);
+    let rows = all.into_iter().map(|one| {
+        let cells = [one.case.to_string(), plain(one.per_second())];
+        let mut row = number::percentiles(&cells, &one.recorder.histogram);
+        row.push(plain(one.recorder.length().as_secs_f64()));
+        row
+    });
+    let columns = ["pattern", "ops/s", "p50", "p99", "p99.9", "max", "seconds"];
+    Table::new(title, columns, rows)
 }
 
-fn measurements(disks: &[Judged]) -> Table {
-    let mut rows = Vec::new();
-    for disk in disks {
-        for one in &disk.results.measurements {
-            let (case, histogram) = (one.case, &one.recorder.histogram);
-            let cells = [case.to_string(), name(disk), plain(one.per_second())];
-            let mut row = number::percentiles(&cells, histogram);
-            row.push(plain(one.recorder.length().as_secs_f64()));
-            rows.push((case, row));
-        }
-    }
-    rows.sort_by_key(|(case, _)| *case);
-    let rows = rows.into_iter().map(|(_, row)| row).collect();
-    let columns = [
-        "pattern", "disk", "ops/s", "p50", "p99", "p99.9", "max", "seconds",
-    ];
-    table(disks, "Rates and latencies", &columns, rows)
-}
-
-/// Device properties with one column per disk.
-fn facts_table(disks: &[Judged]) -> Table {
-    let of_each: Vec<_> = disks.iter().map(facts).collect();
+/// A table with a column for each disk, and the named values of `rows`.
+fn by_disk(title: &str, disks: &[Judged], rows: fn(&Judged) -> Vec<(String, String)>) -> Table {
+    let of_each: Vec<_> = disks.iter().map(rows).collect();
     let names = of_each.first().into_iter().flatten();
-    let row = |(i, (fact, _)): (usize, &(String, String))| -> Vec<String> {
-        let values = of_each.iter().map(|facts| facts[i].1.clone());
-        std::iter::once(fact.clone()).chain(values).collect()
+    let row = |(i, (name, _)): (usize, &(String, String))| -> Vec<String> {
+        let values = of_each.iter().map(|rows| rows[i].1.clone());
+        std::iter::once(name.clone()).chain(values).collect()
     };
     let columns = std::iter::once(String::new()).chain(disks.iter().map(name));
-    Table::new("", columns, names.enumerate().map(row))
+    Table::new(title, columns, names.enumerate().map(row))
 }
 
-/// The `most` metrics of each disk that allow the fewest nodes.
-fn numbers(title: &str, disks: &[Judged], most: usize) -> Table {
-    let mut rows = Vec::new();
-    for disk in disks {
-        for (server, number) in disk.numbers().into_iter().take(most) {
+/// The `most` metrics that allow the fewest nodes.
+fn numbers(title: &str, disk: &Judged, most: usize) -> Table {
+    let rows = disk
+        .numbers()
+        .into_iter()
+        .take(most)
+        .map(|(server, number)| {
             let metric = format!("{server}: {}", metric_label(number.what));
-            rows.push([vec![metric, name(disk)], cells(number)].concat());
-        }
-    }
-    let columns = ["metric", "disk", "measured", "nodes", "next size", "needs"];
-    table(disks, title, &columns, rows)
+            [vec![metric], cells(number)].concat()
+        });
+    let columns = ["metric", "measured", "nodes", "next size", "needs"];
+    Table::new(title, columns, rows)
 }
 
 fn cells(one: &Number) -> Vec<String> {

@@ -2,7 +2,7 @@
 //!
 //! A leader blocked on its disk sends no heartbeats, and a blocked follower acknowledges none. The
 //! heartbeat interval is therefore twice the p99.9 sync latency. The election timeout is ten
-//! heartbeats, or twice the longest sync plus two heartbeats, whichever is greater. Both are
+//! heartbeats, or twice the second-slowest sync plus two heartbeats, whichever is greater. Both are
 //! rounded up and never below etcd's defaults. Network latency is not included.
 
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub struct Timeouts {
     pub is_beyond: bool,
 }
 
-/// Derives the timeouts from the p99.9 and maximum sync latency.
+/// Derives the timeouts from the p99.9 of the syncs, and the `longest` that counts.
 pub fn derive(p999: Duration, longest: Duration) -> Timeouts {
     let ms = |time: Duration| {
         u64::try_from(time.as_millis())

@@ -1,4 +1,4 @@
-//! Rates a disk by the largest cluster whose `demand` it meets, for etcd also by etcd's operational
+//! Rates a disk by the largest cluster whose demand it meets, for etcd also by etcd's operational
 //! guidelines. Every rating traces back to a measured metric.
 
 use std::fmt;
@@ -7,14 +7,14 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::case::{Case, Pattern};
-use super::demand::Demand;
 use super::doubt::{self, Doubt};
 use super::measure::Measurement;
 use super::plan::{self, GROUPED};
 use super::results::Results;
-use crate::model::{Inputs, NODES_MAX};
+use crate::model::{DiskDemand as Demand, Model, NODES_MAX};
 
-/// The numbers of nodes that a disk is rated for. The estimate is too rough for finer steps.
+/// The numbers of nodes that a disk is rated for, beside that of `--require`. The estimate is too
+/// rough for finer steps.
 const SIZES: [u32; 13] = [
     50, 100, 250, 500, 1000, 2000, 3000, 5000, 10_000, 20_000, 30_000, 50_000, NODES_MAX,
 ];
@@ -41,6 +41,18 @@ impl Class {
         let reached = CLASSES.into_iter().rfind(|class| *class as u32 <= nodes);
         reached.unwrap_or(Class::Unfit)
     }
+}
+
+/// Clap value parser for `--require`: the nodes of a class, or any number of them. Fewer than a
+/// small cluster has need as much.
+pub fn required_nodes(text: &str) -> Result<u32, String> {
+    let nodes = match <Class as clap::ValueEnum>::from_str(text, true) {
+        Ok(class) => class as u32,
+        Err(_) => crate::typed::number(&text.to_lowercase(), true).map_err(|why| {
+            format!("it {why}; give a number of nodes, or small, medium, large or xlarge")
+        })? as u32,
+    };
+    Ok(nodes.max(Class::Small as u32))
 }
 
 impl fmt::Display for Class {
@@ -137,16 +149,19 @@ type Threshold = fn(Demand) -> f64;
 
 /// A time in `ms` has to stay below its threshold, and a rate above.
 fn number(
-    inputs: Inputs,
+    results: &Results,
     what: &'static str,
     unit: &'static str,
     need: Threshold,
     measured: Option<f64>,
 ) -> Need {
     let (measured, is_limit) = (measured.ok_or(what)?, unit == "ms");
-    let need = |nodes| need(Demand::of(nodes, inputs));
-    let met = SIZES.partition_point(|nodes| (measured < need(*nodes)) == is_limit);
-    let nodes = SIZES[..met].last().map_or(0, |nodes| *nodes);
+    let model = |nodes| results.inputs.apply(Model::of_nodes(nodes as usize));
+    let need = |nodes| need(Demand::of(&model(nodes)));
+    let mut sizes = Vec::from_iter(SIZES.into_iter().chain(results.required_nodes));
+    sizes.sort_unstable();
+    let met = sizes.partition_point(|nodes| (measured < need(*nodes)) == is_limit);
+    let nodes = sizes[..met].last().map_or(0, |nodes| *nodes);
     Ok(Number {
         what,
         unit,
@@ -155,7 +170,7 @@ fn number(
         is_limit,
         nodes,
         class: Class::of(nodes),
-        missed: SIZES.get(met).map(|nodes| (*nodes, need(*nodes))),
+        missed: sizes.get(met).map(|nodes| (*nodes, need(*nodes))),
         case: None,
         samples: None,
         doubt: None,
@@ -164,7 +179,7 @@ fn number(
 
 /// The p99, throughput or rate of one case, as `unit` says, and how firm that is.
 fn metric(
-    inputs: Inputs,
+    results: &Results,
     what: &'static str,
     unit: &'static str,
     need: Threshold,
@@ -176,7 +191,7 @@ fn metric(
         "MB/s" => of.per_second() * of.case.block_bytes as f64 / 1e6,
         _ => of.per_second(),
     };
-    let mut one = number(inputs, what, unit, need, Some(measured))?;
+    let mut one = number(results, what, unit, need, Some(measured))?;
     one.doubt = one.missed.and_then(|(_, need)| match one.is_limit {
         true => Doubt::about_p99(of, Duration::from_secs_f64(need / 1e3)),
         false => Doubt::about_rate(of, measured / need),
@@ -185,46 +200,27 @@ fn metric(
     Ok(one)
 }
 
-/// Rates the disk for etcd. Its guidelines ask for:
-///
-/// - 50 synced writes per second, or 500 for a large cluster.
-/// - WAL sync p99 within 10 ms, or 25 ms (its backend commit limit) during database writes.
-/// - 10 or 100 MB/s for a member that is catching up.
-///
-/// Its database also takes a write of its own for each changed key. Returns `None` if too little
-/// was measured.
+/// Rates the disk for etcd, whose database takes a write of its own for each changed key. Returns
+/// `None` if too little was measured.
 pub fn by_etcd(results: &Results) -> Option<Judgement> {
-    fn tenfold(nodes: u32) -> f64 {
-        if Class::of(nodes) < Class::Large {
-            1.0
-        } else {
-            10.0
-        }
-    }
     let log = Case::new(Pattern::Etcd);
     let (alone, beside) = (results.get(log), results.get(log.with_background()));
-    let syncs = |it: Demand| it.writes.max(50.0 * tenfold(it.nodes));
-    let written = |it: Demand| it.written.max(10.0 * tenfold(it.nodes));
+    let syncs = |it: Demand| it.for_etcd().writes;
+    let written = |it: Demand| it.for_etcd().written;
     let needs = vec![
+        metric(results, "synced writes, one at a time", "1/s", syncs, alone),
         metric(
-            results.inputs,
-            "synced writes, one at a time",
-            "1/s",
-            syncs,
-            alone,
-        ),
-        metric(
-            results.inputs,
+            results,
             "sync of the log, p99",
             "ms",
-            |_| 10.0,
+            |it| it.for_etcd().commit,
             alone,
         ),
         metric(
-            results.inputs,
+            results,
             "sync beside a checkpoint, p99",
             "ms",
-            |_| 25.0,
+            |it| it.for_etcd().busy_commit,
             beside,
         ),
     ];
@@ -242,22 +238,10 @@ pub fn by_stoa(results: &Results) -> Option<Judgement> {
     // Once the burst credits are gone, the reads share what is left.
     let sustained = |it: Demand| it.reads.max(25.0);
     let needs = vec![
+        metric(results, "commits of one client", "1/s", |_| 25.0, alone),
+        metric(results, "commit, p99", "ms", |it: Demand| it.commit, alone),
         metric(
-            results.inputs,
-            "commits of one client",
-            "1/s",
-            |_| 25.0,
-            alone,
-        ),
-        metric(
-            results.inputs,
-            "commit, p99",
-            "ms",
-            |it: Demand| it.commit,
-            alone,
-        ),
-        metric(
-            results.inputs,
+            results,
             "commit beside a checkpoint, p99",
             "ms",
             busy,
@@ -281,35 +265,23 @@ fn judgement(
     let longest = results.second_longest().map(|it| it.as_secs_f64() * 1e3);
     let entries = |it: Demand| it.entries;
     needs.extend([
-        metric(results.inputs, "writes in order", "MB/s", written, stream),
-        metric(
-            results.inputs,
-            "commits of 64 clients",
-            "1/s",
-            entries,
-            grouped,
-        ),
+        metric(results, "writes in order", "MB/s", written, stream),
+        metric(results, "commits of 64 clients", "1/s", entries, grouped),
         number(
-            results.inputs,
+            results,
             "longest synced write but one",
             "ms",
             |_| 1e3,
             longest,
         ),
         metric(
-            results.inputs,
+            results,
             "sequential reads",
             "MB/s",
             |it: Demand| it.listed,
             scan,
         ),
-        metric(
-            results.inputs,
-            "random reads",
-            "1/s",
-            |it: Demand| it.reads,
-            reads,
-        ),
+        metric(results, "random reads", "1/s", |it: Demand| it.reads, reads),
     ]);
     let synced = "synced writes in the long run";
     let streamed = "writes in order in the long run";
@@ -318,14 +290,8 @@ fn judgement(
     for phase in &results.exhaustion {
         let megabytes = phase.last_per_second * phase.block_bytes as f64 / 1e6;
         needs.push(match phase.is_synced {
-            true => number(
-                results.inputs,
-                synced,
-                "1/s",
-                syncs,
-                Some(phase.last_per_second),
-            ),
-            false => number(results.inputs, streamed, "MB/s", written, Some(megabytes)),
+            true => number(results, synced, "1/s", syncs, Some(phase.last_per_second)),
+            false => number(results, streamed, "MB/s", written, Some(megabytes)),
         });
     }
     let missing = needs.iter().filter_map(|need| need.as_ref().err().copied());

@@ -7,6 +7,7 @@
 mod admission;
 mod headroom;
 mod keys;
+mod leaders;
 mod names;
 mod notes;
 mod quota;
@@ -23,6 +24,7 @@ use tokio::sync::Mutex;
 use tokio::task::{AbortHandle, spawn_local};
 
 use headroom::Headroom;
+pub use leaders::{LeaderChange, add_leader_changes};
 pub use notes::Notes;
 use quota::{Limits, Usage};
 pub use quota::{Shortage, quota_for};
@@ -194,17 +196,32 @@ impl Guard {
         self.shortage_of(what, self.shape.store_bytes(written))
     }
 
-    /// The same for a store whose size is known.
-    pub fn shortage_of(&self, what: &str, store_bytes: f64) -> Option<Shortage> {
-        let store = (store_bytes as u64).min(quota::UNLIMITED);
-        let foreign = self.usage.get().bytes * u64::from(self.is_shared.get());
-        self.limits.shortage(what, store, foreign, &self.scope)
+    /// The same for a run that stands for a `planned` store, whose quota is then advised if larger.
+    pub fn shortage_for(&self, what: &str, written: Written, planned: Written) -> Option<Shortage> {
+        let [store, planned] = [written, planned].map(|it| self.shape.store_bytes(it));
+        self.advised_shortage(what, store, planned)
     }
 
-    /// Tells the user at once what the report would tell only after a long run.
-    #[allow(clippy::print_stderr)]
-    pub fn announce(&self, text: &str) {
-        eprintln!("stoa-loadgen: {text}");
+    /// The same for a store whose size is known.
+    pub fn shortage_of(&self, what: &str, store_bytes: f64) -> Option<Shortage> {
+        self.advised_shortage(what, store_bytes, store_bytes)
+    }
+
+    fn advised_shortage(&self, what: &str, store: f64, planned: f64) -> Option<Shortage> {
+        let sizes = [store, planned].map(|bytes| (bytes as u64).min(quota::UNLIMITED));
+        let foreign = self.usage.get().bytes * u64::from(self.is_shared.get());
+        self.limits.shortage(what, sizes, foreign, &self.scope)
+    }
+
+    /// `None` if there is no quota.
+    pub fn quota_bytes(&self) -> Option<u64> {
+        Some(self.limits.quota).filter(|quota| *quota < quota::UNLIMITED)
+    }
+
+    /// The changes of leader since the guard began, timed from `zero`.
+    pub async fn leader_changes(&self, zero: Instant) -> Vec<LeaderChange> {
+        self.poll_usage().await;
+        self.servers.leaders.borrow().changes(zero)
     }
 
     /// The room for the run's keys. On its own store that follows from the quota alone, so that

@@ -104,13 +104,20 @@ impl Limits {
     }
 
     /// Whether there is too little room for `what`, which takes `store` bytes beside the `foreign`.
-    pub fn shortage(self, what: &str, store: u64, foreign: u64, scope: &Scope) -> Option<Shortage> {
+    /// The advised quota also suits a store of `planned` bytes.
+    pub fn shortage(
+        self,
+        what: &str,
+        [store, planned]: [u64; 2],
+        foreign: u64,
+        scope: &Scope,
+    ) -> Option<Shortage> {
         let own = store + cleanup_bytes(scope, store);
         if foreign + own < self.stop {
             return None;
         }
         let for_run = if foreign > 0 { foreign + 2 * own } else { own };
-        let needed = quota_for(store.max(for_run / 10 * 7) as f64) as u64;
+        let needed = quota_for(store.max(planned).max(for_run / 10 * 7) as f64) as u64;
         let verdict = match store > self.quota {
             true => Verdict::Missed,
             false => Verdict::Inconclusive(Doubt::Quota),

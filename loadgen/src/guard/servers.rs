@@ -1,11 +1,12 @@
 //! The guard's own connections, one to each endpoint. Their calls pass no gate.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use proto::etcdserverpb as pb;
 
+use super::leaders::Leaders;
 use crate::client::{Channel, Options, Slot, Status, calls, within};
 
 const PAUSE: Duration = Duration::from_millis(200);
@@ -18,6 +19,7 @@ pub struct Servers {
     pub absent: Cell<Option<usize>>,
     /// How long a call is retried while no server takes it.
     patience: Duration,
+    pub leaders: RefCell<Leaders>,
 }
 
 impl Servers {
@@ -28,6 +30,7 @@ impl Servers {
             current: Cell::new(0),
             absent: Cell::new(None),
             patience: options.dial_limit(),
+            leaders: RefCell::default(),
         })
     }
 
@@ -68,11 +71,15 @@ impl Servers {
     pub async fn statuses(&self, limit: Duration) -> Vec<Result<pb::StatusResponse, Status>> {
         let ask = async |line: &Slot| {
             let status = line.call(async |channel| channel.status(&pb::StatusRequest {}).await);
-            within(limit, status).await.inspect_err(|status| {
-                if status.code != Status::DEADLINE_EXCEEDED {
-                    line.close();
-                }
-            })
+            let see = |status: &_| self.leaders.borrow_mut().see(status);
+            within(limit, status)
+                .await
+                .inspect(see)
+                .inspect_err(|status| {
+                    if status.code != Status::DEADLINE_EXCEEDED {
+                        line.close();
+                    }
+                })
         };
         join_all(self.lines.iter().map(ask)).await
     }

@@ -16,7 +16,7 @@ use super::connection::{Connection, RETRY_DELAY};
 use super::record::Kind;
 use crate::client::{Options, Status, calls};
 use crate::guard::{COMPACT_KEY, REGISTRY};
-use crate::model::{IDLE_RESOURCES, Resource};
+use crate::model::Resource;
 use crate::threads::Share;
 
 /// Events are served by two API groups, and each counts them.
@@ -45,8 +45,10 @@ impl Apiserver {
         let connections = Resource::ALL.map(|_| connect());
         let written = Resource::ALL.into_iter().filter(|of| of.is_cached());
         let written = written.map(|of| (Some(of), cluster.args.key(of.prefix())));
-        let idle = IDLE_RESOURCES
-            .split(' ')
+        let idle = cluster
+            .model
+            .release
+            .idle_resources()
             .map(|name| (None, cluster.args.key(&format!("{REGISTRY}{name}/"))));
         let mut caches = Vec::new();
         for (index, cached) in written.chain(idle).enumerate() {

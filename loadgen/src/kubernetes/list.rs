@@ -5,11 +5,13 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hasher};
 
 use bytes::Bytes;
+use proto::etcdserverpb as pb;
 use proto::mvccpb::KeyValue;
 
 use super::api;
 use super::connection::Connection;
-use crate::client::{CALL_LIMIT, Status, within};
+use crate::client::calls::paths;
+use crate::client::{CALL_LIMIT, Channel, Status, within};
 
 /// Cap on the capacity reserved from the server's reported count. Reserving avoids rehashing during
 /// a list, which would stall other calls.
@@ -25,6 +27,15 @@ pub type Version = (i64, u32);
 pub struct List {
     pub objects: HashMap<u64, Version>,
     pub revision: i64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Method {
+    Pages,
+    /// One stream, which fills a cache.
+    Stream,
+    /// A stream for each page, as when a cache checks itself.
+    StreamedPages,
 }
 
 pub fn hash(key: &[u8]) -> u64 {
@@ -51,64 +62,86 @@ impl List {
         is_streamed: bool,
         revision: i64,
     ) -> Result<List, Status> {
-        if is_streamed {
-            match List::streamed(connection, prefix, revision).await {
-                Err(status) if status.code == Status::UNIMPLEMENTED => {}
+        let mut method = match (is_streamed, revision) {
+            (false, _) => Method::Pages,
+            (true, 0) => Method::Stream,
+            (true, _) => Method::StreamedPages,
+        };
+        loop {
+            match List::read_by(method, connection, prefix, revision).await {
+                Err(status) if status.code == Status::UNIMPLEMENTED && method != Method::Pages => {}
                 // A compaction has overtaken it.
                 Err(status) if status.code == Status::OUT_OF_RANGE && revision == 0 => {}
                 listed => return listed,
             }
-        }
-        loop {
-            match List::paged(connection, prefix, revision).await {
-                // The revision was compacted between two pages, so start over.
-                Err(status) if status.code == Status::OUT_OF_RANGE && revision == 0 => {}
-                listed => return listed,
-            }
+            method = Method::Pages;
         }
     }
 
-    async fn paged(connection: &Connection, prefix: &str, revision: i64) -> Result<List, Status> {
-        let (mut list, mut request) = (List::default(), api::list(prefix, api::CACHE_PAGE));
+    async fn read_by(
+        method: Method,
+        connection: &Connection,
+        prefix: &str,
+        revision: i64,
+    ) -> Result<List, Status> {
+        let limit = if method == Method::Stream {
+            0
+        } else {
+            api::CACHE_PAGE
+        };
+        let (mut list, mut request) = (List::default(), api::list(prefix, limit));
         request.revision = revision;
         loop {
-            let page = connection.range(&request).await?;
+            let before = list.objects.len();
+            let page = match method {
+                Method::Pages => list.add_page(connection, &mut request).await?,
+                _ => list.add_stream(connection, &mut request).await?,
+            };
             if list.revision == 0 {
                 list.revision = api::revision(page.header.as_ref());
-                list.objects
-                    .reserve(page.count.clamp(0, RESERVE_MAX) as usize);
             }
-            list.extend(&page.kvs, &mut request.key).await?;
-            require(
-                page.more == (page.count > page.kvs.len() as i64),
-                "has a wrong count",
-            )?;
+            let added = (list.objects.len() - before) as i64;
+            require(page.more == (page.count > added), "has a wrong count")?;
             if !page.more {
                 return Ok(list);
             }
-            require(!page.kvs.is_empty(), "has an empty page")?;
+            require(added > 0, "has an empty page")?;
+            let rest = (page.count - added).clamp(0, RESERVE_MAX);
+            list.objects.reserve(rest as usize);
             if revision == 0 {
                 request.revision = list.revision;
             }
         }
     }
 
-    async fn streamed(
+    /// Adds the objects of one range, moves `request` past them, and returns the response.
+    async fn add_page(
+        &mut self,
         connection: &Connection,
-        prefix: &str,
-        revision: i64,
-    ) -> Result<List, Status> {
-        let (mut list, mut request) = (List::default(), api::list(prefix, 0));
-        request.revision = revision;
-        let mut parts = connection
-            .call(async |channel| channel.range_stream(&request))
-            .await?;
+        request: &mut pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, Status> {
+        let page = connection.range(request).await?;
+        self.extend(&page.kvs, &mut request.key).await?;
+        Ok(page)
+    }
+
+    /// The same for a stream, whose last part has the revision and the count.
+    async fn add_stream(
+        &mut self,
+        connection: &Connection,
+        request: &mut pb::RangeRequest,
+    ) -> Result<pb::RangeResponse, Status> {
+        let open = async |channel: Channel| {
+            // kube-apiserver fills a cache within its watch, and that requires a leader.
+            channel.require_leader((request.limit == 0).then_some(paths::RANGE_STREAM));
+            channel.range_stream(request)
+        };
+        let (mut parts, mut last) = (connection.call(open).await?, pb::RangeResponse::default());
         while let Some(part) = within(CALL_LIMIT, parts.next()).await? {
-            let part = part.range_response.unwrap_or_default();
-            list.extend(&part.kvs, &mut request.key).await?;
-            list.revision = api::revision(part.header.as_ref()).max(list.revision);
+            last = part.range_response.unwrap_or_default();
+            self.extend(&last.kvs, &mut request.key).await?;
         }
-        Ok(list)
+        Ok(last)
     }
 
     /// Adds objects, which must be in order from the key `next` on, and moves that past them.

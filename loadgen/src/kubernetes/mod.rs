@@ -257,6 +257,7 @@ pub fn main(args: &Args) -> ExitCode {
         &args.outputs,
         (&args.client, &args.safety, args.scope()),
         async |guard, stop| run::run(args, guard, stop).await,
+        |found| found.shown().began,
         |found| args.inputs.add_to(summary::report(args, found)),
         |found| found.verdict().exit_code(),
     )

@@ -1,6 +1,6 @@
 //! The results of one step, and the verdict that they earn.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
@@ -23,6 +23,8 @@ pub struct Outcome {
     pub storms: Vec<Storm>,
     /// Set if the quota kept the step from being played.
     pub shortage: Option<Shortage>,
+    /// When the measured time began.
+    pub began: Option<Instant>,
     pub measured: Measured,
     pub lateness: Latencies,
     pub saturation: Saturation,
@@ -146,7 +148,11 @@ impl Outcome {
     pub fn reason(&self) -> String {
         let worst = self.objectives.first().map_or(String::new(), |one| {
             let [limit, measured] = one.shown();
-            format!("{}: {measured}, with a limit of {limit}", one.name)
+            let figure = match one.name.rsplit_once(", ") {
+                Some((what, statistic)) => format!("the {statistic} for {what}"),
+                None => format!("the figure for {}", one.name),
+            };
+            format!("{figure} is {measured}, against a limit of {limit}")
         });
         let too_few = "there are too few pods for this many changes";
         match (&self.shortage, self.verdict().doubt()) {

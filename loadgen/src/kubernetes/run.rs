@@ -45,7 +45,7 @@ pub async fn run(args: &Args, guard: &Rc<Guard>, stop: Stop) -> Result<Found, St
     });
     (plan.first, plan.least) = (args.nodes.into(), 1.0);
     if let Some(Shortage { text, .. }) = &shortage {
-        guard.announce(&format!("The search stops at {most} nodes, since {text}."));
+        crate::command::announce(&format!("The search stops at {most} nodes, since {text}."));
     }
     let mut found = run.search(plan, usize::MAX, model).await?;
     if let Some(mut shortage) = shortage.filter(|_| found.search.ceiling().is_none()) {
@@ -118,7 +118,8 @@ impl<'a> Run<'a> {
 
     fn shortage(&self, model: &Model) -> Option<Shortage> {
         let what = format!("{} nodes", number::count(model.nodes as u64));
-        self.guard.shortage(&what, fill::peak(self.args, model))
+        self.guard
+            .shortage_for(&what, fill::peak(self.args, model), model.store())
     }
 
     fn unplayed(&self, model: Model) -> Outcome {
@@ -257,6 +258,7 @@ impl<'a> Run<'a> {
         self.guard.take_held_back();
         self.watcher.begin();
         let driver = Driver::new(threads);
+        step.began = Some(Instant::now());
         tokio::select! {
             biased;
             () = self.stop.wait() => {

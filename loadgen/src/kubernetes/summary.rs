@@ -71,8 +71,10 @@ fn verdict(args: &Args, found: &Found) -> (Tone, String) {
         Verdict::Missed if step.shortage.is_some() => format!("Nothing was played {why}"),
         Verdict::Missed => format!("The objectives were missed {why}"),
         Verdict::Violation => format!("Consistency violation, unless others wrote too, {why}"),
-        _ if args.find_nodes && found.search.size() > 0.0 => format!("{met}. Inconclusive {why}"),
-        _ => format!("Inconclusive {why}"),
+        _ if args.find_nodes && found.search.size() > 0.0 => {
+            format!("{met}. The run is inconclusive {why}")
+        }
+        _ => format!("The run is inconclusive {why}"),
     };
     (found.verdict().tone(!left_out.is_empty()), text)
 }

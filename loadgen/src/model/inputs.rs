@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use super::{Model, Sizes};
-use crate::report::{Report, number};
+use super::{IDLE_RESOURCES, IDLE_RESOURCES_OF_1_37, Model, Sizes};
+use crate::report::{Report, Tone, number};
 
 /// As in Kubernetes' own scale tests.
 pub const POD_BYTES: u32 = 4000;
@@ -29,6 +29,14 @@ impl Release {
                 Self::NEWEST
             )
         })
+    }
+
+    /// The resources that an apiserver lists and watches, and the model leaves empty.
+    pub fn idle_resources(self) -> impl Iterator<Item = &'static str> {
+        let newer = IDLE_RESOURCES_OF_1_37
+            .split(' ')
+            .filter(move |_| self.0 >= 37);
+        IDLE_RESOURCES.split(' ').chain(newer)
     }
 
     pub fn streams_lists(self) -> bool {
@@ -80,19 +88,18 @@ impl Inputs {
         }
     }
 
-    /// Names them in the verdict and in JSON.
-    pub fn add_to(self, mut report: Report) -> Report {
+    pub fn sentence(self) -> String {
         let (release, bytes) = (
             self.kubernetes_version,
             number::count(self.pod_bytes.into()),
         );
-        if let Some((_, text)) = &mut report.verdict {
-            *text = format!(
-                "{}. This is for Kubernetes {release} with pods of {bytes} bytes.",
-                text.trim_end_matches('.')
-            );
-        }
-        report.json["kubernetes_version"] = release.to_string().into();
+        format!("This is for Kubernetes {release} with pods of {bytes} bytes.")
+    }
+
+    /// Names them in the verdict and in JSON.
+    pub fn add_to(self, mut report: Report) -> Report {
+        report.qualify(Tone::Plain, &self.sentence());
+        report.json["kubernetes_version"] = self.kubernetes_version.to_string().into();
         report.json["pod_bytes"] = self.pod_bytes.into();
         report
     }

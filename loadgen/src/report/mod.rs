@@ -88,6 +88,8 @@ impl Tone {
 
 #[derive(Clone, Debug)]
 pub enum Part {
+    /// The verdict on one of several subjects. On a page, these replace the report's own.
+    Verdict(Tone, String),
     Heading(String),
     Text(String),
     /// A highlighted caveat. Before the first heading it applies to the whole run.
@@ -104,6 +106,23 @@ impl Part {
             _ => None,
         }
     }
+}
+
+impl Report {
+    /// Adds a sentence to the verdict, whose tone is then no better than `tone`.
+    pub fn qualify(&mut self, tone: Tone, sentence: &str) {
+        if let Some((own, text)) = &mut self.verdict {
+            *own = tone.max(*own);
+            *text = format!("{}. {sentence}", text.trim_end_matches('.'));
+        }
+    }
+}
+
+/// `text` with a capital and a full stop.
+pub fn sentence(text: &str) -> String {
+    let mut letters = text.chars();
+    let first = String::from_iter(letters.next().into_iter().flat_map(char::to_uppercase));
+    format!("{first}{}.", letters.as_str().trim_end_matches('.'))
 }
 
 pub fn facts<'a>(all: impl IntoIterator<Item = (&'a str, String)>) -> Vec<(String, String)> {

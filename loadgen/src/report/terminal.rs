@@ -28,15 +28,7 @@ impl Report {
         page.facts(&self.facts);
         page.parts(rest);
         if let Some((tone, text)) = &self.verdict {
-            page.gap();
-            let style = match tone {
-                Tone::Plain => Style::new(),
-                Tone::Good => Style::new().green(),
-                Tone::Fair | Tone::Open => Style::new().yellow(),
-                Tone::Bad => Style::new().red(),
-            };
-            let word = page.styled(&style.bold(), "verdict:");
-            page.paragraph(&word, text);
+            page.verdict(*tone, text);
         }
         page.out
     }
@@ -69,6 +61,7 @@ impl Page {
         let mut parts = parts.iter().filter(is_shown).peekable();
         while let Some(part) = parts.next() {
             match part {
+                Part::Verdict(tone, text) => self.verdict(*tone, text),
                 // Only plots stand below it.
                 Part::Heading(_) if matches!(parts.peek(), None | Some(Part::Heading(_))) => {}
                 Part::Heading(text) => {
@@ -93,6 +86,18 @@ impl Page {
                 Part::Plot(_) => {}
             }
         }
+    }
+
+    fn verdict(&mut self, tone: Tone, text: &str) {
+        self.gap();
+        let style = match tone {
+            Tone::Plain => Style::new(),
+            Tone::Good => Style::new().green(),
+            Tone::Fair | Tone::Open => Style::new().yellow(),
+            Tone::Bad => Style::new().red(),
+        };
+        let word = self.styled(&style.bold(), "verdict:");
+        self.paragraph(&word, text);
     }
 
     fn styled(&self, style: &Style, text: &str) -> String {

@@ -154,6 +154,7 @@ impl<S: Source> Session<S> {
         let mut sum = all.next().expect("a session has a thread");
         all.for_each(|one| sum.add(&one));
         Ok(Outcome {
+            began: Some(start),
             is_open_loop: when.schedule != Schedule::Closed,
             is_overrun: *early.is_overrun.borrow(),
             client_cpu_us: self.processes.own_us(),

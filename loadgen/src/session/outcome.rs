@@ -21,6 +21,9 @@ pub const BACKLOG_SLACK: usize = 500;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Outcome {
     pub results: Results,
+    /// When the measured time began.
+    #[serde(skip)]
+    pub began: Option<std::time::Instant>,
     pub is_open_loop: bool,
     /// Whether a backlog of requests or of watch events kept growing.
     pub is_overrun: bool,

@@ -100,8 +100,8 @@ impl Schedule {
 
     /// Clap value parser for `1000,2000,4000`.
     pub fn steps(text: &str) -> Result<Schedule, String> {
-        let rates: Result<Vec<f64>, String> = text.split(',').map(rate).collect();
-        let rates = rates?;
+        let item = |item| rate(crate::typed::list_item(item)?);
+        let rates: Vec<f64> = text.split(',').map(item).collect::<Result<_, _>>()?;
         if rates.len() > STEPS_MAX {
             return Err(format!("at most {STEPS_MAX} steps"));
         }

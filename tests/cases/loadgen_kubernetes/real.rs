@@ -10,7 +10,7 @@ use super::recorder::{self, Requests};
 use super::{Run, SMALL, expect, play, wait_until};
 
 const APISERVER: &str = r#"openssl genrsa -out key; echo admin,admin,1,system:masters > tokens
-    exec "$BIN/kube-apiserver" --etcd-servers $ETCD --etcd-compaction-interval 5s --cert-dir . \
+    exec "$APISERVER" --etcd-servers $ETCD --etcd-compaction-interval 5s --cert-dir . \
     --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --secure-port $PORT \
     --endpoint-reconciler-type none --token-auth-file tokens --service-account-issuer test \
     --service-account-key-file key --service-account-signing-key-file key"#;
@@ -22,16 +22,32 @@ const CONTROLLERS: &str = r#"url=https://127.0.0.1:$PORT
     exec "$BIN/kube-controller-manager" --kubeconfig config --secure-port 0 --leader-elect=false \
     --master $url --controllers deployment,replicaset,endpointslice,serviceaccount"#;
 
-fn real(runtime: &tokio::runtime::Runtime) -> Requests {
-    let bin = concat!(env!("CARGO_TARGET_TMPDIR"), "/../peer/kubernetes/bin");
-    assert!(std::fs::exists(bin).unwrap(), "tests/peer/fetch kubernetes");
+const PEERS: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/../peer");
+
+/// The requests of the kube-apiserver in the `folder` of peers, under conda-forge's controllers.
+fn real(runtime: &tokio::runtime::Runtime, folder: &str) -> Requests {
+    let bin = format!("{PEERS}/kubernetes/bin");
+    assert!(
+        std::fs::exists(&bin).unwrap(),
+        "tests/peer/fetch kubernetes"
+    );
+    let program = format!("{PEERS}/{folder}/kube-apiserver");
+    assert!(
+        std::fs::exists(&program).unwrap(),
+        "tests/peer/build kubernetes"
+    );
     let target = Target::start(Kind::Stoa(4), &[]).unwrap();
     let (endpoint, requests) = recorder::start(runtime, target.addr());
     let port = free_port().unwrap().to_string();
     let start = |script, log| {
         let mut bash = Command::new("bash");
         bash.args(["-c", script]).current_dir(target.home());
-        bash.envs([("BIN", bin), ("ETCD", &endpoint), ("PORT", &port)]);
+        bash.envs([
+            ("BIN", &bin),
+            ("APISERVER", &program),
+            ("ETCD", &endpoint),
+            ("PORT", &port),
+        ]);
         Process::spawn(&mut bash, &target.home().join(log)).unwrap()
     };
     let mut apiserver = start(APISERVER, "apiserver.log");
@@ -50,22 +66,34 @@ fn real(runtime: &tokio::runtime::Runtime) -> Requests {
 #[test]
 #[ignore = "tests/run compat"]
 fn played_requests_match_those_of_kube_apiserver() {
+    assert_play_matches("1.34", "kubernetes/bin");
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn played_requests_match_those_of_kube_apiserver_1_37() {
+    assert_play_matches("1.37", "kubernetes-1.37");
+}
+
+fn assert_play_matches(release: &str, folder: &str) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let mut real = real(&runtime);
-    // The model has no events that repeat.
+    let mut real = real(&runtime, folder);
+    // The model has no events that repeat, and no leases by which the apiservers find each other.
     real.shapes
-        .retain(|of, _| !of.contains("lease:}}],failure"));
+        .retain(|of, _| !of.contains("lease:}}],failure") && of != "LeaseGrant TTL:15");
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let (endpoint, requests) = recorder::start(&runtime, target.addr());
     let flags = "--duration 3s --apiservers 1 --restart-apiserver-every 0s --keep-keys";
     // The real one has plain pods, and ends before its first periodic list.
-    let model = "--kubernetes-version 1.34 --pod-bytes 2500 --list-every 0s";
+    let model = format!("--kubernetes-version {release} --pod-bytes 2500 --list-every 0s");
     Run::start(&endpoint, &format!("{SMALL} {flags} {model}")).end();
     let mut played = requests.lock().unwrap().clone();
     // The fill and the guard are no part of the load.
     let own = ["Txn success", "keys_only", "Revoke", "MemberList"];
     played.shapes.retain(|of, _| match of {
         _ if of.contains("count_only") => of.contains("/,range_end"),
+        // The final check lists in pages, also for a release that streams.
+        _ if of.starts_with("Range ") && of.ends_with("limit:10000") => release == "1.34",
         _ if of.contains("TTL") => of.ends_with("3660"),
         _ => !own.iter().any(|own| of.contains(own)),
     });

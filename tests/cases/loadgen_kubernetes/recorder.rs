@@ -20,7 +20,7 @@ pub struct Requests {
 }
 
 impl Requests {
-    fn add(&mut self, path: &str, message: &[u8]) {
+    fn add(&mut self, path: &str, requires_leader: bool, message: &[u8]) {
         let method = path.rsplit('/').next().unwrap();
         if method == "Txn" {
             for op in pb::TxnRequest::decode(message).unwrap().success {
@@ -40,6 +40,9 @@ impl Requests {
             if !(letter.is_ascii_digit() && numbers.iter().any(|name| shape.ends_with(name))) {
                 shape.push(letter);
             }
+        }
+        if requires_leader && method == "RangeStream" {
+            shape.push_str(" hasleader");
         }
         // The generator names its leases itself, so that it can always revoke them.
         *self.shapes.entry(shape.replace(",ID:", "")).or_default() += 1;
@@ -72,8 +75,14 @@ async fn serve(near: TcpStream, server: SocketAddr, requests: Arc<Mutex<Requests
     while let Some((request, mut respond)) = near.accept().await.transpose()? {
         let ((head, body), requests) = (request.into_parts(), requests.clone());
         let (uri, mut far) = (head.uri.clone(), far.clone().ready().await?);
+        let requires_leader = head.headers.contains_key("hasleader");
         let (response, to) = far.send_request(http::Request::from_parts(head, ()), false)?;
-        let record = move |message: &[u8]| requests.lock().unwrap().add(uri.path(), message);
+        let record = move |message: &[u8]| {
+            requests
+                .lock()
+                .unwrap()
+                .add(uri.path(), requires_leader, message)
+        };
         tokio::spawn(forward(body, to, record));
         tokio::spawn(async move {
             let (head, body) = response.await?.into_parts();

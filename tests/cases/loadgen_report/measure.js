@@ -19,6 +19,14 @@ addEventListener('load', () => {
       found.push(`${e.tagName} ${name(e)} is wider than the screen: ${rounded(r)}`);
   }
 
+  // On a desktop, a report that opens with several verdicts shows all columns, and a plot early.
+  if (width > 1000 && document.querySelectorAll('.verdict').length > 1) {
+    for (const box of document.querySelectorAll('div.scroll'))
+      if (box.scrollWidth > box.clientWidth + 1) found.push(`a column of ${name(box)} is cut off`);
+    const top = document.querySelector('figure').getBoundingClientRect().top;
+    if (top > 1000) found.push(`the first plot begins ${Math.round(top)} px down`);
+  }
+
   // Blocks of text that are not inside each other.
   const blocks = [...document.querySelectorAll('h1,h2,h3,p,dt,dd,li,table,pre,summary,.wide,.narrow')]
     .filter(e => visible(e) && !e.closest('.scroll') || e.matches('.scroll'));

@@ -1,6 +1,8 @@
 //! Plans from made-up measurements.
 #![allow(clippy::unwrap_used)]
 
+use std::time::Duration;
+
 use super::*;
 use crate::capacity::footprint::{Growth, Memory, Sample};
 use crate::model::{Inputs, Model};
@@ -37,6 +39,7 @@ fn sizing(product: Option<Product>) -> Sizing {
             writes_per_second: 1000.0,
             write_bytes: 1000.0,
             history_seconds: 600.0,
+            cluster: None,
         },
         highest: 6000.0,
         limit: None,
@@ -52,24 +55,33 @@ fn sizing(product: Option<Product>) -> Sizing {
 
 #[test]
 fn answers_follow_from_the_measurements() {
-    let values = |product| sizing(Some(product)).answers().map(|answer| answer.value);
-    let [store, quota, memory, disk, rest @ ..] = values(Product::Etcd);
-    assert_eq!([store, quota], [Some(1.05e9), Some(2048.0 * MIB)]);
-    assert_eq!([memory, disk], [Some(2337.6e6), Some(4096.0 * MIB + 394e6)]);
-    assert_eq!(rest, [Some(10.5), None, Some(4000.0), Some(0.75)]);
-    let [_, _, memory, disk, ..] = values(Product::Stoa);
-    assert_eq!(
-        [memory, disk],
-        [Some(440.8e6), Some(7104.0 * MIB + 140.8e6)]
-    );
+    let values = |product| {
+        let answers = sizing(Some(product)).answers().into_iter();
+        Vec::from_iter(answers.map(|(_, answer)| answer.value))
+    };
+    let mib = |all: &[f64]| Vec::from_iter(all.iter().map(|mib| Some(mib * MIB)));
+    let etcd = values(Product::Etcd);
+    assert_eq!(etcd[0], Some(1.05e9));
+    // 2,338 MB of memory, and 4,096 MiB plus 394 MB of disk.
+    assert_eq!(etcd[1..4], mib(&[2048.0, 2560.0, 5120.0]));
+    assert_eq!(etcd[4..], [Some(10.5), None, Some(4000.0), Some(0.75)]);
+    // 441 MB of memory, and 7,104 MiB plus 141 MB of disk.
+    assert_eq!(values(Product::Stoa)[2..4], mib(&[512.0, 8192.0]));
 }
 
 #[test]
-fn an_unknown_server_gets_no_memory_or_disk_size() {
-    let [store, _, memory, disk, ..] = sizing(None).answers();
+fn a_measurement_can_raise_the_memory_but_is_not_needed_for_it() {
+    let memory = |resident_bytes: Option<u64>| {
+        let mut plan = sizing(None);
+        plan.footprint.memory = resident_bytes.map(|resident_bytes| Memory {
+            resident_bytes,
+            store_bytes: 2_000_000_000,
+        });
+        plan.value("memory_bytes").unwrap() / MIB
+    };
     assert_eq!(
-        [store.basis, memory.basis, disk.basis],
-        ["estimated", "unknown", "unknown"]
+        [None, Some(1), Some(500_000_000)].map(memory),
+        [512.0, 512.0, 1536.0]
     );
 }
 
@@ -110,33 +122,34 @@ fn sizing_table_of_the_manual_is_the_models() {
                 ..Inputs::default()
             }
             .apply(Model::of_nodes(nodes));
-            let mut plan = sizing(Some(Product::Stoa));
-            plan.demand.operations_per_second = model.operations_per_second();
-            (plan.demand, plan.footprint.growth) =
-                (plan.demand.of_cluster(&model), Growth::default());
-            let [_, quota, memory, disk, ..] = plan
-                .answers()
-                .map(|it| it.value.unwrap_or_default() / 1024.0 / MIB);
+            let demand = Demand::of_question(&model, Duration::from_secs(600));
+            let plan = Sizing::unmeasured(Shape::default(), demand);
+            let value = |key| plan.value(key).unwrap();
+            let [memory, quota, disk] =
+                ["memory_bytes", "quota_bytes", "disk_bytes"].map(|key| value(key) / 1024.0 / MIB);
+            let speeds = [
+                "disk_reads_per_second",
+                "disk_read_mb_per_second",
+                "disk_write_mb_per_second",
+            ];
+            let [reads, read, written] = speeds.map(|key| number::count(value(key).round() as u64));
             let [pod, nodes, writes] = [
                 pod_bytes.into(),
                 nodes as u64,
                 model.writes_per_second() as u64,
             ]
             .map(number::count);
-            let (objects, memory, disk) = (
-                plan.demand.live_bytes / 1024.0 / MIB,
-                (2.0 * memory).ceil() / 2.0,
-                disk.ceil(),
-            );
+            let cores = value("cores");
             rows += &format!(
-                "| {pod} | {nodes} | {objects:.1} | {writes} | {memory} | {quota} | {disk} |\n"
+                "| {pod} | {nodes} | {writes} | {memory} | {cores} | {quota} | {disk} | {reads} | \
+                 {read} | {written} |\n"
             );
         }
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/install.md");
     let page = std::fs::read_to_string(path).unwrap();
     let (_, table) = page
-        .split_once("disk, GiB |\n|---|---|---|---|---|---|---|\n")
+        .split_once("writes, MB/s |\n|---|---|---|---|---|---|---|---|---|---|\n")
         .unwrap();
     let table = &table[..=table.find("\n\n").unwrap()];
     match std::env::var("STOA_RECORD").as_deref() {

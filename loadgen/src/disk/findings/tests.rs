@@ -32,7 +32,7 @@ fn implausibly_fast_hdd_sync_needs_a_power_cut() {
     results.device.rotational = Some(true);
     assert_eq!(names(&results), [("too-fast", Severity::Warning)]);
     let mut judged = Judged::new(results);
-    assert_eq!(judged.verdict(Class::Small).is_met(), None);
+    assert_eq!(judged.verdict(Class::Small as u32).is_met(), None);
     judged.results.has_passed_power_cut = true;
     assert_eq!(judged.class(), Some(Class::Xlarge));
     // A virtual device's `rotational` flag is ignored.

@@ -8,6 +8,9 @@ use crate::disk::measure::Measurement;
 use crate::disk::plan::GROUPED;
 use crate::report::Plot;
 
+/// More curves of several disks would be hard to tell apart.
+const SERIES_MAX: usize = 6;
+
 /// A series label, prefixed with the disk name if there are several disks.
 fn label(disks: &[Judged], disk: &Judged, what: &str) -> String {
     match disks.len() {
@@ -20,17 +23,17 @@ fn label(disks: &[Judged], disk: &Judged, what: &str) -> String {
 pub(super) fn percentiles(disks: &[Judged]) -> Plot {
     let one = Case::new;
     let mut cases = vec![
-        (one(Pattern::DirectDsync), "direct-dsync"),
         (one(Pattern::OverwriteFdatasync), "overwrite-fdatasync"),
-        (one(Pattern::Etcd), "etcd's WAL"),
         (one(Pattern::Wal), "Stoa's WAL"),
+        (one(Pattern::Etcd), "etcd's WAL"),
+        (one(Pattern::DirectDsync), "direct-dsync"),
         (
             one(Pattern::Wal).with_background(),
             "Stoa's WAL beside a checkpoint",
         ),
     ];
     if disks.len() > 1 {
-        cases.truncate(2);
+        cases.truncate((SERIES_MAX / disks.len()).max(1));
     }
     let mut series = Vec::new();
     for disk in disks {

@@ -34,7 +34,7 @@ fn the_report_names_the_runtime() {
 }
 
 #[test]
-fn report_compares_disks_and_uses_worst_verdict() {
+fn report_of_two_disks_opens_with_both_verdicts_and_their_syncs() {
     let report = report(&two(), Runtime::Uring, false);
     let (tone, words) = report.verdict.unwrap();
     assert_eq!(tone, Tone::Bad);
@@ -43,27 +43,24 @@ fn report_compares_disks_and_uses_worst_verdict() {
         "{words}"
     );
     assert!(words.contains("/hdd: unfit"), "{words}");
-    let has_both = report.parts.iter().any(|part| match part {
-        Part::Table(table) => {
-            let of = |dir: &str| {
-                table
-                    .rows
-                    .iter()
-                    .any(|row| row.get(1).is_some_and(|c| c == dir))
-            };
-            of("/disk") && of("/hdd")
-        }
-        _ => false,
-    });
-    assert!(has_both, "a table with both disks");
-    let plotted = report.parts.iter().any(|part| match part {
-        Part::Plot(Plot::Percentiles { series, .. }) => {
-            let of = |dir: &str| series.iter().any(|(name, _)| name.starts_with(dir));
-            of("/disk") && of("/hdd")
-        }
-        _ => false,
-    });
-    assert!(plotted, "a plot with both disks");
+    let [
+        Part::Verdict(Tone::Good, fast),
+        Part::Verdict(Tone::Bad, slow),
+        Part::Table(syncs),
+        Part::Plot(Plot::Percentiles { series, .. }),
+        ..,
+    ] = &report.parts[..]
+    else {
+        panic!("{:?}", &report.parts[..3]);
+    };
+    assert!(fast.starts_with("/disk: fit") && slow.starts_with("/hdd: unfit"));
+    assert_eq!(
+        syncs.rows[2],
+        ["write and fdatasync, p99", "200 µs", "24 ms"]
+    );
+    for dir in ["/disk", "/hdd"] {
+        assert!(series.iter().any(|(name, _)| name.starts_with(dir)));
+    }
     for part in &report.parts {
         if let Part::Table(table) = part {
             let columns = table.columns.len();

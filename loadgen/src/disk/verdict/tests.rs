@@ -27,6 +27,45 @@ fn reads_limit_the_nodes_and_one_pause_leaves_that_open() {
 }
 
 #[test]
+fn any_number_of_nodes_can_be_required() {
+    for (text, is_met) in [
+        ("medium", true),
+        ("501", true),
+        ("1,000", false),
+        ("2m", false),
+    ] {
+        let nodes = super::required_nodes(text).unwrap();
+        let mut results = world::disk(Kind::Nvme, 60, 200);
+        (results.server, results.required_nodes) = (Server::Stoa, Some(nodes));
+        // 150 reads a second are enough for 512 nodes.
+        world::replace(&mut results, super::plan::queued()[2], &[53_000; 1000]);
+        assert_eq!(
+            Judged::new(results).verdict(nodes).is_met(),
+            Some(is_met),
+            "{text}"
+        );
+    }
+    assert!(
+        super::required_nodes("huge")
+            .unwrap_err()
+            .contains("number of nodes")
+    );
+}
+
+#[test]
+fn timeouts_follow_no_single_sync_and_need_enough_of_them() {
+    let log = Case::new(Pattern::Etcd);
+    let mut results = world::disk(Kind::Nvme, 60, 200);
+    world::repeat(&mut results, log, &[60, 3_000_000, 60]);
+    let timeouts = Judged::new(results).timeouts.unwrap();
+    assert_eq!((timeouts.heartbeat_ms, timeouts.election_ms), (100, 1000));
+
+    let mut few = Results::default();
+    world::replace(&mut few, log, &[30_000; 999]);
+    assert_eq!(Judged::new(few).timeouts, None);
+}
+
+#[test]
 fn slow_tail_is_unfit_with_reason() {
     let judged = Judged::new(world::disk(Kind::Scsi, 8_300, 24_000));
     assert_eq!(judged.class(), Some(Class::Unfit));
@@ -182,7 +221,7 @@ fn few_samples_or_a_busy_host_are_inconclusive() {
     assert!(judged.reason().contains("busy"), "{}", judged.reason());
     // What a disk reaches in spite of the load, it has reached.
     let judged = busy(2_500, 4_000);
-    assert_eq!(judged.verdict(Class::Medium).is_met(), Some(true));
-    assert_eq!(judged.verdict(Class::Large).is_met(), None);
+    assert_eq!(judged.verdict(250).is_met(), Some(true));
+    assert_eq!(judged.verdict(1000).is_met(), None);
     assert!(judged.may_be_better());
 }

@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use super::case::ENTRY_BYTES;
-use crate::model::{APISERVERS, HISTORY, Inputs, LIST_OBJECTIVE, Model, WRITE_OBJECTIVE};
+use super::{APISERVERS, HISTORY, LIST_OBJECTIVE, Model, WRITE_OBJECTIVE};
 
+/// The size of an entry that `disk` writes to a log, roughly that of a Kubernetes object.
+pub const ENTRY_BYTES: usize = 1024;
+/// etcd's hardware guide asks ten times as much of a disk from so many nodes on.
+const ETCD_LARGE_NODES: usize = 1000;
 /// Each rate is measured alone, while a server needs all of them at once.
 const MARGIN: f64 = 2.0;
 /// A write goes to a WAL that was filled before, and later to the store.
@@ -12,8 +15,9 @@ const COPIES: f64 = 3.0;
 /// A write waits for the sync in progress and for its own, on more than one member.
 const SYNCS: f64 = 4.0;
 
-pub struct Demand {
-    pub nodes: u32,
+#[derive(Clone, Copy, Debug)]
+pub struct DiskDemand {
+    nodes: usize,
     /// Writes a second.
     pub writes: f64,
     /// Their bytes, as entries of the size that is measured.
@@ -29,16 +33,15 @@ pub struct Demand {
     pub commit: f64,
 }
 
-impl Demand {
-    pub fn of(nodes: u32, inputs: Inputs) -> Demand {
+impl DiskDemand {
+    pub fn of(model: &Model) -> DiskDemand {
         let seconds = |text| crate::span::parse(text).expect("it is valid").as_secs_f64();
-        let model = inputs.apply(Model::of_nodes(nodes as usize));
         let second = model.history(Duration::from_secs(1));
-        let store = model.live(Duration::MAX) + model.history(2 * HISTORY);
+        let store = model.store();
         let lists = f64::from(APISERVERS) * model.live(Duration::ZERO).bytes;
         let busy_commit = seconds(WRITE_OBJECTIVE) * 1e3 / SYNCS;
-        Demand {
-            nodes,
+        DiskDemand {
+            nodes: model.nodes,
             writes: MARGIN * second.versions,
             entries: MARGIN * second.bytes / ENTRY_BYTES as f64,
             written: MARGIN * (COPIES * second.bytes + store.bytes / HISTORY.as_secs_f64()) / 1e6,
@@ -46,6 +49,26 @@ impl Demand {
             listed: MARGIN * lists / seconds(LIST_OBJECTIVE) / 1e6,
             busy_commit,
             commit: busy_commit / MARGIN,
+        }
+    }
+
+    /// The same with etcd's guidelines, which ask for:
+    ///
+    /// - 50 synced writes a second, or 500 for a large cluster.
+    /// - A sync's p99 within 10 ms, or 25 ms (its backend commit limit) during database writes.
+    /// - 10 or 100 MB/s for a member that is catching up.
+    pub fn for_etcd(self) -> DiskDemand {
+        let times = if self.nodes < ETCD_LARGE_NODES {
+            1.0
+        } else {
+            10.0
+        };
+        DiskDemand {
+            writes: self.writes.max(50.0 * times),
+            written: self.written.max(10.0 * times),
+            busy_commit: 25.0,
+            commit: 10.0,
+            ..self
         }
     }
 }
