@@ -282,14 +282,25 @@ impl Cluster {
     }
 
     /// Lets a heartbeat pass, so that the next is far: it then neither counts as a call's cost, nor
-    /// hides that a call waits for it.
+    /// hides that a call waits for it. So is the followers' next look at their lag.
     pub fn pass_heartbeat(&self) {
+        let heartbeat = self.core_0(self.leader()).context().timing.heartbeat();
+        // Only such a look, which comes once in five heartbeats, cuts a silence short.
+        let is_cut = || self.pass_silence() <= heartbeat / 2;
+        self.pass_silence();
+        // With longer round trips, the loads last for many heartbeats anyway.
+        if 10 * self.network.round_trip.get() < heartbeat {
+            assert!((0..1000).any(|_| is_cut()), "no follower looks at its lag");
+            assert!((0..1000).any(|_| !is_cut()), "no silence is whole");
+        }
+    }
+
+    /// Waits through a silence and the messages that end it. Returns the length of the silence.
+    fn pass_silence(&self) -> Duration {
         self.settle();
-        assert!(
-            (0..1000).any(|_| !self.is_silent()),
-            "there is no heartbeat"
-        );
+        let silent = (0..1000).find(|_| !self.is_silent());
         self.settle();
+        self.network.round_trip.get() * silent.expect("there is a heartbeat")
     }
 
     /// The counts since the last call.
