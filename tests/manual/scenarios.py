@@ -134,10 +134,10 @@ def fill(host: Host, value_bytes: int) -> None:
     check(False, "NOSPACE is raised")
 
 
-@covers("README#install-run-test", "README#three-local-members", "README#performance")
+@covers("README#install-run-test", "README#three-local-members", "README#qualify-plan-stress")
 def readme(pages: Pages) -> None:
     serve, use_json, use, test, install = pages["README#install-run-test"]
-    (measure,) = pages["README#performance"]
+    compare_disks, plan, _ = pages["README#qualify-plan-stress"]
     host = Host("a")
     host.run(install)
     host.sh("stoa --version")
@@ -149,8 +149,12 @@ def readme(pages: Pages) -> None:
     stop(server)
     host.run(test)
     three_local_members(pages, host)
-    code = host.serve(measure).wait(DEADLINE)
-    check(code == 3, f"a directory in memory is judged unfit (exit code 3, not {code})")
+    check("4 GiB of memory" in " ".join(host.run(plan).split()), "the plan needs no server")
+    host.sh("mkdir ssd hdd")
+    quick = compare_disks.text.replace("/mnt/", "").strip()
+    code = host.serve(f"{quick} --duration 2s").wait(DEADLINE)
+    ran.add(compare_disks)
+    check(code == 3, f"directories in memory are judged unfit (exit code 3, not {code})")
 
 
 def three_local_members(pages: Pages, host: Host) -> None:
@@ -164,6 +168,11 @@ def three_local_members(pages: Pages, host: Host) -> None:
     wait("the members are ready", lambda: host.sh(ready))
     check(WORLD in host.run(use), "the third member has the key")
     check("m3" in host.sh("curl -fsS http://127.0.0.1:12379/stoa/"), "the page shows the members")
+    # Its verdict rests on the machine's speed, and its time on the page's size of a cluster.
+    stress = pages["README#qualify-plan-stress"][-1]
+    host.sh(stress.text.replace("--nodes 500", "--nodes 5 --duration 1s").strip() + " || true")
+    ran.add(stress)
+    check((host.home / "nodes.html").is_file(), "the play has written its report")
     host.sh("echo > used")
     check(terminal.wait(DEADLINE) == 0, "the members stop")
     check(not list(host.home.glob("m[123].*")), "their files are gone")

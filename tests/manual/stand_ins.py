@@ -134,13 +134,12 @@ def main() -> None:
             start(home)
         case ["systemctl", "daemon-reload"]:
             pass  # Every start reads the unit.
-        case ["cargo", "build", "--release", "--bin", name] if name == binary_of(None).name:
+        case ["cargo", "build", "--release", "-p", server, "-p", load_generator]:
             Path("target/release").mkdir(parents=True)
-            Path("target/release", name).symlink_to(BUILT / name)
+            for binary in [binary_of(server), binary_of(load_generator)]:
+                Path("target/release", binary.name).symlink_to(binary)
         case ["cargo", "run"]:
             os.execv(binary_of(None), ["stoa"])
-        case ["cargo", "run", "--release", "-p", package, "--", *arguments]:
-            os.execv(binary_of(package), [package, *arguments])
         case ["cargo", "test", *_]:
             command_line = " ".join(sys.argv[1:])
             lines = (REPOSITORY / ".ci/run").read_text().splitlines()
