@@ -73,7 +73,7 @@ def continuous_backup(pages: Pages) -> None:
     report = a.run(pages["backup#check-it"][0])
     check("timeline 1: revisions" in report and "are intact" in report, report)
 
-    running, stopped = pages["backup#save-a-single-snapshot"]
+    (running,), (stopped,) = pages["recovery#back-up"], pages["backup#save-a-single-snapshot"]
     revision = "stoa snapshot status saved.db | cut -d, -f2; rm saved.db"
     a.run(running)
     saved = a.sh(revision)

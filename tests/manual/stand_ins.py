@@ -134,6 +134,9 @@ def main() -> None:
             start(home)
         case ["systemctl", "daemon-reload"]:
             pass  # Every start reads the unit.
+        case ["cargo", "build", "--release", "--bin", name] if name == binary_of(None).name:
+            Path("target/release").mkdir(parents=True)
+            Path("target/release", name).symlink_to(BUILT / name)
         case ["cargo", "build", "--release", "-p", server, "-p", load_generator]:
             Path("target/release").mkdir(parents=True)
             for binary in [binary_of(server), binary_of(load_generator)]:
