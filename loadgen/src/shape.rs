@@ -182,13 +182,13 @@ impl Shape {
             .facts
             .extend(limit.map(|it| ("server memory limit".to_owned(), it)));
         let syncs = match self.skips_syncs {
-            Some(true) => "skipped",
-            Some(false) => "made",
+            Some(true) => "on",
+            Some(false) => "off",
             None => UNTOLD,
         };
         report
             .facts
-            .push(("server's syncs".to_owned(), syncs.to_owned()));
+            .push(("--unsafe-no-fsync".to_owned(), syncs.to_owned()));
         if !self.settings.is_empty() {
             let rows = self
                 .settings

@@ -38,9 +38,10 @@ pub fn report(args: &Args, sizing: &Sizing) -> Report {
     let mut parts = vec![load(sizing), Part::Table(table(&answers))];
     parts.extend(reasons(&answers));
     let check = format!(
-        "No server was asked. To check these figures, run `stoa-loadgen disk --require {}` on \
-         each host, and ask again with a cluster's --endpoints.",
-        model.nodes
+        "No server was asked. To check these figures, run `stoa-loadgen disk --dir DIR --server \
+         stoa --require {} --pod-bytes {}` on each host, and ask again with a cluster's \
+         --endpoints.",
+        model.nodes, model.sizes.pod
     );
     let question = verdict::question_json(&model);
     let report = Report {

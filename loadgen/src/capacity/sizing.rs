@@ -336,6 +336,22 @@ impl Sizing {
         is_short.then(|| format!("The store held {held} of the planned {planned}."))
     }
 
+    /// What the members have too little of for the planned Kubernetes cluster, if anything.
+    pub fn lacks(&self) -> Option<&'static str> {
+        let (cores, memory) = (self.cores()?.value?, self.memory().value?);
+        let lacks_cores = self.shape.cores.is_some_and(|has| (has as f64) < cores);
+        let lacks_memory = self
+            .shape
+            .memory_limit_bytes
+            .is_some_and(|has| (has as f64) < memory);
+        match (lacks_cores, lacks_memory) {
+            (true, true) => Some("CPU and memory"),
+            (true, false) => Some("CPU"),
+            (false, true) => Some("memory"),
+            (false, false) => None,
+        }
+    }
+
     /// Says so if the given rate needs all members.
     pub fn shortfall(&self) -> Option<String> {
         let is_short = self.headroom().ok()?.value < Some(0.0);

@@ -73,6 +73,9 @@ pub fn too_small(args: &Args, keys: u64, planned: u64) -> String {
 
 fn caveats_of(args: &Args, one: &Found) -> Vec<String> {
     let mut all = Vec::from_iter(one.sizing.shortfall());
+    all.extend(one.sizing.lacks().map(|what| {
+        format!("The members have less {what} than the plan advises, so also play the storms.")
+    }));
     all.extend(one.unsteady().map(unsteady));
     let failed = one.searched.answer().map_or(0, |it| it.trial.errors());
     all.extend((failed > 0).then(|| format!("{failed} operations failed.")));

@@ -72,7 +72,16 @@ fn name(disk: &Judged) -> String {
 fn side_by_side(disks: &[Judged], parts: &mut Vec<Part>) {
     let verdict = |disk| Part::Verdict(tone(disk), format!("{}.", describe(disk, true)));
     parts.extend(disks.iter().map(verdict));
-    parts.push(Part::Table(by_disk("Syncs", disks, syncs)));
+    let mut table = by_disk("Syncs", disks, syncs);
+    if table
+        .rows
+        .iter()
+        .flatten()
+        .any(|cell| cell.starts_with('~'))
+    {
+        table.title += " (~ marks a figure from too few samples)";
+    }
+    parts.push(Part::Table(table));
     parts.push(Part::Plot(plots::percentiles(disks)));
     parts.push(Part::Text(disks[0].results.inputs.sentence()));
     for disk in disks {
@@ -115,11 +124,23 @@ fn describe(disk: &Judged, several: bool) -> String {
     } else {
         ""
     };
-    let words = match disk.nodes() {
+    let mut words = match disk.nodes() {
         None => format!("inconclusive: {reason}"),
         Some(0) => format!("unfit for a WAL: {reason}"),
         Some(nodes) => format!("fit for {bound}{}: {reason}", cluster(nodes)),
     };
+    // The lower rating counts, so a disk for Stoa would be turned down by etcd's.
+    let alone = disk.stoa.as_ref().and_then(Judgement::proven_nodes);
+    let is_higher = |nodes: &u32| disk.nodes().is_some_and(|both| *nodes > both);
+    if let Some(nodes) = alone
+        .filter(is_higher)
+        .filter(|_| disk.durability_finding().is_none())
+    {
+        words += &format!(
+            ". On Stoa alone, it carries {} nodes",
+            number::count(nodes.into())
+        );
+    }
     match several {
         true => format!("{}: {words}", name(disk)),
         false => words,
@@ -203,7 +224,12 @@ fn syncs(disk: &Judged) -> Vec<(String, String)> {
     let mut add = |what: &str, figure: &str, value: Option<String>| {
         rows.push((format!("{what}, {figure}"), value.unwrap_or("–".to_owned())));
     };
-    let at = |case, quantile| Some(number::percentile(&get(case)?.recorder.histogram, quantile));
+    let at = |case, quantile| {
+        let latencies = &get(case)?.recorder.histogram;
+        let is_rough = latencies.len() < crate::measured::samples_min(quantile);
+        let shown = number::latency(latencies.value_at_quantile(quantile));
+        Some(format!("{}{shown}", if is_rough { "~" } else { "" }))
+    };
     let (sync, what) = (
         Case::new(Pattern::OverwriteFdatasync),
         "write and fdatasync",

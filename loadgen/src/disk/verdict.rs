@@ -46,11 +46,14 @@ impl Class {
 /// Clap value parser for `--require`: the nodes of a class, or any number of them. Fewer than a
 /// small cluster has need as much.
 pub fn required_nodes(text: &str) -> Result<u32, String> {
-    let nodes = match <Class as clap::ValueEnum>::from_str(text, true) {
+    let text = text.to_lowercase();
+    let nodes = match <Class as clap::ValueEnum>::from_str(&text, false) {
         Ok(class) => class as u32,
-        Err(_) => crate::typed::number(&text.to_lowercase(), true).map_err(|why| {
-            format!("it {why}; give a number of nodes, or small, medium, large or xlarge")
-        })? as u32,
+        Err(_) => {
+            crate::typed::number(text.trim_end_matches("nodes").trim(), true).map_err(|why| {
+                format!("it {why}; give a number of nodes, or small, medium, large or xlarge")
+            })? as u32
+        }
     };
     Ok(nodes.max(Class::Small as u32))
 }

@@ -76,10 +76,10 @@ pub fn add_leader_changes(changes: &[LeaderChange], mut report: Report) -> Repor
             Tone::Plain,
             &format!("The leader changed {times} during the run."),
         );
-        count += &format!(
-            ", in {}",
-            plural(changes.iter().map(|it| it.terms).sum::<u64>(), "term")
-        );
+    }
+    let terms: u64 = changes.iter().map(|it| it.terms).sum();
+    if terms > changes.len() as u64 {
+        count += &format!(", after {terms} elections");
     }
     report.facts.push(("leader changes".to_owned(), count));
     for part in &mut report.parts {

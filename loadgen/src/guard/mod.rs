@@ -218,9 +218,16 @@ impl Guard {
         Some(self.limits.quota).filter(|quota| *quota < quota::UNLIMITED)
     }
 
-    /// The changes of leader since the guard began, timed from `zero`.
+    /// The changes of leader since the guard began, timed from `zero`. Also warns of the members
+    /// that are down by now.
     pub async fn leader_changes(&self, zero: Instant) -> Vec<LeaderChange> {
-        self.poll_usage().await;
+        let statuses = self.servers.statuses(POLL_TIMEOUT).await;
+        for (endpoint, status) in self.options.endpoints.iter().zip(statuses) {
+            if status.is_err_and(|status| status.code == Status::UNAVAILABLE) {
+                let text = format!("{endpoint} was unavailable at the end of the run.");
+                self.notes.borrow_mut().warn(text);
+            }
+        }
         self.servers.leaders.borrow().changes(zero)
     }
 

@@ -122,11 +122,18 @@ impl Limits {
             true => Verdict::Missed,
             false => Verdict::Inconclusive(Doubt::Quota),
         };
+        let alone = quota_for(store.max(planned) as f64) as u64;
         let [quota, store, shown] = [self.quota, store, needed].map(number::bytes);
-        let text = format!(
+        let mut text = format!(
             "the quota of {quota} leaves too little room for {what} (about {store}); give the \
              server a quota of {shown}, with --quota-backend-bytes={needed}"
         );
+        if foreign > 0 && alone < needed {
+            text += &format!(
+                ". A run takes only half of the room beside other keys; without those, {} will do",
+                number::bytes(alone)
+            );
+        }
         Some(Shortage { verdict, text })
     }
 

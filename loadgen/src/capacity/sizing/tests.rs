@@ -86,6 +86,18 @@ fn a_measurement_can_raise_the_memory_but_is_not_needed_for_it() {
 }
 
 #[test]
+fn members_below_the_estimate_are_named() {
+    let lacks = |nodes| {
+        let mut plan = sizing(None);
+        plan.shape.memory_limit_bytes = Some(2 << 30);
+        plan.demand = Demand::of_question(&Model::of_nodes(nodes), Duration::from_secs(600));
+        plan.lacks()
+    };
+    let expected = [None, Some("memory"), Some("CPU and memory")];
+    assert_eq!([5000, 6000, 10_000].map(lacks), expected);
+}
+
+#[test]
 fn other_writers_and_compactions_are_not_taken_for_growth() {
     assert_eq!(growth(2000, 4_000_000).factor(), None);
     assert_eq!(growth(1000, 500_000).factor(), None);

@@ -54,6 +54,7 @@ fn report_of_two_disks_opens_with_both_verdicts_and_their_syncs() {
         panic!("{:?}", &report.parts[..3]);
     };
     assert!(fast.starts_with("/disk: fit") && slow.starts_with("/hdd: unfit"));
+    assert!(slow.contains("On Stoa alone, it carries"), "{slow}");
     assert_eq!(
         syncs.rows[2],
         ["write and fdatasync, p99", "200 µs", "24 ms"]

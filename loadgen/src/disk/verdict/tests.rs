@@ -30,7 +30,7 @@ fn reads_limit_the_nodes_and_one_pause_leaves_that_open() {
 fn any_number_of_nodes_can_be_required() {
     for (text, is_met) in [
         ("medium", true),
-        ("501", true),
+        ("501 nodes", true),
         ("1,000", false),
         ("2m", false),
     ] {

@@ -154,10 +154,19 @@ fn unlabelled_marks_are_listed() {
         .iter()
         .filter(|t| **t == "sync stalled")
         .count();
-    assert!((1..6).contains(&labelled), "{labelled}");
+    assert!((2..12).contains(&labelled), "{labelled}");
     assert_eq!(drawn.narrow.matches("class=\"mark\"").count(), 40);
     assert_eq!((drawn.marks.len(), drawn.marks_total), (40, 40));
     assert_eq!(drawn.marks[1], "1 to 1.05 s: sync stalled");
+}
+
+#[test]
+fn two_marks_close_together_both_have_a_label() {
+    let marks = [(15.0, "compaction"), (17.0, "new leader")];
+    let marks = marks.map(|(at, label)| (at, at + 0.1, label.to_owned()));
+    let drawn = timeline(false, vec![(0.0, 1.0), (60.0, 2.0)], marks.into());
+    let labels = texts(&drawn.wide);
+    assert!(labels.contains(&"compaction") && labels.contains(&"new leader"));
 }
 
 #[test]

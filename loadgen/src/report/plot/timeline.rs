@@ -11,6 +11,8 @@ const MARKERS: usize = 8;
 const LARGEST: f64 = 1e15;
 /// Maximum number of marks listed. The rest are only counted.
 const LISTED: usize = 200;
+/// Lines for the labels of marks. A label that fits in none is only listed.
+const LANES: usize = 2;
 /// Minimum width of a mark, so that a stall of milliseconds is visible in a run of minutes.
 const WIDTH: f64 = 1.6;
 
@@ -107,7 +109,7 @@ impl Timeline<'_> {
         };
         let most = if form == Form::Wide { 12 } else { 6 };
         let x = Axis::from_zero(self.end / self.unit.2, most);
-        let lanes = usize::from(!self.marks.is_empty());
+        let lanes = self.marks.len().min(LANES);
         Some(Frame::new(x, y, (form.width(), form.height()), lanes))
     }
 
@@ -159,7 +161,7 @@ impl Timeline<'_> {
         let (left, top, right, bottom) = frame.inner();
         // Merge overlapping marks, or their translucent fills would add up.
         let mut drawn: Vec<(f64, f64, String)> = Vec::new();
-        let mut free = left;
+        let mut free = [left; LANES];
         for mark in &self.marks {
             let at = |seconds: f64| frame.x.at(seconds / self.unit.2);
             let width = (at(mark.1) - at(mark.0)).max(WIDTH);
@@ -173,9 +175,11 @@ impl Timeline<'_> {
             }
             let half = text_width(&mark.2) / 2.0;
             let center = (x + width / 2.0).clamp(left + half, (right - half).max(left + half));
-            if center - half >= free && center + half <= right {
-                svg.text(center, top - LINE / 3.0, "middle", "note", &mark.2);
-                free = center + half + 10.0;
+            let lane = free.iter().position(|free| center - half >= *free);
+            if let Some(lane) = lane.filter(|_| center + half <= right) {
+                let y = top - LINE * (lane as f64 + 1.0 / 3.0);
+                svg.text(center, y, "middle", "note", &mark.2);
+                free[lane] = center + half + 10.0;
             }
         }
         for (from, to, tooltip) in drawn {
