@@ -69,7 +69,7 @@ pub fn is_default_wal(dir: &Path, wal_dir: &Path) -> bool {
         && (is_imported || State::of(dir, None).map_or(true, State::is_etcd_member))
 }
 
-/// The shard count of the store in `dir`, as far as [`superblock`] tells.
+/// The shard count of the store in `dir`, as far as [`superblock()`] tells.
 pub fn shards(dir: &Path) -> Option<u16> {
     superblock(dir).map(|it| it.shards)
 }
