@@ -49,8 +49,9 @@ async fn catch_up(target: &Target) {
 
 #[test]
 #[ignore = "tests/run release"]
-fn corrupt_member_is_rebuilt_from_peers() {
-    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
+fn corrupt_member_that_does_not_heal_is_rebuilt_by_hand() {
+    let no_healing = "--heal-damage=false";
+    let mut targets = Target::cluster(&Kind::Stoa(2), 3, &[no_healing]).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     // Each member in turn, beginning with the leader.
     let first = run(Target::leader(&targets));
@@ -82,7 +83,7 @@ fn corrupt_member_is_rebuilt_from_peers() {
         );
         clients.more(100).unwrap();
         std::fs::remove_dir_all(targets[hit].data_dir()).unwrap();
-        targets[hit].set_extra(&["--initial-cluster-state", "existing"]);
+        targets[hit].set_extra(&[no_healing, "--initial-cluster-state", "existing"]);
         targets[hit].restart().unwrap();
     }
     clients.more(100).unwrap();
