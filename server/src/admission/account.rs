@@ -46,9 +46,21 @@ pub(crate) enum Need {
     /// Nothing is read for a client that takes none of it.
     Window,
     Room(Class),
+    /// Room for a small response that is yet to be read from the store.
+    Allowance,
     Promise,
     /// A stream waits for others of its class only while the core is far over its budget.
     Stream(Class),
+}
+
+impl Need {
+    /// What a response of `class` needs before it is read from the store.
+    fn to_read(class: Class) -> Self {
+        match class {
+            Class::Small => Self::Allowance,
+            _ => Self::Room(class),
+        }
+    }
 }
 
 pub(crate) struct Account {
@@ -58,6 +70,8 @@ pub(crate) struct Account {
     heavy: HeavyWork,
     /// By [`Class`], the responses that are queued or admitted.
     meters: [Rc<Meter>; 6],
+    /// The small responses that are admitted. Those count in `meters` only once they are queued.
+    allowances: Rc<Meter>,
     waiting: RefCell<BTreeMap<(Need, u32), Waker>>,
 }
 
@@ -71,6 +85,7 @@ impl Account {
             core: admission.responses.clone(),
             heavy: admission.heavy.clone(),
             meters: Default::default(),
+            allowances: Meter::within(&admission.responses.allowances),
             waiting: RefCell::default(),
         })
     }
@@ -98,7 +113,8 @@ impl Account {
     }
 
     fn has_room(&self, class: Class) -> bool {
-        let (bytes, limits) = (self.meter(class).bytes(), &self.core.limits);
+        let admitted = usize::from(class == Class::Small) * self.allowances.bytes();
+        let (bytes, limits) = (self.meter(class).bytes() + admitted, &self.core.limits);
         match class {
             Class::Large => bytes <= limits.connection_large_max(),
             _ if bytes <= limits.queued_bytes_max => true,
@@ -124,6 +140,9 @@ impl Account {
             Need::Window => self.unread.output(|it| it.window(call) > 0),
             _ if self.core.is_rationing() && has_unread() => false,
             Need::Room(class) => self.has_room(class),
+            Need::Allowance => {
+                self.has_room(Class::Small) && self.allowances.bytes() <= self.core.spare_allowance()
+            }
             Need::Promise => [Class::Small, Class::Returned, Class::Promised]
                 .into_iter()
                 .all(|class| self.has_room(class)),
@@ -219,7 +238,7 @@ impl Account {
             ..=SMALL_BYTES_MAX => Class::Small,
             _ => Class::Large,
         };
-        self.wait(Need::Room(class), call, 0).await?;
+        self.wait(Need::to_read(class), call, 0).await?;
         self.take(class, bytes, None).await
     }
 
@@ -231,7 +250,10 @@ impl Account {
         bytes: usize,
         permit: Option<ReadCost>,
     ) -> Result<Admitted, Error> {
-        let response = Some(self.meter(class).reserve(bytes));
+        let response = Some(match class {
+            Class::Small => self.allowances.reserve(bytes),
+            _ => self.meter(class).reserve(bytes),
+        });
         let flow @ (_, connection) = (self.unread.losses.get(), self.held.connection);
         let share = self.pool(class).map(|it| it.take(flow, bytes));
         let share = OptionFuture::from(share).await;
@@ -252,11 +274,11 @@ impl Budget for Account {
         let class = self.class_of(call, bytes + TINY_BYTES_MAX);
         let has_window = class == Class::Small || self.is_met(Need::Window, call);
         match self.pool(class) {
-            _ if !has_window || !self.is_met(Need::Room(class), call) => None,
+            _ if !has_window || !self.is_met(Need::to_read(class), call) => None,
             _ if self.core.is_short() => None,
             Some(_) => self.take(class, bytes, None).now_or_never()?.ok(),
             None => Some(Admitted {
-                response: Some(self.meter(class).reserve(bytes)),
+                response: Some(self.allowances.reserve(bytes)),
                 shares: None,
             }),
         }
@@ -275,7 +297,7 @@ impl Budget for Account {
             if is_found {
                 self.wait(Need::Window, call, request_bytes).await?;
             }
-            self.wait(Need::Room(class), call, request_bytes).await?;
+            self.wait(Need::to_read(class), call, request_bytes).await?;
             if is_found && class == Class::Medium {
                 self.core.check_room(bytes)?;
             }

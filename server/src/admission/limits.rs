@@ -149,7 +149,8 @@ pub struct Limits {
     pub core_partial_bytes_max: usize,
     /// Limit on queued responses across the core's connections; see [`NODE_UNREAD_BYTES`].
     pub core_unread_bytes_max: usize,
-    /// The core's budget for medium responses that are being read from the store.
+    /// The core's budget for medium responses that are being read from the store. Small ones have
+    /// as much.
     pub core_medium_bytes_max: usize,
     /// Calls open on all connections of the core; see [`NODE_CALLS`].
     pub core_calls_max: usize,

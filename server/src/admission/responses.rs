@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use engine::error::Error;
 use engine::memory::{Charge, Purpose};
 use engine::request::connection::ConnectionId;
+use engine::request::meter::Meter;
 
 use super::Returns;
 use super::limits::{
@@ -23,6 +24,8 @@ use super::unread::Unread;
 
 pub struct Responses {
     pub(super) limits: Limits,
+    /// The small responses that are being read from the store.
+    pub(super) allowances: Rc<Meter>,
     /// The medium and the large responses that are being read from the store.
     pub(super) medium: Arc<Pool>,
     pub(super) large: Arc<Pool>,
@@ -47,6 +50,7 @@ impl Responses {
         let medium_max = limits.core_medium_bytes_max;
         Self {
             limits: limits.clone(),
+            allowances: Rc::default(),
             medium: Pool::new(move |taken, _| taken.bytes < medium_max),
             // One may always begin, whatever its size.
             large: Pool::new(move |taken, _| {
@@ -75,6 +79,13 @@ impl Responses {
     /// The bytes of the responses that are being read from the store, without the small ones.
     pub fn reserved(&self) -> usize {
         self.medium.taken().bytes + self.large.taken().bytes
+    }
+
+    /// What is left of the core's budget for small responses that are being read from the store. A
+    /// connection gets another while it has no more than that. So one with none never waits, and
+    /// busy ones leave a share to the next.
+    pub(super) fn spare_allowance(&self) -> usize {
+        (self.limits.core_medium_bytes_max).saturating_sub(self.allowances.bytes())
     }
 
     /// Whether unread responses are over budget while other calls wait for that memory.

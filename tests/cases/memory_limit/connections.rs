@@ -54,9 +54,18 @@ fn connections_that_read_no_large_value_kill_no_member() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run system"]
 fn connections_with_many_waiting_calls_kill_no_member() {
     ask_without_reading(60_000, 300);
+}
+
+/// The sizes lie within a get's allowance, just above that of a list, and among the medium ones.
+#[test]
+#[ignore = "tests/run release"]
+fn waiting_calls_of_any_size_kill_no_member() {
+    for value_bytes in [15_000, 63_000, 70_000, 500_000] {
+        ask_without_reading(value_bytes, 300);
+    }
 }
 
 fn ask_without_reading(value_bytes: usize, calls: usize) {
