@@ -8,6 +8,9 @@ use crate::status::Status;
 /// A compression flag and a 32-bit length.
 pub(crate) const PREFIX_BYTES: usize = 5;
 
+/// A part of a message ends with the field that reaches this size.
+const PART_BYTES: usize = 1 << 20;
+
 /// Encodes a gRPC request frame into `buffer`, whose memory is reused once the frame is sent.
 ///
 /// # Panics
@@ -48,13 +51,18 @@ pub(crate) fn field_ends(data: &[u8]) -> impl Iterator<Item = usize> {
     std::iter::successors(end_of_next(&PREFIX_BYTES), end_of_next)
 }
 
-/// Like [`take`], but from an incomplete frame it removes the fields that have arrived. Also
-/// returns whether they end the message.
+/// Removes the fields of the first frame that have arrived, up to about [`PART_BYTES`]. Also
+/// returns whether they end the message. They are copied, since a slice would keep all of `data`
+/// in memory.
 pub(crate) fn take_fields(data: &mut BytesMut) -> Option<(Bytes, bool)> {
-    if let Some(rest) = take(data) {
-        return Some((rest, true));
+    let whole = complete_len(data);
+    let ends = || field_ends(&data[..whole.unwrap_or(data.len())]);
+    let full = ends().find(|end| *end >= PART_BYTES);
+    let part = Bytes::copy_from_slice(&data[..full.or(whole).or_else(|| ends().last())?]);
+    if whole == Some(part.len()) {
+        data.advance(part.len());
+        return Some((part, true));
     }
-    let part = Bytes::copy_from_slice(&data[..field_ends(data).last()?]);
     let taken = part.len() - PREFIX_BYTES;
     // What is left gets a prefix of its own.
     data.advance(taken);
@@ -113,6 +121,21 @@ mod tests {
             }
             assert_eq!(read, [list.clone(), list.clone()], "{step}");
         }
+    }
+
+    #[test]
+    fn large_message_that_has_arrived_is_read_in_small_parts() {
+        #[derive(Clone, PartialEq, Message)]
+        struct List {
+            #[prost(bytes = "vec", repeated, tag = "1")]
+            items: Vec<Vec<u8>>,
+        }
+        let items = vec![vec![7; PART_BYTES / 2]; 5];
+        let mut data = BytesMut::from(&frame(&mut BytesMut::new(), &List { items }).repeat(2)[..]);
+        let parts = std::iter::from_fn(|| take_fields(&mut data))
+            .map(|(part, is_last)| (decode::<List>(part).unwrap().items.len(), is_last));
+        let message = [(2, false), (2, false), (1, true)];
+        assert_eq!(Vec::from_iter(parts), message.repeat(2));
     }
 
     #[test]

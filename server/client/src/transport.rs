@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http2::{Block, Code, Config, Connection, Encoded, Fields, Handler, Role, poll_send};
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -23,7 +23,7 @@ use crate::status::Status;
 const READ_BYTES: usize = 256 << 10;
 
 /// Unread response bytes per stream at which backpressure starts.
-const HELD_BYTES: usize = 4 << 20;
+const HELD_BYTES: usize = 1 << 20;
 
 /// Stream and connection flow-control windows in bytes.
 const CONFIG_WINDOWS: (u32, u32) = (8 << 20, 64 << 20);
@@ -73,8 +73,9 @@ struct Call {
     keep: Keep,
     len: Cell<usize>,
     body: RefCell<BytesMut>,
-    /// Received bytes not yet released to the flow-control windows.
-    held: Cell<usize>,
+    /// What has arrived while `body` was full. The stream's window bounds it, since it is released
+    /// only as it moves on.
+    held: RefCell<VecDeque<u8>>,
     end: RefCell<Option<Result<(), Status>>>,
     waker: RefCell<Option<Waker>>,
 }
@@ -101,13 +102,26 @@ impl Call {
         if self.keep == Keep::Length {
             return data.len();
         }
-        self.body.borrow_mut().extend_from_slice(data);
-        self.wake();
         if self.keep != Keep::Whole && self.is_full() {
-            self.held.set(self.held.get() + data.len());
+            self.held.borrow_mut().extend(data);
             return 0;
         }
+        assert!(self.held.borrow().is_empty(), "only a full body holds back");
+        self.body.borrow_mut().extend_from_slice(data);
+        self.wake();
         data.len()
+    }
+
+    /// Fills the body with held bytes, and returns how many those are.
+    fn refill(&self) -> usize {
+        let held = &mut *self.held.borrow_mut();
+        let before = held.len();
+        while !held.is_empty() && !self.is_full() {
+            self.body
+                .borrow_mut()
+                .put(Buf::take(&mut *held, READ_BYTES));
+        }
+        before - held.len()
     }
 
     /// Whether to apply backpressure: the buffer is at its limit and holds something to read.
@@ -412,7 +426,7 @@ impl Transport {
             keep,
             len: Cell::new(0),
             body: RefCell::default(),
-            held: Cell::new(0),
+            held: RefCell::default(),
             end: RefCell::default(),
             waker: RefCell::default(),
         });
@@ -520,9 +534,8 @@ impl Body {
             }
         })
         .await?;
-        if self.call.held.get() > 0 && !self.call.is_full() {
-            let held = self.call.held.replace(0);
-            self.link.h2.borrow_mut().release(self.call.id.get(), held);
+        if let moved @ 1.. = self.call.refill() {
+            self.link.h2.borrow_mut().release(self.call.id.get(), moved);
             self.link.wake();
         }
         Ok(message)

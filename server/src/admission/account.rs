@@ -141,7 +141,8 @@ impl Account {
             _ if self.core.is_rationing() && has_unread() => false,
             Need::Room(class) => self.has_room(class),
             Need::Allowance => {
-                self.has_room(Class::Small) && self.allowances.bytes() <= self.core.spare_allowance()
+                self.has_room(Class::Small)
+                    && self.allowances.bytes() <= self.core.spare_allowance()
             }
             Need::Promise => [Class::Small, Class::Returned, Class::Promised]
                 .into_iter()

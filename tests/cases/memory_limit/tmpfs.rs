@@ -106,7 +106,10 @@ fn backup_on_tmpfs_runs_out_of_space_before_memory() {
     backup
         .wait_for_line("saved a snapshot", 0, WAIT_TIMEOUT)
         .unwrap();
+    // It then finds all changes waiting, which fills its buffers.
+    backup.signal(libc::SIGSTOP).unwrap();
     run(steps::write(&source, LARGE, 0..LARGE.count_in(SMALL_MIB)));
+    backup.signal(libc::SIGCONT).unwrap();
     backup
         .wait_for_line("is in memory", 0, WAIT_TIMEOUT)
         .unwrap();
