@@ -71,6 +71,7 @@ pub fn check(mut flags: Flags, settings: Settings) -> Result<Config, String> {
     let auto_compaction = auto_compaction(
         &flags.auto_compaction_mode,
         &flags.auto_compaction_retention,
+        &mut notes,
     )
     .map_err(|why| explain("auto-compaction-retention", why))?;
     normalize_limits(&mut flags);
@@ -430,16 +431,32 @@ fn check_sizes(flags: &mut Flags, notes: &mut Vec<String>) -> Result<(), String>
     Ok(())
 }
 
-/// Parses the retention for `mode`. In periodic mode a bare number means hours, as in etcd.
-fn auto_compaction(mode: &str, retention: &str) -> Result<AutoCompaction, String> {
+/// Parses the retention for `mode`. As in etcd, a bare number means hours in periodic mode, and a
+/// duration keeps a revision for each of its nanoseconds in revision mode.
+fn auto_compaction(
+    mode: &str,
+    retention: &str,
+    notes: &mut Vec<String>,
+) -> Result<AutoCompaction, String> {
     let number = retention.parse::<i64>().ok().filter(|it| *it >= 0);
     match (mode, number) {
         _ if retention.is_empty() => Ok(AutoCompaction::Off),
         (_, Some(0)) => Ok(AutoCompaction::Off),
         ("revision", Some(count)) => Ok(AutoCompaction::Revision(count)),
-        ("revision", None) => Err(format!(
-            "{retention:?} is not a number of revisions (mode revision)"
-        )),
+        ("revision", None) => {
+            let count = span::parse(retention)
+                .map_err(|_| format!("{retention:?} is not a number of revisions (mode revision)"))?
+                .as_nanos();
+            if count == 0 {
+                return Ok(AutoCompaction::Off);
+            }
+            notes.push(format!(
+                "--auto-compaction-retention={retention} keeps {count} revisions in mode revision, \
+                 as in etcd; to keep that much time, give --auto-compaction-mode=periodic"
+            ));
+            let count = count.try_into().expect("a duration has under 2^63 ns");
+            Ok(AutoCompaction::Revision(count))
+        }
         (_, Some(hours)) => Ok(AutoCompaction::Periodic(Duration::from_secs(
             hours.unsigned_abs().min(u32::MAX.into()) * 3600,
         ))),

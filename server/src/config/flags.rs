@@ -9,13 +9,12 @@
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Parser};
-use client::span;
 use runtime::executor::Runtime;
 use tracing::Level;
 
 use super::gates::Gates;
 use super::integrity::IntegrityFlags;
-use super::number::{go_bool, go_int, go_limit, go_uint};
+use super::number::{go_bool, go_int, go_limit, go_uint, zero_if_negative};
 use super::urls::{self, Url};
 use super::{ClusterState, LogFormat, PinCores, discovery, tls};
 
@@ -194,19 +193,19 @@ pub struct Flags {
     pub max_concurrent_streams: u32,
     /// Interval between progress notifications on an idle watch that asks for them; at least 100ms,
     /// and 0 means 10m.
-    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "10m")]
+    #[arg(long, value_parser = zero_if_negative, value_name = "DURATION", default_value = "10m")]
     #[arg(help_heading = LISTENERS)]
     pub watch_progress_notify_interval: Duration,
     /// Minimum interval between client pings; clients that ping more often are disconnected.
-    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "5s")]
+    #[arg(long, value_parser = zero_if_negative, value_name = "DURATION", default_value = "5s")]
     #[arg(help_heading = LISTENERS)]
     pub grpc_keepalive_min_time: Duration,
     /// Interval between pings on an idle client connection; 0 disables them.
-    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "2h")]
+    #[arg(long, value_parser = zero_if_negative, value_name = "DURATION", default_value = "2h")]
     #[arg(help_heading = LISTENERS)]
     pub grpc_keepalive_interval: Duration,
     /// How long to wait for a client's ping response; 0 means no limit.
-    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "20s")]
+    #[arg(long, value_parser = zero_if_negative, value_name = "DURATION", default_value = "20s")]
     #[arg(help_heading = LISTENERS)]
     pub grpc_keepalive_timeout: Duration,
 
@@ -298,11 +297,11 @@ pub struct Flags {
     #[arg(help_heading = LOGS)]
     pub log_rotation_config_json: String,
     /// Log a warning if a write or range request takes this long in all; 0 disables the warning.
-    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "100ms")]
+    #[arg(long, value_parser = zero_if_negative, value_name = "DURATION", default_value = "100ms")]
     #[arg(help_heading = LOGS)]
     pub warning_apply_duration: Duration,
     /// Log a warning if any request other than a stream takes this long; 0 means 300ms.
-    #[arg(long, value_parser = span::parse, value_name = "DURATION", default_value = "300ms")]
+    #[arg(long, value_parser = zero_if_negative, value_name = "DURATION", default_value = "300ms")]
     #[arg(help_heading = LOGS)]
     pub warning_unary_request_duration: Duration,
     /// Detail of /metrics: basic, or extensive to add the latency of every RPC.

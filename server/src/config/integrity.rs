@@ -7,7 +7,7 @@ use client::span;
 use engine::node::options::Checks;
 
 use super::gates::Gates;
-use super::number::go_uint;
+use super::number::{go_uint, zero_if_negative};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct IntegrityFlags {
@@ -41,13 +41,6 @@ impl IntegrityFlags {
             scrub_rate: NonZeroU64::new(self.scrub_rate),
             scrub_interval: self.scrub_interval,
         }
-    }
-}
-
-fn zero_if_negative(text: &str) -> Result<Duration, String> {
-    match text.strip_prefix('-') {
-        Some(length) => span::parse(length).map(|_| Duration::ZERO),
-        None => span::parse(text),
     }
 }
 

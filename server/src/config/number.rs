@@ -1,6 +1,10 @@
 //! clap value parsers that match Go's `flag` package, which parses numbers with `strconv.ParseInt`
 //! and `ParseUint` in base 0.
 
+use std::time::Duration;
+
+use client::span;
+
 /// Parses an optionally signed integer: decimal, or with a base prefix `0x`, `0o`, `0b` or `0`.
 /// Single underscores may separate digits.
 pub fn go_int<N: TryFrom<i128>>(text: &str) -> Result<N, String> {
@@ -21,6 +25,14 @@ pub fn go_uint<N: TryFrom<i128>>(text: &str) -> Result<N, String> {
 /// As [`go_uint`], for a limit that has 64 bits in etcd. One that nothing can reach is capped.
 pub fn go_limit(text: &str) -> Result<u32, String> {
     go_uint::<u64>(text).map(|limit| limit.try_into().unwrap_or(u32::MAX))
+}
+
+/// Parses a duration for which etcd takes a negative value as it takes 0.
+pub fn zero_if_negative(text: &str) -> Result<Duration, String> {
+    match text.strip_prefix('-') {
+        Some(length) => span::parse(length).map(|_| Duration::ZERO),
+        None => span::parse(text),
+    }
 }
 
 fn in_range<N: TryFrom<i128>>(number: Option<i128>) -> Result<N, String> {

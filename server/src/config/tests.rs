@@ -169,6 +169,31 @@ fn retention_is_parsed_by_mode() {
     assert_eq!(revision.auto_compaction, AutoCompaction::Revision(1000));
 }
 
+#[test]
+fn duration_in_revision_mode_starts_with_a_warning() {
+    let mixed = config("--auto-compaction-mode revision --auto-compaction-retention 5m");
+    let kept = AutoCompaction::Revision(300_000_000_000);
+    assert_eq!(mixed.auto_compaction, kept);
+    assert!(mixed.notes[0].contains("--auto-compaction-mode=periodic"));
+    let off = config("--auto-compaction-mode revision --auto-compaction-retention 0s");
+    assert_eq!(off.auto_compaction, AutoCompaction::Off);
+}
+
+#[test]
+fn negative_intervals_mean_what_0_means() {
+    for flag in [
+        "grpc-keepalive-interval",
+        "grpc-keepalive-min-time",
+        "grpc-keepalive-timeout",
+        "warning-apply-duration",
+        "warning-unary-request-duration",
+        "watch-progress-notify-interval",
+    ] {
+        let flags = |value| format!("{:?}", config(&format!("--{flag}={value}")).flags);
+        assert_eq!(flags("-1s"), flags("0"), "{flag}");
+    }
+}
+
 /// Generated start scripts pass empty values.
 #[test]
 fn empty_flag_values_use_defaults() {
@@ -219,7 +244,7 @@ fn invalid_flags_give_one_line_error() {
             "\"maybe\" is not one of new, existing",
         ),
         (
-            "--auto-compaction-mode revision --auto-compaction-retention 1h",
+            "--auto-compaction-mode revision --auto-compaction-retention many",
             "number of revisions",
         ),
         (
@@ -291,6 +316,8 @@ fn generous_limits_are_capped() {
     assert!(large.notes[0].contains("more than 67108864 bytes"));
     let many = config("--max-txn-ops=10000000000 --auth-token-ttl=10000000000").flags;
     assert_eq!([many.max_txn_ops, many.auth_token_ttl], [u32::MAX; 2]);
+    let lasting = config("--self-signed-cert-validity=10000000000").flags;
+    assert_eq!(lasting.tls.self_signed_cert_validity, u32::MAX);
     let long = config("--auto-compaction-mode=revision --auto-compaction-retention=10000000000");
     assert_eq!(
         long.auto_compaction,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::number::go_uint;
+use super::number::go_limit;
 
 /// Subdirectory of the data directory for self-signed certificates, as in etcd.
 pub const AUTO_TLS_DIR: &str = "fixtures";
@@ -113,8 +113,8 @@ pub struct PeerFlags {
 /// TLS flags for all listeners.
 #[derive(Clone, Debug, Args)]
 pub struct CommonFlags {
-    /// Validity of generated self-signed certificates, in years.
-    #[arg(long, value_name = "YEARS", value_parser = go_uint::<u32>, default_value = "1")]
+    /// Validity of generated self-signed certificates, in years; they end by the year 9999.
+    #[arg(long, value_name = "YEARS", value_parser = go_limit, default_value = "1")]
     pub self_signed_cert_validity: u32,
     /// Comma-separated TLS 1.2 cipher suites, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256
     /// [default: all secure suites]

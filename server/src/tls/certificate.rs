@@ -39,8 +39,8 @@ pub fn revoked(file: &[u8]) -> Option<Serials> {
 /// Generates a key and a self-signed certificate for the given host names and addresses.
 pub fn generate(cert: &Path, key: &Path, hosts: Vec<String>, years: u32) -> Result<(), String> {
     let now = OffsetDateTime::now_utc();
-    let expiry = now.checked_add(Duration::days(365 * i64::from(years)));
-    let expiry = expiry.ok_or("--self-signed-cert-validity ends after 9999; give fewer years")?;
+    // The sum saturates at the end of the year 9999, the last date that X.509 can express.
+    let expiry = now.saturating_add(Duration::days(365 * i64::from(years)));
     let sign = || -> Result<(String, String), rcgen::Error> {
         let mut params = CertificateParams::new(hosts)?;
         (params.not_before, params.not_after) = (now, expiry);
@@ -75,6 +75,19 @@ mod tests {
 
     /// CRLs in the format of `openssl ca -gencrl`.
     const LISTS: &str = include_str!("revoked.pem");
+
+    #[test]
+    fn validity_past_the_year_9999_is_capped() {
+        let dir = tempfile::tempdir().unwrap();
+        let (cert, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
+        for years in [9999, u32::MAX] {
+            generate(&cert, &key, vec!["localhost".to_owned()], years).unwrap();
+            let text = std::fs::read(&cert).unwrap();
+            let der = crypto::pem::blocks(&text)[0].decode().unwrap();
+            let (_, made) = x509_parser::parse_x509_certificate(&der).unwrap();
+            assert_eq!(made.validity().not_after.timestamp(), 253_402_300_799);
+        }
+    }
 
     #[test]
     fn all_crls_in_a_file_are_used() {
