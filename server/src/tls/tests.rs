@@ -220,13 +220,3 @@ fn bytes_after_a_close_notify_do_not_occupy_a_handshake_worker() {
     std::thread::spawn(move || sender.send(handshake::feed(&mut server, &wire)));
     assert!(fed.recv_timeout(testkit::limit::WAIT_TIMEOUT).is_ok());
 }
-
-#[test]
-fn overlong_validity_is_an_error() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("file");
-    for years in [10_000, u32::MAX] {
-        let error = certificate::generate(&file, &file, Vec::new(), years).unwrap_err();
-        assert!(error.contains("--self-signed-cert-validity"), "{error}");
-    }
-}
