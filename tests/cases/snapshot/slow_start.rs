@@ -115,8 +115,10 @@ fn change_of_the_shard_count_outlasts_its_starts() {
 #[test]
 #[ignore = "tests/run release"]
 fn copy_of_a_checkpoint_outlasts_its_starts() {
+    // A copy fetches two page files at once, and saves its progress when one is whole. With 32
+    // shards a file has at most 10 MiB, so any two fit in a start.
     let mut members =
-        Target::cluster(&Kind::StoaByDefault, 3, &["--shards=8", "--cores=1"]).unwrap();
+        Target::cluster(&Kind::StoaByDefault, 3, &["--shards=32", "--cores=1"]).unwrap();
     members[2].stop().unwrap();
     for _ in 0..2 {
         fill(&members[run(Target::leader(&members))]);
