@@ -3,6 +3,7 @@
 
 use std::pin::pin;
 use std::rc::Rc;
+use std::time::Duration;
 
 use crate::env::raft_runtime::Instant;
 use crate::env::task::{sleep, within};
@@ -42,17 +43,39 @@ pub(super) async fn measure(context: Rc<CoreContext>, confirmation: Rc<Confirmat
 /// has kept up: an unfit one must do clearly better than the limit, or it would come and go.
 async fn reach(context: &CoreContext, confirmation: &Confirmation, position: Position) -> bool {
     let (asked, step) = (Instant::current(), context.timing.retry());
-    let mut unhindered_since = asked;
+    let mut own_lag = OwnLag::default();
     let mut reached = pin!(confirmation.wait_applied(position));
     while within(step, reached.as_mut()).await.is_none() && context.stopped().is_none() {
         let cause = context.vitals.obstacle();
-        if cause.is_some() {
-            unhindered_since = Instant::current();
+        match cause {
+            Some(_) => own_lag = OwnLag::default(),
+            None => own_lag.add(step, context.vitals.log_wait(context.clock.now_ns())),
         }
-        let is_late = unhindered_since.elapsed() >= LAG_TIMEOUTS_MAX * context.timing.election();
+        let is_late = own_lag.get() >= LAG_TIMEOUTS_MAX * context.timing.election();
         if let Some(cause) = cause.or(is_late.then_some(Obstacle::Slowness)) {
             context.report_lag(Some(cause));
         }
     }
     asked.elapsed() < context.timing.election()
+}
+
+/// The part of a lag that is put down to the member's speed. That verdict outlasts the lag, so one
+/// stall must not bring it about.
+#[derive(Default)]
+struct OwnLag {
+    /// Counted in steps, of which a pause of the process is only one.
+    waited: Duration,
+    /// The longest wait for one write to the log. It ends, or it becomes an obstacle.
+    stalled: Duration,
+}
+
+impl OwnLag {
+    fn add(&mut self, step: Duration, log_wait: Duration) {
+        self.waited += step;
+        self.stalled = self.stalled.max(log_wait);
+    }
+
+    fn get(&self) -> Duration {
+        self.waited.saturating_sub(self.stalled)
+    }
 }

@@ -11,7 +11,7 @@ use engine::ids::MemberId;
 const RESUMES_WITHIN: Duration = Duration::from_millis(500);
 
 /// A member learns that its disk works again when the first write has completed.
-const NOTICES_WITHIN: Duration = Duration::from_millis(20);
+pub const NOTICES_WITHIN: Duration = Duration::from_millis(20);
 
 /// This long after a disturbance, nothing is left of it.
 pub const CALM_AFTER: Duration = Duration::from_secs(10);

@@ -259,10 +259,10 @@ impl CoreContext {
     /// Why this member cannot store writes, if a core or the disk hangs.
     pub fn hang(&self) -> Option<String> {
         let limit = HUNG_DISK_TIMEOUTS * self.timing.election();
-        let log = self.vitals.waiting_log(limit, self.clock.now_ns());
-        match (self.hung_core(), log) {
-            (Some(core), _) => Some(format!("core {core} does not respond")),
-            (None, log) => log.map(|_| "the disk does not complete writes to the log".to_owned()),
+        let log_hangs = self.vitals.log_wait(self.clock.now_ns()) > limit;
+        match self.hung_core() {
+            Some(core) => Some(format!("core {core} does not respond")),
+            None => log_hangs.then(|| "the disk does not complete writes to the log".to_owned()),
         }
     }
 

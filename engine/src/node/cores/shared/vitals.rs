@@ -91,24 +91,22 @@ impl Vitals {
 
     /// A core whose report is overdue by more than `limit`.
     pub(crate) fn silent_core(&self, limit: Duration, now_ns: u64) -> Option<CoreId> {
-        self.find(|core| &core.reported_ns, limit + REPORT_INTERVAL, now_ns)
-    }
-
-    /// A core whose log has waited for the disk for more than `limit`.
-    pub(crate) fn waiting_log(&self, limit: Duration, now_ns: u64) -> Option<CoreId> {
-        self.find(|core| &core.log_waits_since_ns, limit, now_ns)
-    }
-
-    fn find(
-        &self,
-        since: impl Fn(&CoreVitals) -> &AtomicU64,
-        limit: Duration,
-        now_ns: u64,
-    ) -> Option<CoreId> {
-        let elapsed = |core| Duration::from_nanos(now_ns.saturating_sub(since(core).load(SeqCst)));
-        let at = self.cores.iter().position(|core| elapsed(core) > limit)?;
+        let is_overdue =
+            |core: &CoreVitals| age(&core.reported_ns, now_ns) > limit + REPORT_INTERVAL;
+        let at = self.cores.iter().position(is_overdue)?;
         Some(CoreId(at as u16))
     }
+
+    /// The longest time for which a core's log has now waited for the disk.
+    pub(crate) fn log_wait(&self, now_ns: u64) -> Duration {
+        let wait = |core: &CoreVitals| age(&core.log_waits_since_ns, now_ns);
+        self.cores.iter().map(wait).max().unwrap_or_default()
+    }
+}
+
+/// Zero for [`NEVER`].
+fn age(since_ns: &AtomicU64, now_ns: u64) -> Duration {
+    Duration::from_nanos(now_ns.saturating_sub(since_ns.load(SeqCst)))
 }
 
 #[cfg(test)]
@@ -130,8 +128,8 @@ mod tests {
     fn a_log_waits_from_its_first_report_until_a_write_completes() {
         let vitals = Vitals::new(1);
         (1..=4).for_each(|at| vitals.report(CoreId(0), true, at * SECOND));
-        assert_eq!(vitals.waiting_log(LIMIT, 4 * SECOND), Some(CoreId(0)));
+        assert_eq!(vitals.log_wait(4 * SECOND), Duration::from_secs(3));
         vitals.report(CoreId(0), false, 5 * SECOND);
-        assert_eq!(vitals.waiting_log(LIMIT, 9 * SECOND), None);
+        assert_eq!(vitals.log_wait(9 * SECOND), Duration::ZERO);
     }
 }

@@ -12,6 +12,7 @@ use testkit::client::{create, pb};
 
 use super::*;
 use crate::sim::cluster::{Shortage, remedies, shortages};
+use crate::sim::invariants::calm::NOTICES_WITHIN;
 use crate::sim::network::OUTSIDE;
 use crate::sim::store::Store;
 
@@ -62,6 +63,57 @@ fn member_that_gets_entries_too_slowly_gets_out_of_the_way_and_comes_back() {
         cluster.net.drops.take();
         cluster.wait(2);
         assert!(slow.is_fit());
+    });
+}
+
+/// It cannot store its vote, so it lags before its disk counts as hung.
+#[test]
+fn member_whose_disk_stalls_through_a_change_of_leader_serves_once_the_disk_works() {
+    for stall_ms in (3000..6000).step_by(300) {
+        let script = |cluster: &Cluster| {
+            let [leader, stalled, next] = cluster.started();
+            cluster.kept_log_bytes.set(1 << 30);
+            cluster.hang_disk(stalled);
+            let _moved = cluster.transfer(leader, next);
+            cluster.pass(Duration::from_millis(stall_ms)).unwrap();
+            stalled.disk_hangs.set(false);
+            cluster.pass(NOTICES_WITHIN).unwrap();
+            assert_stays_fit(cluster, stalled);
+        };
+        run_script(3, stall_ms, |_| (), script);
+    }
+}
+
+#[test]
+fn member_that_is_paused_while_it_lags_serves_once_it_runs() {
+    scenario(3, |cluster| {
+        let [_, paused] = cluster.started();
+        cluster.withhold(&[(paused, 1)]);
+        assert!(cluster.put(1).is_some());
+        cluster.executor.pause(paused.life.get());
+        cluster.net.drops.take();
+        cluster.wait(5);
+        cluster.resume_hosts();
+        assert_stays_fit(cluster, paused);
+    });
+}
+
+#[test]
+fn member_whose_disk_stalls_again_and_again_gets_out_of_the_way() {
+    scenario(3, |cluster| {
+        cluster.kept_log_bytes.set(1 << 30);
+        let [_, slow] = cluster.started();
+        cluster.withhold(&[(slow, 1)]);
+        assert!(cluster.put(1).is_some());
+        for _ in 0..3 {
+            cluster.hang_disk(slow);
+            assert!(cluster.put(0).is_some());
+            cluster.wait(1);
+            slow.disk_hangs.set(false);
+            cluster.pass(NOTICES_WITHIN).unwrap();
+        }
+        assert_out_of_the_way(cluster, slow, Obstacle::Slowness);
+        cluster.net.drops.take();
     });
 }
 
@@ -182,6 +234,11 @@ fn left_behind(script: impl Fn(&Cluster, [&Member; 3])) {
 
 fn get() -> RangeRequest {
     RangeRequest::all(KeyRange::One(key_in(0).into()))
+}
+
+fn assert_stays_fit(cluster: &Cluster, member: &Member) {
+    let fell_behind = cluster.pass_until(Duration::from_secs(5), || !member.is_fit());
+    assert_eq!(fell_behind, Ok(false));
 }
 
 fn assert_out_of_the_way(cluster: &Cluster, member: &Member, obstacle: Obstacle) {
