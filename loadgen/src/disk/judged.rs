@@ -112,7 +112,7 @@ impl Judged {
         format!(
             "{} ({server}) is {}, and {} nodes need at {} {}{}",
             metric_label(number.what),
-            number.show(number.measured),
+            number.show_measured(),
             count(next.into()),
             if number.is_limit { "most" } else { "least" },
             number.show(needed),

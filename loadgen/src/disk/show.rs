@@ -346,7 +346,7 @@ fn cells(one: &Number) -> Vec<String> {
         (nodes, _, doubt) => number::at_least(doubt.is_some(), &plain(nodes.into())),
     };
     let sign = if one.is_limit { "≤" } else { "≥" };
-    let mut cells = vec![one.show(one.measured), nodes];
+    let mut cells = vec![one.show_measured(), nodes];
     let next = |(nodes, need)| {
         [
             plain(f64::from(nodes)),

@@ -112,6 +112,17 @@ impl Number {
     pub fn show(&self, value: f64) -> String {
         format!("{} {}", crate::report::number::plain(value), self.unit).replace(" 1/s", "/s")
     }
+
+    /// The measured value, in words that set it apart from a threshold that it has barely missed.
+    pub fn show_measured(&self) -> String {
+        let shown = self.show(self.measured);
+        let looks_met = self.missed.is_some_and(|(_, it)| self.show(it) == shown);
+        match (looks_met, self.is_limit) {
+            (false, _) => shown,
+            (true, true) => format!("over {shown}"),
+            (true, false) => format!("under {shown}"),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize)]

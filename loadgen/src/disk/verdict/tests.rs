@@ -74,6 +74,13 @@ fn slow_tail_is_unfit_with_reason() {
 }
 
 #[test]
+fn narrow_miss_does_not_read_as_met() {
+    let judged = Judged::new(world::disk(Kind::Scsi, 3_000, 10_020));
+    let reason = "commit, p99 (etcd) is over 10 ms, and 50 nodes need at most 10 ms";
+    assert_eq!(judged.reason(), reason);
+}
+
+#[test]
 fn etcd_and_stoa_have_separate_thresholds() {
     // 400 writes/s with a flat tail is medium for etcd, which needs 500 for large.
     let results = world::disk(Kind::Nvme, 2_500, 4_000);
