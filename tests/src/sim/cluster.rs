@@ -76,6 +76,9 @@ const SLOW_LINK_BYTES_PER_S: u64 = 30_000;
 /// Every run has at least this many faults.
 const FAULTS_MIN: u64 = 3;
 
+/// How often copies of checkpoints may interrupt the audit of one member.
+const AUDITS_MAX: u64 = 10;
+
 /// Steps between checks of leaders and logs; shorter than any leader's tenure.
 const OBSERVE_EVERY: u64 = 64;
 
@@ -493,13 +496,23 @@ impl Cluster {
     fn audit(&self, seed: u64) -> Result<(), String> {
         self.check_nothing_is_left()?;
         for member in self.members() {
-            while !self.audit_member(member, seed)? {}
+            let mut attempts = (0..AUDITS_MAX).map(|_| self.audit_member(member, seed));
+            let copies_go_on = || {
+                Err(format!(
+                    "members keep copying checkpoints\n{}",
+                    self.describe()
+                ))
+            };
+            attempts
+                .find(|it| *it != Ok(false))
+                .unwrap_or_else(copies_go_on)?;
         }
         let leader = self.net.choose(true);
         leader.map_or(Ok(()), |(_, cores)| voters::check_quiet(&cores))
     }
 
-    /// Returns false if the member had to copy a checkpoint during the audit.
+    /// Returns false if the member had to copy a checkpoint during the audit, or had no quorum
+    /// while others started anew with theirs.
     fn audit_member(&self, member: &Member, seed: u64) -> Result<bool, String> {
         let (net, id) = (self.net.clone(), member.id);
         let serving = spawn_in(OUTSIDE, async move {
@@ -511,6 +524,15 @@ impl Cluster {
             }
         });
         let cores = self.drive(&format!("node {id} begins to serve"), serving)?;
+        let lives = Vec::from_iter(
+            self.members()
+                .map(|it| (it, it.life.get(), it.serves.get())),
+        );
+        let has_restarted =
+            |(it, life, served): &(&Member, _, bool)| !served || it.life.get() != *life;
+        let lacked_quorum = |error: &str| {
+            error.ends_with(&Error::Timeout.to_string()) && lives.iter().any(has_restarted)
+        };
         let random = Stream::Audit(member.id.0).of(seed);
         let book = self.book.clone();
         let auditing = spawn_in(member.life.get(), async move {
@@ -525,6 +547,7 @@ impl Cluster {
         let ended = spawn_in(OUTSIDE, async move { auditing.await.ok() });
         match self.drive("the audit", ended)? {
             Some(Err(error)) if error.contains(&Obstacle::PurgedLog.to_string()) => Ok(false),
+            Some(Err(error)) if lacked_quorum(&error) => Ok(false),
             Some(audited) => audited
                 .map_err(|error| format!("node {id}: {error}"))
                 .map(|()| true),
