@@ -47,6 +47,7 @@ impl Valgrind {
 
     /// In `flags`, `$here` stands for [`Valgrind::dir`].
     pub fn of(stoa: &Path, flags: &[&str]) -> Result<Self, Failure> {
+        check_dynamic(stoa)?;
         let this = Self(tempfile::tempdir_in(testkit::target::disk_dir())?);
         symlink(stoa, this.dir().join("stoa"))?;
         let script = SCRIPT.replace("TOOL_FLAGS", &flags.join(" "));
@@ -77,5 +78,18 @@ impl Valgrind {
     /// A temporary directory for the tool's output.
     pub fn dir(&self) -> &Path {
         self.0.path()
+    }
+}
+
+/// A static program ignores preloaded libraries, and its counts would be too high.
+fn check_dynamic(stoa: &Path) -> Result<(), Failure> {
+    let headers = Command::new("readelf").arg("-l").arg(stoa).output();
+    let headers = headers.map_err(|error| format!("counting needs readelf ({error})"))?;
+    match String::from_utf8_lossy(&headers.stdout).contains("INTERP") {
+        true => Ok(()),
+        false => {
+            let path = stoa.display();
+            Err(format!("counting needs a dynamically linked stoa, and {path} is not one").into())
+        }
     }
 }

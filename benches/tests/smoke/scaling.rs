@@ -83,3 +83,22 @@ fn scaling_bench_times_and_counts_a_lone_member() {
     assert!((0.45..0.6).contains(&row("get on 2")[2]), "{shown}");
     assert!(row("keep-alive on 2")[2] < 0.1, "{shown}");
 }
+
+#[test]
+#[ignore = "tests/run release"]
+fn scaling_bench_refuses_to_count_a_static_program() {
+    let dir = tempfile::tempdir().unwrap();
+    let source = r#"int puts(const char *); int main(void) { puts("Stoa Version: 0.5.0"); }"#;
+    std::fs::write(dir.path().join("main.c"), source).unwrap();
+    let mut cc = Command::new("cc");
+    cc.args(["-static", "-o", "stoa", "main.c"]);
+    assert!(cc.current_dir(dir.path()).status().unwrap().success());
+    let output = Command::new(env!("CARGO_BIN_EXE_benches"))
+        .args(["scaling", "--rough", "--only", "counted"])
+        .env("STOA_BIN", dir.path().join("stoa"))
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success(), "{said}");
+    assert!(said.contains("needs a dynamically linked stoa"), "{said}");
+}
