@@ -77,6 +77,9 @@ pub fn certificate(bytes: &[u8]) {
     assert!(verified.is_err());
 }
 
+/// The DER between a certificate's signed part and the 64 bytes of its Ed25519 signature.
+const ED25519_SIGNATURE_PREFIX: &[u8] = b"\x30\x05\x06\x03\x2b\x65\x70\x03\x41\x00";
+
 /// Certificates in DER, from a leaf to a root. All in the corpus have the Ed25519 key of zeros,
 /// with which each is signed again, so that a mutation gets past the signature.
 pub fn certificate_chain(mut bytes: &[u8]) {
@@ -90,7 +93,11 @@ pub fn certificate_chain(mut bytes: &[u8]) {
     }
     let key = Ed25519KeyPair::from_seed_unchecked(&[0; 32]).expect("any 32 bytes are a seed");
     let with = |der: &[u8], signature: &[u8]| {
-        Certificate::parse(&[&der[..der.len().checked_sub(64)?], signature].concat()).ok()
+        // As in Go, bytes may follow the signature, so it is found from the front.
+        let start = 4 + long_sequence(&der[4..])?.len();
+        let rest = der[start..].strip_prefix(ED25519_SIGNATURE_PREFIX)?;
+        let before = &der[..der.len() - rest.len()];
+        Certificate::parse(&[before, signature, rest.get(signature.len()..)?].concat()).ok()
     };
     let signed = |der: &&[u8]| with(der, key.sign(long_sequence(&der[4..])?).as_ref());
     let Some(chain) = encoded.iter().map(signed).collect::<Option<Vec<_>>>() else {
