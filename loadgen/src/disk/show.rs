@@ -83,6 +83,7 @@ fn side_by_side(disks: &[Judged], parts: &mut Vec<Part>) {
     }
     parts.push(Part::Table(table));
     parts.push(Part::Plot(plots::percentiles(disks)));
+    parts.extend(shared_devices(disks).map(Part::Warning));
     parts.push(Part::Text(disks[0].results.inputs.sentence()));
     for disk in disks {
         parts.push(Part::Heading(name(disk)));
@@ -96,6 +97,20 @@ fn side_by_side(disks: &[Judged], parts: &mut Vec<Part>) {
         parts.push(Part::Table(numbers(&title, disk, usize::MAX)));
     }
     parts.push(Part::Heading("Measurements".to_owned()));
+}
+
+/// A sentence for each directory that is on the device of an earlier one, as it is if a disk has
+/// not been mounted.
+fn shared_devices(disks: &[Judged]) -> impl Iterator<Item = String> {
+    disks.iter().enumerate().filter_map(|(place, disk)| {
+        let device = disk.results.device.name.as_ref()?;
+        let is_on_it = |it: &&Judged| it.results.device.name.as_ref() == Some(device);
+        let (first, second) = (name(disks[..place].iter().find(is_on_it)?), name(disk));
+        Some(format!(
+            "{first} and {second} are on the same device, {device}. If you meant two disks, check \
+             that both are mounted."
+        ))
+    })
 }
 
 fn tone(disk: &Judged) -> Tone {

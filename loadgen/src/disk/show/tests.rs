@@ -75,6 +75,25 @@ fn report_of_two_disks_opens_with_both_verdicts_and_their_syncs() {
 }
 
 #[test]
+fn directories_on_one_device_are_pointed_out() {
+    let text = |devices: [Option<&str>; 2]| {
+        let mut disks = two();
+        for (disk, name) in disks.iter_mut().zip(devices) {
+            disk.results.device.name = name.map(str::to_owned);
+        }
+        report(&disks, Runtime::Uring, false).text(&Run::now(false), false)
+    };
+    let shared = text([Some("sda"), Some("sda")]);
+    assert!(
+        shared.contains("/disk and /hdd are on the same device, sda."),
+        "{shared}"
+    );
+    for apart in [[Some("sda"), Some("sdb")], [None, None]] {
+        assert!(!text(apart).contains("same device"), "{apart:?}");
+    }
+}
+
+#[test]
 fn the_json_has_the_documented_keys() {
     let report = report(&two(), Runtime::Uring, true);
     let disk = &report.json["disks"][1];
