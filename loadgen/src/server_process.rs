@@ -24,6 +24,11 @@ pub struct Usage {
     pub cache_bytes: Option<u64>,
 }
 
+impl Usage {
+    /// What a report calls the result of [`Watcher::servers`].
+    pub const LABEL: &str = "local servers, summed";
+}
+
 /// Reads the usage of a process. `who` is `self` or a PID.
 pub fn usage(who: &str) -> Option<Usage> {
     let stat = Stat::from_file(format!("/proc/{who}/stat")).ok()?;

@@ -11,6 +11,7 @@ use super::verdict::Conclusion;
 use crate::judge::Verdict;
 use crate::measured::{errors_json, nanos};
 use crate::report::{self, Latency, Part, Plot, Report, Table, number};
+use crate::server_process::Usage;
 use crate::session::results::{Interval, Results, Stall, Step};
 use crate::session::{Outcome, Schedule};
 use crate::threads::Share;
@@ -211,7 +212,7 @@ fn costs(outcome: &Outcome) -> Table {
     ]];
     if let Some(server) = &outcome.server {
         rows.push(vec![
-            "server".to_owned(),
+            Usage::LABEL.to_owned(),
             us(outcome.results.each(server.cpu_us)),
             number::bytes(server.rss_bytes),
             server.cache_bytes.map_or("–".to_owned(), number::bytes),

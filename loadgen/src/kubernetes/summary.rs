@@ -11,6 +11,7 @@ use crate::measured;
 use crate::model::Resource;
 use crate::report::number::{self, PERCENTILES, percentiles};
 use crate::report::{self, Part, Plot, Report, Table, Tone};
+use crate::server_process::Usage;
 
 /// The generator's p99 delay above which the report warns.
 const LATE_NS: u64 = 20_000_000;
@@ -253,7 +254,7 @@ fn cost(step: &Outcome) -> Table {
     let mut rows = vec![row("load generator", step.own_us, step.own_rss_bytes, None)];
     rows.extend(
         step.server
-            .map(|of| row("server", of.cpu_us, of.rss_bytes, of.cache_bytes)),
+            .map(|of| row(Usage::LABEL, of.cpu_us, of.rss_bytes, of.cache_bytes)),
     );
     let columns = [
         "process",
