@@ -60,12 +60,14 @@ impl Callgrind {
                 continue;
             };
             if let Some((_, core)) = threads.iter().find(|(of, _)| *of == thread) {
-                counts[*core] = Profile::parse(fs::read_to_string(&path)?);
+                let profile = Profile::parse(fs::read_to_string(&path)?);
+                counts[*core] = Some(profile.ok_or("callgrind's dump has no totals")?);
             }
             fs::remove_file(path)?;
         }
         let counts: Option<Vec<Profile>> = counts.into_iter().collect();
-        Ok(counts.ok_or("callgrind reported no count for a core")?)
+        let missing = || format!("callgrind left no dump for one of the executors {threads:?}");
+        Ok(counts.ok_or_else(missing)?)
     }
 }
 
@@ -86,12 +88,11 @@ fn threads(pid: u32) -> Result<Vec<(u32, usize)>, Failure> {
 fn monitor(pid: u32, command: &str) -> Result<String, Failure> {
     let mut vgdb = Command::new("vgdb");
     let output = vgdb.arg(format!("--pid={pid}")).arg(command).output()?;
-    match output.status.success() {
+    let said = String::from_utf8_lossy(&output.stderr);
+    // vgdb also exits with 0 if a command got no answer, and only complains of a "packet". A lost
+    // `zero` would raise the counts unnoticed.
+    match output.status.success() && !said.contains("packet") {
         true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(format!(
-            "vgdb {command}: {}",
-            String::from_utf8_lossy(&output.stderr)
-        )
-        .into()),
+        false => Err(format!("vgdb {command}: {said}").into()),
     }
 }
