@@ -1,12 +1,13 @@
 //! Thread pools for CPU-heavy password hashing and TLS handshakes. The threads run at low priority
 //! so that bursts barely affect established clients. Other busy processes could starve them, so one
-//! rate-limited thread at normal priority handles occasional jobs.
+//! rate-limited thread at normal priority handles occasional jobs, and helps with a backlog.
 
+use std::convert::identity;
 use std::fmt;
 use std::io;
 use std::thread;
 
-use flume::{Receiver, Sender};
+use flume::{Receiver, Selector, Sender};
 use runtime::background::{cpu_time, lower_priority, start, start_for_each_cpu};
 
 /// After each job, the normal-priority thread sleeps for this multiple of the job's CPU time.
@@ -34,8 +35,8 @@ impl<J: Send + 'static> Workers<J> {
         waiting_max: usize,
         work: impl Fn(J) + Clone + Send + 'static,
     ) -> io::Result<Self> {
-        let (patient, jobs): (_, Receiver<J>) = flume::bounded(waiting_max);
-        let do_job = work.clone();
+        let (patient, backlog): (_, Receiver<J>) = flume::bounded(waiting_max);
+        let (jobs, do_job) = (backlog.clone(), work.clone());
         start_for_each_cpu(move || {
             // If the priority cannot be lowered, the threads just take more CPU.
             let _ = lower_priority();
@@ -44,7 +45,11 @@ impl<J: Send + 'static> Workers<J> {
         let (prompt, jobs): (_, Receiver<J>) = flume::bounded(0);
         // If this spawn fails, the low-priority threads handle all jobs.
         let _ = start(move || {
-            for job in jobs {
+            let next = || {
+                let either = Selector::new().recv(&jobs, identity);
+                either.recv(&backlog, identity).wait()
+            };
+            while let Ok(job) = next() {
                 let before = cpu_time();
                 work(job);
                 thread::sleep((cpu_time() - before) * SLEEP_FACTOR);
@@ -98,5 +103,32 @@ mod tests {
         let many = (0..64).filter(|_| workers.try_add(()).is_ok()).count();
         let nices: Vec<i32> = told.iter().take(many).collect();
         assert!(nices.iter().any(|nice| *nice > usual), "{nices:?}");
+    }
+
+    #[test]
+    fn burst_is_worked_off_while_the_low_priority_threads_get_no_cpu() {
+        let (tell, told) = flume::unbounded();
+        let (_starving, fed) = flume::bounded::<()>(0);
+        let (usual, cpus) = (
+            nice(),
+            thread::available_parallelism().map_or(1, usize::from),
+        );
+        let (release, released) = flume::bounded::<()>(0);
+        let workers = Workers::start(cpus + 64, move |()| {
+            if nice() > usual {
+                let _ = fed.recv();
+            } else {
+                // The whole burst arrives during the first job.
+                let _ = released.recv();
+                let _ = tell.send(());
+            }
+        });
+        let workers = workers.expect("a few threads");
+        // Each low-priority thread takes one job at most.
+        assert!((0..cpus + 64).all(|_| workers.try_add(()).is_ok()));
+        drop(release);
+        for done in 0..64 {
+            assert_eq!(told.recv_timeout(WAIT_TIMEOUT), Ok(()), "after {done} jobs");
+        }
     }
 }
