@@ -107,12 +107,12 @@ mod tests {
 
     #[test]
     fn burst_is_worked_off_while_the_low_priority_threads_get_no_cpu() {
-        let (tell, told) = flume::unbounded();
-        let (_starving, fed) = flume::bounded::<()>(0);
         let (usual, cpus) = (
             nice(),
             thread::available_parallelism().map_or(1, usize::from),
         );
+        let (tell, told) = flume::bounded(cpus + 64);
+        let (_starving, fed) = flume::bounded::<()>(0);
         let (release, released) = flume::bounded::<()>(0);
         let workers = Workers::start(cpus + 64, move |()| {
             if nice() > usual {
