@@ -3,7 +3,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use super::profile::Profile;
 use super::valgrind::Valgrind;
@@ -31,7 +30,7 @@ impl Callgrind {
     pub fn instrument(&self, pids: &[u32], is_on: bool) -> Result<(), Failure> {
         let command = format!("instrumentation {}", if is_on { "on" } else { "off" });
         pids.iter()
-            .try_for_each(|it| monitor(*it, &command).map(drop))
+            .try_for_each(|it| self.0.monitor(*it, &command).map(drop))
     }
 
     /// Runs `work`, and returns its result and its profiles, by process and core.
@@ -41,7 +40,7 @@ impl Callgrind {
         work: impl FnOnce() -> T,
     ) -> Result<(T, Vec<Vec<Profile>>), Failure> {
         for pid in pids {
-            monitor(*pid, "zero")?;
+            self.0.monitor(*pid, "zero")?;
         }
         let result = work();
         let counts = pids.iter().map(|pid| self.dump(*pid, cores));
@@ -49,8 +48,8 @@ impl Callgrind {
     }
 
     fn dump(&self, pid: u32, cores: u16) -> Result<Vec<Profile>, Failure> {
-        monitor(pid, "dump")?;
-        let threads = threads(pid)?;
+        self.0.monitor(pid, "dump")?;
+        let threads = threads(&self.0, pid)?;
         let mut counts = vec![None; usize::from(cores)];
         for entry in fs::read_dir(self.0.dir())? {
             let path = entry?.path();
@@ -72,7 +71,7 @@ impl Callgrind {
 }
 
 /// Valgrind's number for each executor thread, with its core.
-fn threads(pid: u32) -> Result<Vec<(u32, usize)>, Failure> {
+fn threads(valgrind: &Valgrind, pid: u32) -> Result<Vec<(u32, usize)>, Failure> {
     // Such as `Thread 5: status = VgTs_WaitSys syscall 232 (lwpid 4711)`.
     let executor = |line: &str| {
         let (thread, rest) = line.strip_prefix("Thread ")?.split_once(':')?;
@@ -81,18 +80,6 @@ fn threads(pid: u32) -> Result<Vec<(u32, usize)>, Failure> {
         let core = name.trim().strip_prefix("stoa-core-")?;
         Some((thread.parse().ok()?, core.parse().ok()?))
     };
-    let report = monitor(pid, "v.info scheduler")?;
+    let report = valgrind.monitor(pid, "v.info scheduler")?;
     Ok(report.lines().filter_map(executor).collect())
-}
-
-fn monitor(pid: u32, command: &str) -> Result<String, Failure> {
-    let mut vgdb = Command::new("vgdb");
-    let output = vgdb.arg(format!("--pid={pid}")).arg(command).output()?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    // vgdb also exits with 0 if a command got no answer, and only complains of a "packet". A lost
-    // `zero` would raise the counts unnoticed.
-    match output.status.success() && !said.contains("packet") {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(format!("vgdb {command}: {said}").into()),
-    }
 }

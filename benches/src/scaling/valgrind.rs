@@ -16,8 +16,8 @@ here=$(dirname "$0")
 rep=glibc.cpu.x86_rep
 export GLIBC_TUNABLES=${rep}_movsb_threshold=0x40000000:${rep}_stosb_threshold=0x40000000
 export LD_PRELOAD="$here/clock.so"
-exec valgrind --quiet --fair-sched=yes TOOL_FLAGS "$here/stoa" --runtime=epoll \
-    --heartbeat-interval=1000 --election-timeout=8000 \
+exec valgrind --quiet --fair-sched=yes --vgdb-prefix="$here/vgdb" TOOL_FLAGS "$here/stoa" \
+    --runtime=epoll --heartbeat-interval=1000 --election-timeout=8000 \
     --warning-apply-duration=1h --warning-unary-request-duration=1h "$@"
 "#;
 
@@ -73,6 +73,23 @@ impl Valgrind {
     /// Takes the server's flags, and becomes the server under valgrind.
     pub fn program(&self) -> PathBuf {
         self.dir().join("run")
+    }
+
+    /// Sends `command` to the tool in process `pid`, and returns its answer.
+    pub fn monitor(&self, pid: u32, command: &str) -> Result<String, Failure> {
+        // A killed server leaves its pipes behind, so they are in the temporary directory.
+        let pipes = format!("--vgdb-prefix={}/vgdb", self.dir().display());
+        let mut vgdb = Command::new("vgdb");
+        let output = vgdb
+            .args([&pipes, &format!("--pid={pid}"), command])
+            .output()?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        // vgdb also exits with 0 if a command got no answer, and only complains of a "packet". A
+        // lost `zero` would raise the counts unnoticed.
+        match output.status.success() && !said.contains("packet") {
+            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+            false => Err(format!("vgdb {command}: {said}").into()),
+        }
     }
 
     /// A temporary directory for the tool's output.

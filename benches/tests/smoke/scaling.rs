@@ -1,9 +1,18 @@
 //! Smoke tests of `scaling`: it times and counts its loads, and sees the messages between cores.
 #![allow(clippy::unwrap_used)]
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
+/// Valgrind's pipes in their default place, where a killed server would leave them for good.
+fn stray_pipes() -> BTreeSet<String> {
+    let files = std::env::temp_dir().read_dir().unwrap();
+    let names = files.map(|it| it.unwrap().file_name().display().to_string());
+    names.filter(|it| it.starts_with("vgdb-pipe-")).collect()
+}
+
 fn scaling(flags: &str) -> String {
+    let pipes = stray_pipes();
     let mut command = Command::new(env!("CARGO_BIN_EXE_benches"));
     let output = command
         .args(["scaling", "--rough"])
@@ -12,6 +21,7 @@ fn scaling(flags: &str) -> String {
         .unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
+    assert!(stray_pipes().is_subset(&pipes), "{:?}", stray_pipes());
     String::from_utf8(output.stdout).unwrap()
 }
 
