@@ -39,7 +39,7 @@ use crate::{Failure, wait};
 
 pub use self::members::obstacle;
 
-/// Plays a day of disturbances on three members in about 15 minutes, and checks that they return to
+/// Plays a day of disturbances on three members in about 20 minutes, and checks that they return to
 /// calm after each. Needs root and cgroup v1.
 #[derive(clap::Args)]
 pub struct Args {

@@ -14,7 +14,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::job::Job;
 use super::members::{Host, Hosts};
-use super::record::{Recorder, Sample, Usage};
+use super::record::{CpuTicks, Recorder, Sample, Usage};
 use crate::disk_bytes;
 
 /// An election is seen up to this much late, which is to the members' advantage.
@@ -77,8 +77,10 @@ async fn sample([a, b, c]: &Hosts, recorder: &Recorder) {
     loop {
         ticks.tick().await;
         let at = recorder.now();
+        let stat = std::fs::read_to_string("/proc/stat").ok();
+        let cpu = stat.as_deref().and_then(CpuTicks::parse);
         let members = join3(usage(a), usage(b), usage(c)).await.into();
-        recorder.day().samples.push(Sample { at, members });
+        recorder.day().samples.push(Sample { at, members, cpu });
     }
 }
 

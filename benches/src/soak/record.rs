@@ -149,6 +149,29 @@ pub struct PlayedSecond {
 pub struct Sample {
     pub at: f64,
     pub members: [Usage; MEMBERS],
+    pub cpu: Option<CpuTicks>,
+}
+
+/// The time of all the host's CPUs since its boot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct CpuTicks {
+    pub all: u64,
+    /// Steal time, in which a CPU had work and the hypervisor ran something else.
+    pub stolen: u64,
+}
+
+impl CpuTicks {
+    /// Reads the text of `/proc/stat`.
+    pub fn parse(stat: &str) -> Option<Self> {
+        let fields = stat.lines().next()?.strip_prefix("cpu ")?;
+        // Steal time is the eighth field. Those after it repeat parts of the first two.
+        let ticks = fields.split_whitespace().take(8).map(|it| it.parse().ok());
+        let ticks: Vec<u64> = ticks.collect::<Option<_>>()?;
+        Some(Self {
+            stolen: *ticks.get(7)?,
+            all: ticks.iter().sum(),
+        })
+    }
 }
 
 /// A member's use of resources. Figures are `None` while it is down or does not answer.

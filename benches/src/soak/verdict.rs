@@ -243,7 +243,21 @@ impl<'a> Case<'a> {
                 .then(|| format!("the median of {name} is {after:.1} ms, and was {before:.1}"))
         };
         let all = steady.into_iter().chain([("Kubernetes' writes", played)]);
-        all.filter_map(compare).collect()
+        let mut texts = Vec::from_iter(all.filter_map(compare));
+        if let Some(last) = texts.last_mut()
+            && let [Some(before), Some(after)] = calms.map(|it| self.steal_percent(it))
+            && before + after > 0
+        {
+            *last += &format!(" (steal time is {after}% of the CPUs, and was {before}%)");
+        }
+        texts
+    }
+
+    fn steal_percent(&self, span: &Span) -> Option<u64> {
+        let samples = self.day.samples.iter().filter(|it| span.contains(&it.at));
+        let mut ticks = samples.filter_map(|it| it.cpu);
+        let (first, last) = (ticks.next()?, ticks.next_back()?);
+        (100 * last.stolen.checked_sub(first.stolen)?).checked_div(last.all.checked_sub(first.all)?)
     }
 
     fn dearer_lists(&self) -> Vec<String> {

@@ -1,7 +1,7 @@
 //! Each rule on made-up days that miss it, and on lookalikes that do not.
 
 use super::*;
-use crate::soak::record::{Death, List, Lists, PlayedSecond};
+use crate::soak::record::{CpuTicks, Death, List, Lists, PlayedSecond, Sample};
 
 const HOME: usize = 0;
 const LEADER: usize = 1;
@@ -274,4 +274,30 @@ fn death_is_a_miss_of_its_episode() {
         what: "m2 was killed".to_owned(),
     });
     assert_eq!(missed(&day), [vec![Rule::Survival], vec![]]);
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn missed_median_names_the_steal_time_and_is_not_excused_by_it() {
+    let with_steal = |before: u32, after: u32| {
+        let mut day = day(&[(Kind::Update, 10.0..20.0)]);
+        day.samples = Vec::from_iter((0..100).map(|at: u32| {
+            let stolen = before * at.min(20) + after * at.saturating_sub(20);
+            let (user, idle, guest) = (50 * at, 150 * at - stolen, 40 * at);
+            let stat = format!("cpu  {user} 0 0 {idle} 0 0 0 {stolen} {guest} 0\ncpu0 1 2 3\n");
+            Sample {
+                at: at.into(),
+                members: Default::default(),
+                cpu: CpuTicks::parse(&stat),
+            }
+        }));
+        assert_calm(&day);
+        change(&mut day, Series::SmallPuts, 20.0..100.0, take_ms(|_| 5.0));
+        assert_eq!(missed(&day), [[Rule::Medians]]);
+        judge(&day)[0].misses[0].text.clone()
+    };
+    let miss = "the median of small puts is 5.0 ms, and was 2.0";
+    assert_eq!(with_steal(0, 0), miss);
+    let steal = "(steal time is 20% of the CPUs, and was 1%)";
+    assert_eq!(with_steal(2, 40), format!("{miss} {steal}"));
 }
