@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all, join3};
 use loadgen::client::{Slot, metrics, within};
+use procfs::{CurrentSI, KernelStats};
 use testkit::client::pb;
 use testkit::process::usage_of;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
@@ -77,8 +78,8 @@ async fn sample([a, b, c]: &Hosts, recorder: &Recorder) {
     loop {
         ticks.tick().await;
         let at = recorder.now();
-        let stat = std::fs::read_to_string("/proc/stat").ok();
-        let cpu = stat.as_deref().and_then(CpuTicks::parse);
+        let stats = KernelStats::current().ok();
+        let cpu = stats.and_then(|it| CpuTicks::of(&it.total));
         let members = join3(usage(a), usage(b), usage(c)).await.into();
         recorder.day().samples.push(Sample { at, members, cpu });
     }

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
+use procfs::CpuTime;
 use serde::Serialize;
 
 use super::plan::Kind;
@@ -161,16 +162,12 @@ pub struct CpuTicks {
 }
 
 impl CpuTicks {
-    /// Reads the text of `/proc/stat`.
-    pub fn parse(stat: &str) -> Option<Self> {
-        let fields = stat.lines().next()?.strip_prefix("cpu ")?;
-        // Steal time is the eighth field. Those after it repeat parts of the first two.
-        let ticks = fields.split_whitespace().take(8).map(|it| it.parse().ok());
-        let ticks: Vec<u64> = ticks.collect::<Option<_>>()?;
-        Some(Self {
-            stolen: *ticks.get(7)?,
-            all: ticks.iter().sum(),
-        })
+    pub fn of(time: &CpuTime) -> Option<Self> {
+        let stolen = time.steal?;
+        // The time of guests is part of `user` and `nice`.
+        let busy = time.user + time.nice + time.system + time.irq? + time.softirq?;
+        let all = busy + time.idle + time.iowait? + stolen;
+        Some(Self { all, stolen })
     }
 }
 

@@ -1,5 +1,7 @@
 //! Each rule on made-up days that miss it, and on lookalikes that do not.
 
+use procfs::{FromReadSI, KernelStats, current_system_info};
+
 use super::*;
 use crate::soak::record::{CpuTicks, Death, List, Lists, PlayedSecond, Sample};
 
@@ -284,11 +286,13 @@ fn missed_median_names_the_steal_time_and_is_not_excused_by_it() {
         day.samples = Vec::from_iter((0..100).map(|at: u32| {
             let stolen = before * at.min(20) + after * at.saturating_sub(20);
             let (user, idle, guest) = (50 * at, 150 * at - stolen, 40 * at);
-            let stat = format!("cpu  {user} 0 0 {idle} 0 0 0 {stolen} {guest} 0\ncpu0 1 2 3\n");
+            let stat = format!("cpu  {user} 0 0 {idle} 0 0 0 {stolen} {guest} 0\n");
+            let stat = stat + "ctxt 1\nbtime 1\nprocesses 1\n";
+            let stats = KernelStats::from_read(stat.as_bytes(), current_system_info()).unwrap();
             Sample {
                 at: at.into(),
                 members: Default::default(),
-                cpu: CpuTicks::parse(&stat),
+                cpu: CpuTicks::of(&stats.total),
             }
         }));
         assert_calm(&day);
