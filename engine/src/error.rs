@@ -190,11 +190,12 @@ pub fn check_response_size(bytes: u64) -> Result<(), Error> {
 impl Error {
     /// The error for a release of level `has` ([`crate::level`]) that reads data of level `needed`.
     pub fn outdated(needed: u16, has: u16) -> Self {
-        let [needed, has] = [needed, has].map(crate::level::minor_version);
+        let minor = crate::level::minor_version(has);
+        let [needed, has] = [needed, has].map(crate::level::data_format);
         Self::Outdated(format!(
-            "cluster version 3.{needed} is newer than this release supports (3.{has}): \
+            "the cluster's data format {needed} is newer than this release supports ({has}): \
              start the newer release; to downgrade, run `etcdctl downgrade enable \
-             3.{has}` on it first"
+             3.{minor}` on it first"
         ))
     }
 

@@ -16,8 +16,8 @@ use crate::search::{SAFE, find_violation, is_full};
 type Level = u8;
 
 const UNKNOWN: Level = 0;
-const OLD: Level = 7;
-const NEW: Level = 8;
+const OLD: Level = 8;
+const NEW: Level = 9;
 
 const NODE: usize = 0;
 const PEER: usize = 1;

@@ -33,7 +33,6 @@ use thiserror::Error;
 pub use reader::{BatchReader, level_of};
 
 use crate::format::rope::Rope;
-use crate::level;
 
 pub const VERSION: u16 = 1;
 
@@ -298,7 +297,6 @@ impl BatchWriter {
 
     /// Sets the minimum release level required to read the batch.
     pub fn set_level(&mut self, level: u16) {
-        let level = if level > level::FIRST { level } else { 0 };
         self.bytes[2..4].copy_from_slice(&level.to_le_bytes());
     }
 

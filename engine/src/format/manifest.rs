@@ -1,7 +1,7 @@
 //! On-disk format of a checkpoint's manifest: a [`super::document`] with magic `STOAMNFT`.
 //!
 //! Version 3 lists the sections of each index file. Version 2 knows only one, of version 1, and is
-//! written whenever that is enough. Version 1 did not record the end of each lane.
+//! only read. Version 1 did not record the end of each lane.
 
 use std::ops::Range;
 
@@ -13,7 +13,6 @@ use super::document::{self, Kind};
 use super::fault::Fault;
 use super::identity::Identity;
 use crate::ids::ShardId;
-use crate::level;
 
 pub const MANIFEST: Kind = Kind {
     magic: *b"STOAMNFT",
@@ -154,22 +153,8 @@ impl<S> Manifest<S> {
 }
 
 impl Manifest {
-    /// The level that a release needs to read the checkpoint's files.
-    pub fn level(&self) -> u16 {
-        let is_old =
-            |shard: &ShardImage| matches!(shard.sections[..], [Section { version: 1, .. }]);
-        match self.shards.iter().all(is_old) {
-            true => level::FIRST,
-            false => level::DELTAS,
-        }
-    }
-
     pub fn encode(&self) -> Vec<u8> {
-        if self.level() < level::DELTAS {
-            return MANIFEST_2.encode(&self.to_version_2());
-        }
-        let payload = rkyv::to_bytes::<rancor::Error>(self);
-        MANIFEST.encode(&payload.expect("writing to memory does not fail"))
+        MANIFEST.encode(&self.to_payload())
     }
 
     pub fn decode(path: &str, image: &[u8]) -> Result<Self, Fault> {
@@ -177,18 +162,16 @@ impl Manifest {
             Err(Fault::Older { .. }) => {
                 Self::from_version_2(path, &MANIFEST_2.decode(path, image)?)
             }
-            payload => rkyv::from_bytes(&payload?).map_err(|error| malformed(path, &error)),
+            payload => Self::from_payload(path, &payload?),
         }
     }
 
-    pub(crate) fn to_version_2(&self) -> AlignedVec {
-        assert!(self.level() < level::DELTAS, "version 2 has no sections");
-        let old = self.with_shards(|shard| ShardImage2 {
-            index_bytes: shard.index_bytes(),
-            index_checksum: shard.sections[0].checksum,
-            next_file: shard.next_file,
-        });
-        rkyv::to_bytes::<rancor::Error>(&old).expect("writing to memory does not fail")
+    pub(crate) fn to_payload(&self) -> AlignedVec {
+        rkyv::to_bytes::<rancor::Error>(self).expect("writing to memory does not fail")
+    }
+
+    pub(crate) fn from_payload(path: &str, payload: &AlignedVec) -> Result<Self, Fault> {
+        rkyv::from_bytes(payload).map_err(|error| malformed(path, &error))
     }
 
     pub(crate) fn from_version_2(path: &str, payload: &AlignedVec) -> Result<Self, Fault> {

@@ -254,7 +254,7 @@ impl Members {
 
     /// The highest level whose formats may be written.
     pub fn level(&self) -> u16 {
-        self.level.max(level::FIRST)
+        self.level.max(level::OLDEST)
     }
 
     /// Checks that a release of `level` can take part in the cluster.
@@ -270,11 +270,13 @@ impl Members {
 
     /// Recomputes the cluster level from the members' levels. It drops only for a requested
     /// downgrade, and can rise again once all members have downgraded or the downgrade is
+    /// cancelled. A downgrade on record to a level below [`level::OLDEST`] could never end, and is
     /// cancelled.
     #[must_use]
     pub fn with_updated_level(mut self) -> Self {
         let levels = || self.peers.values().map(|peer| peer.level);
-        if self.downgrade == 0 {
+        if self.downgrade < level::OLDEST {
+            self.downgrade = 0;
             self.level = levels().min().unwrap_or(0).max(self.level);
         } else {
             self.level = self.downgrade;
@@ -293,7 +295,7 @@ impl Members {
     pub fn check_downgrade(&self, to: u16) -> Result<(), Error> {
         match (to, self.downgrade) {
             (0, _) => Ok(()),
-            _ if to < level::FIRST || to.checked_add(1) != Some(self.level()) => {
+            _ if to < level::OLDEST || to.checked_add(1) != Some(self.level()) => {
                 Err(Error::InvalidDowngrade)
             }
             (_, 0) => Ok(()),

@@ -170,7 +170,7 @@ impl Api {
             Ok(DowngradeAction::Validate) => {
                 let to = target_of(&request.version)?;
                 let members = self.core.cluster.linearizable_members().await?;
-                members.check_downgrade(level_before(&members, to)?)?;
+                level_before(&members, to)?;
                 members
             }
             Ok(DowngradeAction::Enable) => {
@@ -246,8 +246,12 @@ impl Api {
 /// The level to which a downgrade to version 3.`minor` leads.
 fn level_before(members: &Members, minor: u16) -> Result<u16, Error> {
     let before = members.level() - 1;
-    let is_meant = members.downgrade == 0 && engine::level::minor_version(before) == minor;
-    is_meant.then_some(before).ok_or(Error::InvalidDowngrade)
+    if members.downgrade != 0 || engine::level::minor_version(before) != minor {
+        return Err(Error::InvalidDowngrade);
+    }
+    // A leader of the previous release would accept a level that this release cannot write.
+    members.check_downgrade(before)?;
+    Ok(before)
 }
 
 /// The minor number of an etcd version (`X.Y`, or `X.Y.Z` with an optional suffix). Returns 1 for a

@@ -10,7 +10,7 @@ pub const ETCD: &str = "3.7.3";
 
 pub const OWN: &str = env!("CARGO_PKG_VERSION");
 
-/// The release of this process. Debug builds can pose as a later one, for tests.
+/// The release of this process. Debug builds can pose as another one, for tests.
 pub struct Release {
     /// See [`engine::level`].
     pub level: u16,
@@ -20,9 +20,8 @@ pub struct Release {
 
 pub static RELEASE: LazyLock<Release> = LazyLock::new(|| {
     #[cfg(debug_assertions)]
-    if let Ok(Ok(minor)) = std::env::var("STOA_PLAYED_LEVEL").map(|it| it.parse::<u16>()) {
-        // The last level of that minor version.
-        let (level, etcd) = (minor + 1, of_level(minor + 1));
+    if let Ok(Ok(level)) = std::env::var("STOA_PLAYED_LEVEL").map(|it| it.parse::<u16>()) {
+        let etcd = of_level(level);
         return Release { level, etcd };
     }
     Release {

@@ -288,7 +288,7 @@ pub(super) mod tests {
     pub const OWN: Hello = Hello {
         core: 3,
         shards: 4,
-        level: 7,
+        level: 8,
         cluster: 5,
         from: MemberId(6),
         to: MemberId(7),
@@ -386,7 +386,7 @@ pub(super) mod tests {
         refused(
             theirs,
             &members,
-            "version 3.8 is newer than this release supports (3.7)",
+            "format 5 is newer than this release supports (4)",
         );
         members.removed.insert(OWN.to);
         refused(theirs, &members, "7 was removed");

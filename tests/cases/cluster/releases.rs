@@ -15,7 +15,7 @@ use tests::snapshots::{LEVEL, command, said, text, tools};
 
 use super::{TIMEOUT, WRITERS, with_etcd_in_long_runs};
 
-/// The level of this release, and of the next.
+/// The minor version by which clients know this release, and the next.
 const OWN: u16 = 7;
 const NEXT: u16 = 8;
 
@@ -41,15 +41,15 @@ fn until(target: &Target, path: &str, part: &str) {
     });
 }
 
-fn is_at(targets: &[Target], level: u16) {
+fn is_at(targets: &[Target], minor: u16) {
     for target in targets {
         until(
             target,
             "/version",
-            &format!(r#""etcdcluster":"3.{level}.0""#),
+            &format!(r#""etcdcluster":"3.{minor}.0""#),
         );
-        until(target, "/version", &format!(r#""storage":"3.{level}.0""#));
-        let metric = format!(r#"etcd_cluster_version{{cluster_version="3.{level}"}} 1"#);
+        until(target, "/version", &format!(r#""storage":"3.{minor}.0""#));
+        let metric = format!(r#"etcd_cluster_version{{cluster_version="3.{minor}"}} 1"#);
         until(target, "/metrics", &metric);
     }
 }
@@ -75,9 +75,14 @@ async fn is_back(targets: &[Target]) {
     }
 }
 
-fn restart_as(target: &mut Target, level: u16) {
+/// Makes `target` start as the last release that clients know as 3.`minor`.
+fn play(target: &mut Target, minor: u16) {
+    target.play(engine::level::LEVEL + minor - OWN);
+}
+
+fn restart_as(target: &mut Target, minor: u16) {
     target.stop().unwrap();
-    target.play(level);
+    play(target, minor);
     target.restart().unwrap();
 }
 
@@ -105,11 +110,11 @@ fn cluster_upgrades_and_downgrades_under_load() {
 
     // The old release can no longer join.
     targets[0].stop().unwrap();
-    targets[0].play(OWN);
+    play(&mut targets[0], OWN);
     let (status, output) = targets[0].refused().unwrap();
     assert_eq!(status.code(), Some(OUTDATED), "{output}");
     assert!(output.contains("etcdctl downgrade enable 3.7"), "{output}");
-    targets[0].play(NEXT);
+    play(&mut targets[0], NEXT);
     targets[0].restart().unwrap();
 
     let ask = |args: &[&str]| downgrade(&etcdctl, &targets[1], args);
@@ -150,10 +155,10 @@ fn cluster_upgrades_and_downgrades_under_load() {
 fn killed_members_report_their_level_again() {
     let etcdctl = etcdctl();
     let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
-    let kill_as = |targets: &mut [Target], level| {
+    let kill_as = |targets: &mut [Target], minor| {
         for target in targets {
             target.kill();
-            target.play(level);
+            play(target, minor);
             target.restart().unwrap();
         }
     };
@@ -184,10 +189,10 @@ fn single_node_upgrades_and_downgrades() {
     restart_as(&mut target, NEXT);
     is_at(std::slice::from_ref(&target), NEXT);
     target.stop().unwrap();
-    target.play(OWN);
+    play(&mut target, OWN);
     let (status, output) = target.refused().unwrap();
     assert_eq!(status.code(), Some(OUTDATED), "{output}");
-    target.play(NEXT);
+    play(&mut target, NEXT);
     target.restart().unwrap();
     said(downgrade(&etcdctl, &target, &["enable", "3.7"])).unwrap();
     is_at(std::slice::from_ref(&target), OWN);
@@ -195,8 +200,8 @@ fn single_node_upgrades_and_downgrades() {
     is_at(std::slice::from_ref(&target), OWN);
 }
 
-/// Validates, enables and cancels a downgrade of a single member that is at `level`.
-fn check_downgrade_answers(etcdctl: &Path, target: &Target, level: u16) {
+/// Validates, enables and cancels a downgrade of a single member that is at version 3.`minor`.
+fn check_downgrade_answers(etcdctl: &Path, target: &Target, minor: u16) {
     let answers = |typed: &str, expected: &str| {
         let args: Vec<&str> = typed.split(' ').collect();
         let mut asked = downgrade(etcdctl, target, &args);
@@ -206,18 +211,18 @@ fn check_downgrade_answers(etcdctl: &Path, target: &Target, level: u16) {
         let kind = &target.kind;
         assert!(told.contains(expected), "{kind:?}, {typed}: {told}");
     };
-    let success = |action: &str| format!("Downgrade {action} success, cluster version 3.{level}");
+    let success = |action: &str| format!("Downgrade {action} success, cluster version 3.{minor}");
     let malformed = "Error: etcdserver: wrong downgrade target version format";
     let invalid = "Error: etcdserver: invalid downgrade target version";
-    let (members, previous) = (std::slice::from_ref(target), level - 1);
+    let (members, previous) = (std::slice::from_ref(target), minor - 1);
 
-    is_at(members, level);
+    is_at(members, minor);
     answers("cancel", &success("cancel"));
     answers("validate x", malformed);
     answers("validate 3", malformed);
-    answers(&format!("validate 3.{}", level - 2), invalid);
-    answers(&format!("validate 3.{level}"), invalid);
-    answers(&format!("enable 3.{}", level + 1), invalid);
+    answers(&format!("validate 3.{}", minor - 2), invalid);
+    answers(&format!("validate 3.{minor}"), invalid);
+    answers(&format!("enable 3.{}", minor + 1), invalid);
     answers(&format!("validate 4.{previous}"), invalid);
     answers(&format!("validate 3.{previous}.5"), &success("validate"));
     // etcd changes its version in the background, so `enable` and `cancel` may report either one.
@@ -226,19 +231,19 @@ fn check_downgrade_answers(etcdctl: &Path, target: &Target, level: u16) {
     answers(&format!("validate 3.{previous}"), invalid);
     answers(&format!("enable 3.{previous}"), invalid);
     answers("cancel", "Downgrade cancel success");
-    is_at(members, level);
+    is_at(members, minor);
 }
 
-/// Stoa emulates its next release, because this one has no predecessor to go back to.
+/// Stoa emulates its next release, because this one and its predecessor are both 3.7 to clients.
 #[test]
 #[ignore = "tests/run compat"]
 fn downgrade_responses_match_etcd() {
     let etcdctl = etcdctl();
     for kind in with_etcd_in_long_runs(Kind::Stoa(1)) {
         let mut target = Target::prepare(kind, &[]).unwrap();
-        let level = if target.is_stoa() { NEXT } else { OWN };
-        target.play(level);
+        let minor = if target.is_stoa() { NEXT } else { OWN };
+        play(&mut target, minor);
         target.restart().unwrap();
-        check_downgrade_answers(&etcdctl, &target, level);
+        check_downgrade_answers(&etcdctl, &target, minor);
     }
 }

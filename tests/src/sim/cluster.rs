@@ -160,7 +160,7 @@ impl Cluster {
         let mut disks = Stream::Disk.of(plan.seed);
         let mut fate = Stream::Fate.of(plan.seed);
         let level = if plan.releases {
-            level::FIRST
+            level::OLDEST
         } else {
             level::LEVEL
         };
@@ -214,7 +214,7 @@ impl Cluster {
             changing: RefCell::default(),
             is_healed: Cell::new(false),
             level: Cell::new(level),
-            wanted: Cell::new(level::FIRST + 1),
+            wanted: Cell::new(level::LEVEL),
         }
     }
 

@@ -64,7 +64,15 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn manifest_v2_golden_bytes() {
+fn manifest_v2_golden_bytes_are_read() {
+    let byte = |at| u8::from_str_radix(&GOLDEN_MANIFEST_2[at..at + 2], 16).unwrap();
+    let mut image = Vec::from_iter((0..GOLDEN_MANIFEST_2.len()).step_by(2).map(byte));
+    image.resize(crate::limits::BLOCK_BYTES, 0);
+    assert_eq!(Manifest::decode(PATH, &image).unwrap(), manifest());
+}
+
+#[test]
+fn manifest_v3_golden_bytes() {
     let image = manifest().encode();
     let used = image.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     assert_eq!(hex(&image[..used]), GOLDEN_MANIFEST);
@@ -276,7 +284,8 @@ fn mutated_footers_fail_or_round_trip() {
     });
 }
 
-const GOLDEN_MANIFEST: &str = "\
+const GOLDEN_MANIFEST: &str = "";
+const GOLDEN_MANIFEST_2: &str = "\
     53544f414d4e465402000000d8000000194a7fca0000000000000000dbd700f50020000000000000cdab0000\
     030000006d656d626572730001000000000000000200000000000000e2000000000000004d00000000000000\
     d8ffffff070000000000000000000000000000000000000000000000000000000000000000000000b7ffffff\

@@ -7,11 +7,9 @@ use crate::mvcc::version::{PageId, PageSlot, Value, Version};
 const PLACE_DELETED: u64 = 0;
 const PLACE_PAGE: u64 = 1;
 
-/// Appends the header of an entry, for a section of format `version`.
-pub(super) fn put_entry(out: &mut Vec<u8>, entry: &Entry<'_>, version: u16) {
-    if version > 1 {
-        put(out, entry.shared as u64);
-    }
+/// Appends the header of an entry.
+pub(super) fn put_entry(out: &mut Vec<u8>, entry: &Entry<'_>) {
+    put(out, entry.shared as u64);
     put(out, entry.suffix.len() as u64);
     out.extend_from_slice(entry.suffix);
     put(out, entry.versions * 2 + u64::from(entry.more));

@@ -143,18 +143,10 @@ fn read(disk: &MemoryDisk, image: &ShardImage) -> Result<Entries, CheckpointErro
 }
 
 #[test]
-fn index_round_trips_in_both_versions() {
-    for (keys, version) in [0, 1, 2, 30_000]
-        .into_iter()
-        .flat_map(|it| [(it, 1), (it, 2)])
-    {
+fn index_round_trips() {
+    for keys in [0, 1, 2, 30_000] {
         let (disk, entries) = (disk(), entries(keys));
-        let writer = begin(
-            &disk,
-            IndexHead { version, ..head() },
-            ShardImage::default(),
-        );
-        let image = write_with(&disk, writer, &entries).unwrap();
+        let image = write(&disk, &entries);
         assert_eq!(read(&disk, &image).unwrap(), entries);
     }
 }

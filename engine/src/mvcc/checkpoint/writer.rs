@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use super::{CheckpointError, entry, index_path};
 use crate::env::Disk;
-use crate::format::checkpoint::{ChunkHead, ChunkKind, FileImage, Footer, IndexHead};
+use crate::format::checkpoint::{
+    ChunkHead, ChunkKind, FileImage, Footer, INDEX_VERSION, IndexHead,
+};
 use crate::format::manifest::{Section, ShardImage};
 use crate::format::raw::u32_at;
 use crate::format::stream::FileWriter;
@@ -42,6 +44,7 @@ impl IndexWriter {
         head: IndexHead,
         image: ShardImage,
     ) -> Result<Self, CheckpointError> {
+        assert_eq!(head.version, INDEX_VERSION, "older versions are only read");
         let path = |generation| index_path(generation, head.shard);
         let mut file = match image.index_bytes() {
             0 => FileWriter::create(disk, path(head.generation)).await?,
@@ -88,7 +91,7 @@ impl IndexWriter {
             self.close_entry(order.is_eq());
             self.key.truncate(shared);
             self.key.extend_from_slice(&key[shared..]);
-            self.shared = if self.head.version > 1 { shared } else { 0 };
+            self.shared = shared;
         }
         entry::put_version(&mut self.versions, version).map_err(CheckpointError::Staged)?;
         self.count += 1;
@@ -159,7 +162,7 @@ impl IndexWriter {
             versions,
             more,
         };
-        entry::put_entry(&mut self.chunk, &entry, self.head.version);
+        entry::put_entry(&mut self.chunk, &entry);
         self.chunk.append(&mut self.versions);
         self.entries += 1;
         self.footer.keys += u64::from(!more);

@@ -8,7 +8,6 @@ use std::rc::Rc;
 
 use crate::env::raft_runtime::Instant;
 use crate::ids::MemberId;
-use crate::level;
 use crate::node::cluster::leadership::Leadership;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cores::message::PeerMessage;
@@ -87,9 +86,8 @@ impl FullMembers {
 
     /// Tells the log and the other members if this one is full.
     pub fn report(&self) {
-        let context = &self.local.context;
         self.log_fill();
-        if context.index_memory.is_full() && context.members().level() >= level::DELTAS {
+        if self.local.context.index_memory.is_full() {
             self.local.send_to_others(&PeerMessage::LacksMemory);
         }
         self.decide();
@@ -126,12 +124,8 @@ impl FullMembers {
         self.peers.borrow().keys().copied().chain(own).collect()
     }
 
-    /// Until an upgrade from 0.2 is complete, nobody reports. A full member must then take the
-    /// others for full too, or they would pass the lead around, and drop the deletes that end this.
     fn is_quorum_full(&self) -> bool {
-        let context = &self.local.context;
-        context.index_memory.is_full() && context.members().level() < level::DELTAS
-            || self.quorum_needs(&self.full())
+        self.quorum_needs(&self.full())
     }
 
     /// Whether the running voters are a quorum only with some of `these`.

@@ -66,7 +66,7 @@ pub struct NodeOptions {
 impl NodeOptions {
     /// The level of this release.
     pub fn level(&self) -> u16 {
-        self.peer.level.max(level::FIRST)
+        self.peer.level.max(level::OLDEST)
     }
 
     /// These options for a data directory that has `shards` shards.

@@ -118,7 +118,7 @@ impl Cluster {
             })
         });
         // A downgrade in the log does not make an earlier checkpoint readable.
-        let of_checkpoint = manifest.map(|it| it.level().max(self.first.level()));
+        let of_checkpoint = manifest.map(|_| self.first.level());
         self.level = levels
             .chain(of_checkpoint)
             .fold(self.membership.logged.level(), u16::max);

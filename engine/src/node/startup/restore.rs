@@ -242,7 +242,7 @@ impl Restore {
     pub async fn save(&mut self) -> Result<(), BootError> {
         assert!(self.compacted <= 0, "a saved restore has all its records");
         self.last.sub = i64::MAX;
-        let manifest = self.write_indexes(INDEX_VERSION, self.last.main).await?;
+        let manifest = self.write_indexes(self.last.main).await?;
         for dir in [pages::DIR, ""] {
             self.disk.sync_dir(dir).await.map_err(|e| io(dir, &e))?;
         }
@@ -250,13 +250,13 @@ impl Restore {
     }
 
     /// Writes the pages and indexes of the next checkpoint, and returns a manifest with only those.
-    async fn write_indexes(&mut self, version: u16, settled: i64) -> Result<Manifest, BootError> {
+    async fn write_indexes(&mut self, settled: i64) -> Result<Manifest, BootError> {
         self.seal().await?;
         self.generation += 1;
         let mut images = Vec::new();
         for (part, shard) in self.shards.iter_mut().zip(0..) {
             let head = IndexHead {
-                version,
+                version: INDEX_VERSION,
                 identity: self.superblock.identity(),
                 shard: ShardId(shard),
                 generation: self.generation,
@@ -308,8 +308,11 @@ impl Restore {
         };
         let (all, term) = (std::iter::repeat(covered), end.term.min(TERM_MAX));
         let lane = begin_log(&self.disk, &self.superblock, all, term).await?;
-        // The other members may run a release that knows only version 1.
-        let indexes = self.write_indexes(1, end.revision).await?;
+        // A start reads one whole index faster than it merges the sections of many saves.
+        for part in &mut self.shards {
+            part.saved = ShardImage::default();
+        }
+        let indexes = self.write_indexes(end.revision).await?;
         let group = GroupImage {
             last: Some(covered),
             membership: match self.members.peers.is_empty() {
@@ -452,8 +455,7 @@ impl Part {
     ) -> Result<ShardImage, BootError> {
         // A restore that saves sweeps nothing, so no saved version is garbage.
         let versions = self.saved.sections.iter().map(|it| it.versions).sum();
-        let wants_delta =
-            head.version == INDEX_VERSION && checkpoint::suits_delta(&self.saved, versions);
+        let wants_delta = checkpoint::suits_delta(&self.saved, versions);
         let mut saver = Saver::begin(&mut self.index, head.settled, wants_delta);
         let before = saver.is_delta().then(|| self.saved.clone());
         let mut writer = IndexWriter::begin(disk, head, before.unwrap_or_default()).await?;

@@ -40,7 +40,7 @@ async fn hello(targets: &[Target], oldest: u16, newest: u16) -> (u64, Vec<u8>) {
     let header = list.header.unwrap();
     let mut bytes = b"STOAPEER".to_vec();
     // Core, shards and level follow the version.
-    for short in [newest, 0, 3, 7] {
+    for short in [newest, 0, 3, engine::level::LEVEL] {
         bytes.put_u16_le(short);
     }
     // The timers and the run ID follow the IDs.

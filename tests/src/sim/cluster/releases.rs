@@ -1,9 +1,9 @@
-//! Moves members between this release and the next without checking the cluster's state, as a
-//! careless operator would. A member that is too old must report that before accepting any data; it
-//! is then restarted as the next release.
+//! Moves members between the previous release and this one without checking the cluster's state,
+//! as a careless operator would. A member that is too old must report that before accepting any
+//! data; it is then restarted as this release.
 
 use engine::error::Error;
-use engine::level::FIRST;
+use engine::level::{LEVEL, OLDEST};
 use engine::request::ChangeMembers;
 
 use super::Cluster;
@@ -15,10 +15,9 @@ impl Cluster {
     pub(super) fn change_releases(&self) {
         let mut fate = self.fate.borrow_mut();
         if fate.one_in(4) {
-            let next = FIRST + 1;
             let (wanted, change) = match self.wanted.get() {
-                FIRST => (next, 0),
-                _ => (FIRST, FIRST),
+                OLDEST => (LEVEL, 0),
+                _ => (OLDEST, OLDEST),
             };
             self.wanted.set(wanted);
             if let Some((life, cores)) = self.net.choose(true) {
@@ -38,7 +37,7 @@ impl Cluster {
         }
     }
 
-    /// Restarts outdated members as the next release.
+    /// Restarts outdated members as this release.
     pub(super) fn renew_outdated(&self) {
         for member in &self.net.members {
             let is_of_level = |error: &Error| matches!(error, Error::Outdated(_));
@@ -46,7 +45,7 @@ impl Cluster {
             if member.is_outdated.replace(false) || is_outdated {
                 self.end(member, false);
                 self.summary.borrow_mut().outdated += 1;
-                member.level.set(FIRST + 1);
+                member.level.set(LEVEL);
                 self.start(member);
             }
         }

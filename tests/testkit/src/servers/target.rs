@@ -450,8 +450,8 @@ impl Target {
             .transpose()
     }
 
-    /// From the next start, emulates the Stoa release that serves etcd 3.`level`. Release builds do
-    /// not support this.
+    /// From the next start, emulates the Stoa release of `level` (`engine::level`). Release builds
+    /// do not support this.
     pub fn play(&mut self, level: u16) {
         self.played = Some(level);
     }

@@ -39,7 +39,6 @@ fn encode(out: &mut Vec<u8>, suffix: &[u8], all: &[Version], more: bool) -> Resu
             versions,
             more,
         },
-        2,
     );
     all.iter().try_for_each(|version| put_version(out, version))
 }

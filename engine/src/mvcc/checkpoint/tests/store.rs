@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::env::memory::MemoryDisk;
-use crate::format::checkpoint::IndexHead;
+use crate::format::checkpoint::{INDEX_VERSION, IndexHead};
 use crate::format::document;
 use crate::format::identity::Identity;
 use crate::format::manifest::{Manifest, ShardImage};
@@ -218,7 +218,7 @@ impl Store {
 
 fn head(manifest: &Manifest) -> IndexHead {
     IndexHead {
-        version: manifest.generation.min(2) as u16,
+        version: INDEX_VERSION,
         identity: identity(),
         shard: SHARD,
         generation: manifest.generation,

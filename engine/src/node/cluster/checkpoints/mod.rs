@@ -20,13 +20,11 @@ use crate::env::activity::Activity;
 use crate::env::task::{next_period, sleep};
 use crate::env::turn;
 use crate::error::{Class, Error};
-use crate::format::checkpoint::INDEX_VERSION;
 use crate::format::document;
 use crate::format::fault::Fault;
 use crate::format::identity::Identity;
 use crate::format::manifest::{LogEnd, Manifest, ShardImage};
 use crate::ids::{LaneId, ShardId};
-use crate::level;
 use crate::limits::CHECKPOINT_WAL_BYTES;
 use crate::mvcc::checkpoint;
 use crate::node::cluster::checkpoints::catch_up::{CatchUp, Progress};
@@ -296,15 +294,13 @@ impl Checkpoints {
         self.local.context.data_level.begin_checkpoint();
         // A downgrade that commits from now on does not change what this checkpoint needs.
         let begun_at = self.local.context.members().level();
-        let is_current = begun_at >= level::DELTAS;
         // A failed attempt leaves it off: its blocks must not be written again.
-        let allows_deltas = std::mem::take(&mut state.allows_deltas) && is_current;
+        let allows_deltas = std::mem::take(&mut state.allows_deltas);
         let write = WriteCheckpoint {
             generation,
             settled,
             epoch,
             urgent_log_bytes: state.urgent_log_bytes,
-            version: if is_current { INDEX_VERSION } else { 1 },
             last: allows_deltas.then(|| state.shards.clone()),
         };
         let parts = self

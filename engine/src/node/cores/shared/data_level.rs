@@ -48,13 +48,13 @@ mod tests {
     #[test]
     fn entries_logged_during_a_checkpoint_keep_the_level_up() {
         let level = DataLevel::default();
-        level.raise(8);
+        level.raise(9);
         level.begin_checkpoint();
-        level.end_checkpoint(7);
-        assert_eq!(level.get(), 7);
-        level.begin_checkpoint();
-        level.raise(8);
-        level.end_checkpoint(7);
+        level.end_checkpoint(8);
         assert_eq!(level.get(), 8);
+        level.begin_checkpoint();
+        level.raise(9);
+        level.end_checkpoint(8);
+        assert_eq!(level.get(), 9);
     }
 }

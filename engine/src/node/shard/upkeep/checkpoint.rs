@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::error::{Class, Error};
-use crate::format::checkpoint::IndexHead;
+use crate::format::checkpoint::{INDEX_VERSION, IndexHead};
 use crate::format::manifest::{GroupImage, LogEnd, LogPosition, ShardImage};
 use crate::group::types::{LogId, Members};
 use crate::group::{Group, codec};
@@ -31,8 +31,6 @@ pub struct WriteCheckpoint {
     pub epoch: Epoch,
     /// The length of the log from which it is urgent.
     pub urgent_log_bytes: u64,
-    /// The format version for the index files.
-    pub version: u16,
     /// The shards of the last checkpoint, if deltas may follow it.
     pub last: Option<Arc<[ShardImage]>>,
 }
@@ -128,7 +126,7 @@ impl Checkpointer {
 
     async fn write_index(&self, write: &WriteCheckpoint) -> Result<ShardImage, Error> {
         let head = IndexHead {
-            version: write.version,
+            version: INDEX_VERSION,
             identity: self.identity,
             shard: self.data.id,
             generation: write.generation,

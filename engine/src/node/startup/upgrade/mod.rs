@@ -18,7 +18,7 @@ use super::restore::{Part, RestorePut, RestoreRecord, begin_log};
 use super::{BootError, check_checkpoint, check_wal_is_there, stored_index};
 use crate::auth::Accounts;
 use crate::env::{Disk, OpenMode};
-use crate::format::checkpoint::IndexHead;
+use crate::format::checkpoint::{INDEX_VERSION, IndexHead};
 use crate::format::effects::{Change, change_bytes};
 use crate::format::fault::Fault;
 use crate::format::manifest::{GroupImage, LogPosition, Manifest, ShardImage};
@@ -38,7 +38,12 @@ use crate::node::resources::space::check_room_for_upgrade;
 /// The payload is the new manifest, still without the end of the log.
 const PENDING: document::Kind = document::Kind {
     magic: *b"STOAUPGR",
+    version: 2,
+};
+/// The payload is that of a manifest of version 2.
+const PENDING_1: document::Kind = document::Kind {
     version: 1,
+    ..PENDING
 };
 
 /// The name under which the document is written. `checkpoint::load_manifest` removes a leftover.
@@ -57,7 +62,7 @@ pub async fn upgrade(disk: &Disk, superblock: &Superblock, own: &Peer) -> Result
         None => {
             tracing::info!(from = v1::VERSION, "upgrading the data directory's format");
             let manifest = write_checkpoint(disk, superblock, own).await?;
-            let payload = manifest.to_version_2();
+            let payload = manifest.to_payload();
             let (dir, image) = (checkpoint::DIR, PENDING.encode(&payload));
             sync_checkpoint_dir(disk).await?;
             document::replace(disk, dir, "MANIFEST", PENDING_TEMP, &image).await?;
@@ -91,7 +96,13 @@ async fn pending(disk: &Disk) -> Result<Option<Manifest>, Fault> {
     document::remove_leftover(disk, checkpoint::DIR, PENDING_TEMP).await?;
     sync_checkpoint_dir(disk).await?;
     let image = document::read(disk, &path).await?.unwrap_or_default();
-    Manifest::from_version_2(&path, &PENDING.decode(&path, &image)?).map(Some)
+    let manifest = match PENDING.decode(&path, &image) {
+        Err(Fault::Older { .. }) => {
+            Manifest::from_version_2(&path, &PENDING_1.decode(&path, &image)?)
+        }
+        payload => Manifest::from_payload(&path, &payload?),
+    };
+    manifest.map(Some)
 }
 
 async fn sync_checkpoint_dir(disk: &Disk) -> Result<(), Fault> {
@@ -148,7 +159,7 @@ async fn write_checkpoint(
     check_space(disk, old, &replayed).await?;
     for (shard, (part, changes)) in parts.into_iter().zip(replayed.changes).enumerate() {
         let head = IndexHead {
-            version: 1,
+            version: INDEX_VERSION,
             identity: superblock.identity(),
             shard: ShardId(shard as u16),
             generation: manifest.generation,

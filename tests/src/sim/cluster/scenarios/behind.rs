@@ -169,24 +169,6 @@ fn quorum_that_needs_a_member_without_memory_refuses_writes_and_serves_reads() {
 }
 
 #[test]
-fn full_members_that_cannot_report_it_refuse_puts_and_take_deletes() {
-    scenario(3, |cluster| {
-        for member in &cluster.net.members {
-            member.level.set(engine::level::FIRST);
-            member
-                .memory_bytes
-                .set(Some(shortages::memory_bytes(cluster, 200)));
-        }
-        cluster.start_all();
-        assert_eq!(
-            shortages::exhaust(cluster, Shortage::Memory),
-            Ok(Err(Error::NoMemory))
-        );
-        remedies::delete_unneeded(cluster).unwrap();
-    });
-}
-
-#[test]
 fn member_without_room_delivers_history_to_a_watch() {
     let cluster = scripted(1, 0, |_| ());
     let [member] = cluster.started();

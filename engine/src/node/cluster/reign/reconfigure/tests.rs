@@ -14,7 +14,7 @@ fn members(voters: u64, learns: bool) -> Members {
         name: format!("m{id}"),
         peer_urls: vec![format!("http://h{id}:2380")],
         client_urls: Vec::new(),
-        level: 7,
+        level: 8,
     };
     let ids: Vec<u64> = (1..=voters).collect();
     let all = ids.iter().copied().chain(learns.then_some(9));
@@ -151,27 +151,48 @@ fn cluster_level_follows_upgrade_and_downgrade() {
     let downgrade = |before: &Members, to| changed(before, &ChangeMembers::Downgrade(to), 1);
     let mut members = members(3, false);
     for member in 1..=3 {
-        assert_eq!(members.level(), 7);
-        assert_eq!(downgrade(&members, 6), Err(Error::InvalidDowngrade));
-        members = describe(&members, member, 8).unwrap();
+        assert_eq!(members.level(), 8);
+        assert_eq!(downgrade(&members, 7), Err(Error::InvalidDowngrade));
+        members = describe(&members, member, 9).unwrap();
     }
-    assert_eq!(members.level(), 8);
-    assert!(matches!(describe(&members, 1, 7), Err(Error::Outdated(_))));
+    assert_eq!(members.level(), 9);
+    assert!(matches!(describe(&members, 1, 8), Err(Error::Outdated(_))));
     // A member that has not published its level blocks the upgrade.
     let more = changed(&members, &add(4, false), 1).unwrap();
-    let more = (1..=3).fold(more, |more, id| describe(&more, id, 9).unwrap());
-    assert_eq!(more.level(), 8);
+    let more = (1..=3).fold(more, |more, id| describe(&more, id, 10).unwrap());
+    assert_eq!(more.level(), 9);
     let fewer = changed(&more, &ChangeMembers::Remove(MemberId(4)), 1).unwrap();
-    assert_eq!(fewer.level(), 9);
+    assert_eq!(fewer.level(), 10);
 
-    assert_eq!(downgrade(&members, 6), Err(Error::InvalidDowngrade));
-    let back = downgrade(&members, 7).unwrap();
-    assert_eq!((back.level(), back.downgrade), (7, 7));
+    assert_eq!(downgrade(&members, 7), Err(Error::InvalidDowngrade));
+    let back = downgrade(&members, 8).unwrap();
+    assert_eq!((back.level(), back.downgrade), (8, 8));
     let off = downgrade(&back, 0).unwrap();
-    assert_eq!((off.level(), off.downgrade), (8, 0));
+    assert_eq!((off.level(), off.downgrade), (9, 0));
     // The downgrade ends once all members run the older release. They may then upgrade again.
-    let back = (1..=3).fold(back, |back, id| describe(&back, id, 7).unwrap());
-    assert_eq!((back.level(), back.downgrade), (7, 0));
-    let again = (1..=3).fold(back, |back, id| describe(&back, id, 8).unwrap());
-    assert_eq!(again.level(), 8);
+    let back = (1..=3).fold(back, |back, id| describe(&back, id, 8).unwrap());
+    assert_eq!((back.level(), back.downgrade), (8, 0));
+    let again = (1..=3).fold(back, |back, id| describe(&back, id, 9).unwrap());
+    assert_eq!(again.level(), 9);
+}
+
+#[test]
+fn stored_level_below_the_oldest_counts_as_the_oldest_and_rises() {
+    for (level, downgrade) in [(0, 0), (7, 0), (7, 7)] {
+        let mut members = Members {
+            level,
+            downgrade,
+            ..members(3, false)
+        };
+        members.peers.values_mut().for_each(|it| it.level = level);
+        for member in (1..=3).map(MemberId) {
+            assert_eq!(members.level(), 8);
+            let peer = Peer {
+                level: 9,
+                ..members.peers[&member].clone()
+            };
+            members = changed(&members, &ChangeMembers::Describe(member, peer), 1).unwrap();
+        }
+        assert_eq!((members.level(), members.downgrade), (9, 0));
+    }
 }
