@@ -107,10 +107,6 @@ impl LeaderCall for Forwarded<'_> {
         if self.method == Method::LeaseKeepAlive {
             return;
         }
-        if position.is_none() && self.method.effect().needs_position() {
-            // The leader speaks peer protocol 6. The response is valid even if it is gone by now.
-            let _ = Box::pin(leader.catch_up()).await;
-        }
         let revision = scan::revision(reply.start());
         let position = position.unwrap_or(Position { revision, index: 0 });
         leader.wait_write_visible(position).await;

@@ -139,8 +139,6 @@ async fn renew_batch(api: &Api, ids: Vec<i64>, meta: &Metadata) -> Vec<Result<Re
 
 async fn ask_for_batch(api: &Api, ids: Vec<i64>, meta: &Metadata) -> Vec<Result<Renewed, Status>> {
     match ask(api, ids.clone(), meta).await {
-        // A leader of peer protocol 6 renews only the last.
-        Ok(renewed) if renewed.ttls.len() < ids.len() => {}
         // The leases before the forbidden one are still renewed.
         Err(status) if status.code == Code::PermissionDenied && ids.len() > 1 => {}
         answer => return vec![answer],

@@ -14,7 +14,7 @@ use rustc_hash::FxHashMap;
 
 use super::call_head::CallHead;
 use super::frame::{self, Frame, Kind};
-use super::hello::{Hello, Lane, VOUCHES};
+use super::hello::{Hello, Lane};
 use super::outbox::Outbox;
 use super::refusal::refusal;
 use crate::grpc::{Code, Reply, Status};
@@ -56,16 +56,13 @@ pub struct Connection {
     pub last_pong: Cell<u64>,
     /// Why this node ends the connection.
     pub closed: Cell<Option<&'static str>>,
-    /// Whether the other end's protocol version has vouches.
-    takes_vouches: bool,
     /// Calls awaiting a response, by token.
     calls: RefCell<FxHashMap<u64, Awaited>>,
     last_token: Cell<u64>,
 }
 
 impl Connection {
-    /// A connection to the process `run` that began with `hello`, sent by either side. In one
-    /// from this side, the newest version must be the agreed one.
+    /// A connection to the process `run` that began with `hello`, sent by either side.
     pub fn new(hello: &Hello, run: u64, is_dialed: bool, counters: Arc<LinkCounters>) -> Rc<Self> {
         Rc::new(Self {
             run,
@@ -77,9 +74,8 @@ impl Connection {
             is_settled: Cell::new(false),
             last_pong: Cell::new(0),
             closed: Cell::new(None),
-            takes_vouches: hello.newest >= VOUCHES,
             calls: RefCell::default(),
-            last_token: Cell::new(frame::TAKES_PARTS | frame::TAKES_POSITION),
+            last_token: Cell::new(frame::CALL_TOKEN_BITS),
         })
     }
 
@@ -88,19 +84,15 @@ impl Connection {
     }
 
     /// Queues an engine message, or drops it if the queue is full.
-    pub fn send_message(&self, mut message: PeerMessage) {
-        if let PeerMessage::ReadRevision { term, .. } = &mut message {
-            term.take_if(|_| !self.takes_vouches);
-        }
+    pub fn send_message(&self, message: PeerMessage) {
         self.outbox
             .push(Kind::Engine, 0, &peer_wire::encode(&message));
     }
 
     /// Forwards a call. `None` if it was not sent. Dropping the future cancels the remote call.
-    pub async fn call(&self, mut head: CallHead, message: Bytes) -> Option<Answer> {
+    pub async fn call(&self, head: CallHead, message: Bytes) -> Option<Answer> {
         let token = self.last_token.get() + 1;
         self.last_token.set(token);
-        head.vouch.take_if(|_| !self.takes_vouches);
         if !self
             .outbox
             .push(Kind::Call, token, &[head.encode(), message])

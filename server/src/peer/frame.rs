@@ -16,8 +16,8 @@
 //! | 5 | empty; cancels a call |
 //! | 6 | a ping: empty, or the ID of the sender's data directory, u64, if that is its home |
 //! | 7 | empty; answers the ping with this token |
-//! | 8 | the next part of a call's response, whose last part is of kind 3; see [`TAKES_PARTS`] |
-//! | 9 | ahead of a response, the leader's revision i64 and index u64; see [`TAKES_POSITION`] |
+//! | 8 | the next part of a call's response, whose last part is of kind 3 |
+//! | 9 | the leader's revision i64 and index u64, ahead of the response to a change of state |
 
 use std::io;
 
@@ -41,12 +41,8 @@ const COPIED_BYTES_MAX: usize = 32 << 10;
 
 const TOKEN_MAX: u64 = (1 << 56) - 1;
 
-/// Set in the token of a call whose sender takes the response in parts. A member that knows no
-/// parts neither sets nor reads it.
-pub const TAKES_PARTS: u64 = 1 << 55;
-
-/// The same for the leader's position, after a call that changes something without a revision.
-pub const TAKES_POSITION: u64 = 1 << 54;
+/// Set in the token of every call. A leader of 0.5.0 sends parts and positions only if they are.
+pub const CALL_TOKEN_BITS: u64 = 0b11 << 54;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {

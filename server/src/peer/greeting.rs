@@ -9,16 +9,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::server::TlsStream;
 
 use super::frame::{self, Kind};
-use super::hello::{HELLO_BYTES, Hello, MAGIC};
+use super::hello::{HELLO_BYTES, Hello};
 use super::refusal::{refuse, should_log};
 use super::upgrade::{self, Request};
 use crate::grpc::{Code, Status};
 use crate::net::{HANDSHAKE, rejected};
 use crate::tls::Tls;
-
-/// Protocol 5 sends this and two more bytes before TLS. They are skipped, so that such a member can
-/// be named and told why it is refused.
-const OLD_PREFACE: &[u8; 8] = b"STOATLS1";
 
 /// An incoming connection whose type is still known, so that it can move to another core.
 pub(super) enum Wire {
@@ -53,22 +49,16 @@ pub(super) async fn greet(io: CoalescedStream, tls: Option<&Tls>) -> io::Result<
     };
     let io = wire.io();
     let head = upgrade::read_head(&mut *io).await?;
-    let mut bytes = [0; HELLO_BYTES];
-    let mut have = 0;
     match upgrade::read_request(&head) {
         Some(Request::Page(path)) => return Ok((wire, Greeting::Page(path))),
         Some(Request::Upgrade(response)) => {
             io.write_all(response.as_bytes()).await?;
             io.flush().await?;
         }
-        // Protocol 5 begins with the hello.
-        None if head == MAGIC => {
-            have = head.len();
-            bytes[..have].copy_from_slice(&head);
-        }
         None => return Err(reject_request(io, "this is a Stoa peer port").await),
     }
-    io.read_exact(&mut bytes[have..]).await?;
+    let mut bytes = [0; HELLO_BYTES];
+    io.read_exact(&mut bytes).await?;
     let refusal = |why| Status::new(Code::FailedPrecondition, why);
     let hello = match Hello::decode(&bytes) {
         Ok(hello) => hello,
@@ -89,14 +79,12 @@ pub(super) async fn greet(io: CoalescedStream, tls: Option<&Tls>) -> io::Result<
 }
 
 async fn secure(mut io: CoalescedStream, tls: &Tls) -> io::Result<Wire> {
-    let mut first = [0; OLD_PREFACE.len() + 2];
-    io.read_exact(&mut first).await?;
-    if first[0] == HANDSHAKE {
-        io.unread(&first);
-    } else if !first.starts_with(OLD_PREFACE) {
+    let first = io.read_u8().await?;
+    if first != HANDSHAKE {
         let why = "this peer port requires TLS; use an https:// peer URL";
         return Err(reject_request(&mut io, why).await);
     }
+    io.unread(&[first]);
     let peer = io.peer_addr().ok();
     let accepted = tls.accept(io, peer, false).await;
     let io = accepted.inspect_err(|error| rejected::note("peer", peer, error))?;

@@ -14,7 +14,7 @@
 //! | 32 | 8 | the intended receiver's member ID |
 //! | 40 | 8 | heartbeat interval and election timeout, u32 each, milliseconds |
 //! | 48 | 8 | run ID, chosen at random when the sending process starts |
-//! | 56 | 2 | the oldest protocol version that the sender speaks; 0 if only the newest |
+//! | 56 | 2 | the oldest protocol version that the sender speaks |
 //! | 58 | 2 | the [`Lane`] |
 //! | 60 | 4 | CRC32C of bytes 0..60 |
 
@@ -43,18 +43,12 @@ pub const STRANGER: Code = Code::PermissionDenied;
 
 pub const HELLO_BYTES: usize = 64;
 
-pub const MAGIC: &[u8; 8] = b"STOAPEER";
+const MAGIC: &[u8; 8] = b"STOAPEER";
 
 /// The protocol versions that this release speaks. A release that adds one keeps speaking that of
 /// its predecessor, so that members can be upgraded one at a time.
-pub const OLDEST: u16 = 6;
-pub const NEWEST: u16 = VOUCHES;
-
-/// From this version on, a member that asks the leader vouches for it.
-pub const VOUCHES: u16 = 7;
-
-/// The version of a member whose HTTP responses name none.
-pub const UNVERSIONED: u16 = 5;
+pub const OLDEST: u16 = 7;
+pub const NEWEST: u16 = 7;
 
 /// What a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,7 +115,8 @@ pub fn too_old(version: u16) -> String {
     format!("it speaks peer protocol {version}, but this member needs at least {OLDEST}; {UPDATE}")
 }
 
-const UPDATE: &str = "upgrade the older member";
+const UPDATE: &str = "members run together only with the release before or after their own; \
+                      upgrade one release at a time, or stop all members for the upgrade";
 
 /// The hello that `core` of process `run` sends to member `to`.
 pub fn to(core: &Core, to: MemberId, run: u64) -> Hello {
@@ -196,16 +191,11 @@ impl Hello {
     /// # Errors
     /// There is none. Both members log the message, so it names them.
     pub fn agree(&self) -> Result<u16, String> {
-        let oldest = if self.oldest == 0 {
-            self.newest
-        } else {
-            self.oldest
-        };
         let version = self.newest.min(NEWEST);
-        if version >= oldest.max(OLDEST) {
+        if version >= self.oldest.max(OLDEST) {
             return Ok(version);
         }
-        let theirs = oldest.max(version);
+        let theirs = self.oldest.max(version);
         let own = theirs.clamp(OLDEST, NEWEST);
         Err(format!(
             "member {:x} speaks peer protocol {theirs}, and member {:x} protocol {own}; {UPDATE}",
@@ -312,9 +302,9 @@ pub(super) mod tests {
         };
         assert_eq!(agree(OLDEST, NEWEST + 1), Ok(NEWEST));
         assert_eq!(agree(OLDEST - 1, OLDEST), Ok(OLDEST));
-        let why = agree(0, UNVERSIONED).unwrap_err();
-        assert!(why.starts_with("member 6 speaks peer protocol 5, and member 7 protocol"));
-        assert!(agree(NEWEST + 1, NEWEST + 2).is_err() && agree(0, NEWEST + 1).is_err());
+        let why = agree(6, 6).unwrap_err();
+        assert!(why.starts_with("member 6 speaks peer protocol 6, and member 7 protocol 7"));
+        assert!(agree(NEWEST + 1, NEWEST + 2).is_err());
     }
 
     #[test]

@@ -247,10 +247,10 @@ pub fn read_answer(answer: &[u8]) -> Result<Cluster, String> {
     let id = field(CLUSTER_HEADER).and_then(|id| u64::from_str_radix(id, 16).ok());
     let number = |name| field(name).and_then(|number| number.parse().ok());
     let (shards, level) = (number(SHARDS_HEADER), number(LEVEL_HEADER));
-    let (Some(id), Some(shards), Some(level)) = (id, shards, level) else {
+    let version = number(PROTOCOL_HEADER);
+    let (Some(id), Some(shards), Some(level), Some(version)) = (id, shards, level, version) else {
         return Err(NOT_OURS.to_owned());
     };
-    let version = number(PROTOCOL_HEADER).unwrap_or(hello::UNVERSIONED);
     if version < hello::OLDEST {
         return Err(hello::too_old(version));
     }
@@ -321,7 +321,7 @@ mod tests {
     #[test]
     fn member_list_is_parsed_or_rejected() {
         let head = "HTTP/1.1 200 OK\r\nx-etcd-cluster-id: ab\r\nX-Stoa-Shards: 4\r\n\
-                    X-Stoa-Level: 7\r\nX-Stoa-Protocol: 6\r\n\r\n";
+                    X-Stoa-Level: 8\r\nX-Stoa-Protocol: 7\r\n\r\n";
         let list = r#"[{"id":18446744073709551615,"peerURLs":["http://h:1"],"isLearner":true}]"#;
         let cluster = read_answer(format!("{head}{list}\n").as_bytes()).expect("a list");
         assert_eq!((cluster.id, cluster.shards), (0xab, 4));
@@ -329,7 +329,7 @@ mod tests {
         assert!(cluster.members[0].is_learner);
         for (answer, why) in [
             ("", "not a member list"),
-            (&head.replace("X-Stoa-Protocol", "Other"), "protocol 5"),
+            (&head.replace("Protocol: 7", "Protocol: 6"), "protocol 6"),
             ("HTTP/1.1 404 Not Found\r\n\r\n", "not a member list"),
             ("HTTP/1.1 200 OK\r\n\r\n[]", "not a Stoa member"),
         ] {

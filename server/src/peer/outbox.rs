@@ -103,7 +103,7 @@ impl Outbox {
     /// Queues the response to a call, to be sent in parts if it is long.
     pub fn reply(&self, token: u64, message: Vec<Bytes>) {
         let bytes = message.iter().map(Bytes::len).sum::<usize>();
-        if bytes <= PART_BYTES || token & frame::TAKES_PARTS == 0 {
+        if bytes <= PART_BYTES {
             return self.answer(Kind::Answer, token, &message);
         }
         self.long.borrow_mut().push_back((token, message.into()));

@@ -8,11 +8,10 @@
 use std::io;
 
 use bytes::BytesMut;
+pub use client::http1::is_whole;
 use client::http1::{self, Response};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::hello::{self, UNVERSIONED};
-use super::pages::SHARDS_HEADER;
 use crate::config::Url;
 use crate::http::gateway::websocket;
 use crate::http::parse::take_head;
@@ -53,11 +52,6 @@ pub async fn read_head(mut io: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
-/// Whether `head` is complete, or cannot become an HTTP head.
-pub fn is_whole(head: &[u8]) -> bool {
-    head == hello::MAGIC || http1::is_whole(head)
-}
-
 /// Parses the head of a request. `None` if it is malformed.
 pub fn read_request(head: &[u8]) -> Option<Request> {
     let head = take_head(&mut BytesMut::from(head), &mut 0).ok()??;
@@ -75,9 +69,6 @@ pub fn check_response(head: &[u8]) -> io::Result<()> {
     Err(io::Error::other(
         match Response::parse(head).ok().flatten() {
             Some(it) if it.code == 101 => return Ok(()),
-            Some(it) if it.code == 404 && it.header(SHARDS_HEADER).is_some() => {
-                hello::too_old(UNVERSIONED)
-            }
             // A proxy that cannot reach the member says so with these codes.
             Some(it) if (502..=504).contains(&it.code) => {
                 format!("HTTP {} {}", it.code, it.reason)
@@ -118,7 +109,6 @@ mod tests {
             ("HTTP/1.1 403 Forbidden\r\n\r\n", "allow WebSocket upgrades"),
             ("HTTP/1.1 200 OK\r\n\r\n", "allow WebSocket upgrades"),
             ("HTTP/1.1 404 Not Found\r\n\r\n", "HTTP 404"),
-            ("HTTP/1.1 404 No\r\nx-stoa-shards: 1\r\n\r\n", "protocol 5"),
             ("HTTP/1.1 101 Swi", "not HTTP"),
             ("\x15", "not HTTP"),
         ] {

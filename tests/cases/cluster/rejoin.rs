@@ -243,7 +243,7 @@ fn stale_peer(members: String) -> (String, Arc<AtomicU32>) {
                 request.extend(byte);
             }
             let head = "HTTP/1.1 200 OK\r\nX-Etcd-Cluster-ID: 1\r\nX-Stoa-Shards: 1\r\n\
-                        X-Stoa-Level: 7\r\nX-Stoa-Stale: true\r\n\r\n";
+                        X-Stoa-Level: 9\r\nX-Stoa-Protocol: 7\r\nX-Stoa-Stale: true\r\n\r\n";
             let _ = write!(stream, "{head}{members}");
             counted.fetch_add(1, Ordering::Relaxed);
         }

@@ -65,7 +65,7 @@ impl Tasks {
                 Either::Left((answered, _)) => answered.map_err(|it| proposal_lost(method, it)),
                 Either::Right(_) => return,
             };
-            if token & frame::TAKES_POSITION != 0 && method.effect().needs_position() {
+            if method.effect().needs_position() {
                 let position = frame::encode_position(api.core.leader.position());
                 outbox.answer(Kind::Position, token, &[position]);
             }

@@ -2,21 +2,16 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::sync::Arc;
 
 use bytes::BufMut;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use testkit::client::{pb, run};
 use testkit::limit::WAIT_TIMEOUT;
 use testkit::process::Process;
 use testkit::target::{Kind, Launch, Target};
-use tests::authority::TestCa;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::{EXISTING, prepare};
-use crate::cluster::secured::{flags, secured, words};
 use crate::cluster::unstarted::write;
 use crate::cluster::{ask, connect};
 
@@ -24,9 +19,11 @@ use crate::cluster::{ask, connect};
 const ANSWER: u8 = 3;
 const REFUSAL: u8 = 4;
 
+const REMEDY: &str = "upgrade one release at a time, or stop all members";
+
 /// Starts the first two of three members.
-fn two_of_three(flags: &[&str], launch: &Launch) -> Vec<Target> {
-    let mut targets = prepare(flags, launch, |_| {});
+fn two_of_three() -> Vec<Target> {
+    let mut targets = prepare(&[], &Launch::default(), |_| {});
     Target::restart_all(&mut targets[..2]).unwrap();
     targets
 }
@@ -82,20 +79,6 @@ async fn upgraded(target: &Target) -> TcpStream {
     io
 }
 
-/// Presents the certificate `member` and, like protocol 5, offers no ALPN.
-fn connector(authority: &TestCa) -> tokio_rustls::TlsConnector {
-    let read = |name| CertificateDer::from_pem_file(authority.file(name)).unwrap();
-    let key = PrivateKeyDer::from_pem_file(authority.file("member.key")).unwrap();
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(read("ca.pem")).unwrap();
-    let provider = Arc::new(crypto::ring_provider());
-    let builder = rustls::ClientConfig::builder_with_provider(provider);
-    let builder = builder.with_safe_default_protocol_versions().unwrap();
-    let builder = builder.with_root_certificates(roots);
-    let config = builder.with_client_auth_cert(vec![read("member.pem")], key);
-    Arc::new(config.unwrap()).into()
-}
-
 /// Waits until a line of the log has all of `parts`.
 fn wait_for_log(target: &Target, parts: &[&str]) {
     let begun = std::time::Instant::now();
@@ -108,37 +91,26 @@ fn wait_for_log(target: &Target, parts: &[&str]) {
 
 #[test]
 #[ignore = "tests/run system"]
-fn inbound_protocol_5_is_rejected_with_reason() {
-    let authority = TestCa::new();
-    authority.make("member", 1, &["127.0.0.1"]);
-    let flags = flags(&authority, "member", "");
-    for launch in [Launch::default(), secured()] {
-        let targets = two_of_three(&words(&flags), &launch);
-        let (from, (kind, why)) = run(async {
-            let (from, hello) = hello(&targets, 0, 5).await;
-            let mut io = TcpStream::connect(targets[0].peer_addr()).await.unwrap();
-            if !launch.peers_secured {
-                return (from, greet(io, &hello).await);
-            }
-            io.write_all(b"STOATLS1\0\0").await.unwrap();
-            let io = connector(&authority).connect("127.0.0.1".try_into().unwrap(), io);
-            (from, greet(io.await.unwrap(), &hello).await)
-        });
-        let cause = format!("member {from:x} speaks peer protocol 5");
-        // FAILED_PRECONDITION, which does not stop the caller.
-        assert_eq!((kind, why[0]), (REFUSAL, 9));
-        assert!(String::from_utf8_lossy(&why).contains(&cause));
-        wait_for_log(&targets[0], &["refused a peer connection", &cause]);
-        write(&targets[0], "k");
-    }
+fn older_release_is_refused_with_the_remedy() {
+    let targets = two_of_three();
+    let (from, (kind, why)) = run(async {
+        let (from, hello) = hello(&targets, 6, 6).await;
+        (from, greet(upgraded(&targets[0]).await, &hello).await)
+    });
+    let cause = format!("member {from:x} speaks peer protocol 6");
+    // FAILED_PRECONDITION, which does not stop the caller.
+    assert_eq!((kind, why[0]), (REFUSAL, 9));
+    assert!(String::from_utf8_lossy(&why).contains(&cause));
+    wait_for_log(&targets[0], &["refused a peer connection", &cause, REMEDY]);
+    write(&targets[0], "k");
 }
 
 #[test]
 #[ignore = "tests/run system"]
 fn newer_release_with_common_protocol_is_accepted() {
-    let targets = two_of_three(&[], &Launch::default());
+    let targets = two_of_three();
     run(async {
-        let (_, both) = hello(&targets, 6, 1000).await;
+        let (_, both) = hello(&targets, 7, 1000).await;
         let (kind, welcome) = greet(upgraded(&targets[0]).await, &both).await;
         assert_eq!((kind, &welcome[10..12]), (ANSWER, &[7, 0][..]));
         let (_, later) = hello(&targets, 999, 1000).await;
@@ -148,30 +120,28 @@ fn newer_release_with_common_protocol_is_accepted() {
     });
 }
 
-/// Answers HTTP requests at `target`'s address as a member of protocol 5 does.
-fn play_protocol_5(target: &Target) {
+/// Answers requests for the members at `target`'s address, as a member of protocol 6 does.
+fn play_protocol_6(target: &Target) {
     let listener = TcpListener::bind(target.peer_addr()).unwrap();
     std::thread::spawn(move || {
         for mut io in listener.incoming().flatten() {
             let lines = BufReader::new(&io).lines().map_while(Result::ok);
-            let head: String = lines.take_while(|line| !line.is_empty()).collect();
-            let status = if head.contains("/members") { 200 } else { 404 };
-            let ours = "X-Etcd-Cluster-ID: 1\r\nX-Stoa-Shards: 3\r\nX-Stoa-Level: 7";
-            let _ = write!(io, "HTTP/1.1 {status} -\r\n{ours}\r\n\r\n[{{\"id\":1}}]");
+            lines.take_while(|line| !line.is_empty()).for_each(drop);
+            let ours = "X-Etcd-Cluster-ID: 1\r\nX-Stoa-Shards: 3\r\nX-Stoa-Level: 8\r\n\
+                        X-Stoa-Protocol: 6";
+            let _ = write!(io, "HTTP/1.1 200 OK\r\n{ours}\r\n\r\n[{{\"id\":1}}]");
         }
     });
 }
 
 #[test]
 #[ignore = "tests/run system"]
-fn protocol_5_peer_is_logged_and_not_joined() {
-    let targets = two_of_three(&[], &Launch::default());
-    play_protocol_5(&targets[2]);
-    let cause = "it speaks peer protocol 5";
-    wait_for_log(&targets[0], &["no connection to a member", "m3", cause]);
+fn cluster_of_an_older_release_is_not_joined() {
+    let targets = prepare(&[], &Launch::default(), |_| {});
+    play_protocol_6(&targets[2]);
     let mut newcomer = Target::prepare(Kind::Stoa(3), &[EXISTING]).unwrap();
     newcomer.set_members(&[newcomer.named_url(), targets[2].named_url()]);
     let mut process = Process::spawn(&mut newcomer.command(), &newcomer.log_path()).unwrap();
-    process.wait_for_line(cause, 0, WAIT_TIMEOUT).unwrap();
+    process.wait_for_line(REMEDY, 0, WAIT_TIMEOUT).unwrap();
     assert!(!newcomer.store_dir().exists());
 }

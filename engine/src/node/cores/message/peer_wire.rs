@@ -3,7 +3,7 @@
 //!
 //! | tag | message | fields after the tag |
 //! |---|---|---|
-//! | 32 | read revision | token u64, shard u16; since protocol 7, optionally a term u64 |
+//! | 32 | read revision | token u64, shard u16, and optionally a term u64 |
 //! | 33 | revision | token u64, revision i64, index u64, shard u16 |
 //! | 34 | member | the sender only, in the log's membership encoding (`group/codec.rs`) |
 //! | 35 | ask begun | |
