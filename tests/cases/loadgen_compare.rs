@@ -1,4 +1,4 @@
-//! `stoa-loadgen compare` on the reports of real runs and of older builds, and on other files.
+//! `stoa-loadgen compare` on the reports of real runs, and on other files.
 #![allow(clippy::unwrap_used)]
 
 use std::fs;
@@ -115,7 +115,6 @@ fn ranking(a: Value, b: Value, name: &str) -> String {
 #[test]
 fn a_rate_is_ranked_only_if_its_run_supports_that() {
     let cases = json!([
-        [9000, { "operations_in_time": 800, "measured_seconds": 1 }, "A"],
         [9000, { "errors": 7 }, "errors"],
         [9000, { "complete": false }, "ended early"],
         [9000, { "server": { "skips_syncs": true } }, "skipped syncs"],
@@ -296,27 +295,9 @@ fn text_from_a_report_stays_text() {
     }
 }
 
-/// The report without the keys that the first builds did not write.
-fn as_first_builds_wrote(report: &[u8]) -> String {
-    let mut report: Value = serde_json::from_slice(report).unwrap();
-    for (pointer, keys) in [
-        ("", &["server", "target", "runtime"][..]),
-        ("/searches/0", &["plan"]),
-        (
-            "/disks/0",
-            &["inconclusive", "measurements_again", "stoa_pattern"],
-        ),
-    ] {
-        if let Some(Value::Object(object)) = report.pointer_mut(pointer) {
-            object.retain(|key, _| !keys.contains(&key.as_str()));
-        }
-    }
-    report.to_string()
-}
-
 #[test]
 #[ignore = "tests/run system"]
-fn the_reports_of_every_command_compare_also_with_older_ones() {
+fn the_reports_of_every_command_compare() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let server = format!("--endpoints {} --keys 20", target.endpoint());
     let quick = "--trial 200ms --hold 200ms --max-rate 100 --objective p50<20s";
@@ -339,14 +320,13 @@ fn the_reports_of_every_command_compare_also_with_older_ones() {
         let mut command = Command::new(loadgen().unwrap());
         command.args(words.split(' ')).args(["--json", "-"]);
         let run = command.current_dir(target.home()).output().unwrap();
-        let out = compare(as_first_builds_wrote(&run.stdout), &run.stdout);
+        let out = compare(&run.stdout, &run.stdout);
         let mut lines = out.said.lines();
         assert!(
             lines.any(|line| line.contains(figure) && !line.contains("one run only")),
             "{}",
             out.said
         );
-        assert!(out.said.contains("not recorded"), "{}", out.said);
     }
 }
 

@@ -210,8 +210,6 @@ fn a_consistent_read_may_take_three_seconds() {
     let target = Target::start(Kind::Stoa(1), &[]).unwrap();
     let json = play(&target, "--duration 1s --read-every 50ms").end();
     assert_eq!(sum(&json["objectives"], "read of pods", "limit"), 3000);
-    // Under the key of released builds.
-    assert_eq!(json["summary"]["facts"]["changes of pods a second"], "20.0");
 }
 
 #[test]

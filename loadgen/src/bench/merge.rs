@@ -47,8 +47,7 @@ struct Generator {
     run: Run,
     server: Shape,
     target: Notes,
-    /// Version 0.4.0 did not record them.
-    leader_changes: Option<Vec<LeaderChange>>,
+    leader_changes: Vec<LeaderChange>,
     arguments: Value,
     machine: Value,
 }
@@ -204,10 +203,7 @@ fn add(sum: &mut Run, other: &Run) -> Result<(), String> {
 fn report(sum: &Run, all: &[Generator]) -> Report {
     let mut server = all[0].server.clone();
     server.skips_syncs = all.iter().filter_map(|one| one.server.skips_syncs).max();
-    let mut report = server.add_to(show::report(sum));
-    if let Some(changes) = all.iter().find_map(|one| one.leader_changes.as_ref()) {
-        report = add_leader_changes(changes, report);
-    }
+    let mut report = add_leader_changes(&all[0].leader_changes, server.add_to(show::report(sum)));
     let columns = [
         "share",
         "report",

@@ -15,8 +15,7 @@ pub async fn gauge(options: &Options, number: usize, name: &str) -> Option<f64> 
 
 /// The page cache's part of a Stoa's resident memory. `None` for the page of another server.
 pub fn cache_bytes(page: &str) -> Option<f64> {
-    // Older releases have only a gauge for each core.
-    value(page, "stoa_memory_cache_bytes").or_else(|| sum(page, "stoa_core_page_cache_bytes"))
+    value(page, "stoa_memory_cache_bytes")
 }
 
 /// The metric `name` of `page`, summed over its labels.
@@ -72,19 +71,4 @@ async fn get(options: &Options, number: usize, path: &str) -> Option<String> {
     };
     let read = tokio::time::timeout(options.dial_limit(), read).await;
     read.ok().flatten()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::cache_bytes;
-
-    #[test]
-    fn cache_is_read_from_new_and_old_releases() {
-        let old = "stoa_core_page_cache_bytes{core=\"0\"} 1\n\
-                   stoa_core_page_cache_bytes{core=\"1\"} 2\n";
-        let new = format!("{old}stoa_memory_cache_bytes 4\n");
-        assert_eq!(cache_bytes(old), Some(3.0));
-        assert_eq!(cache_bytes(&new), Some(4.0));
-        assert_eq!(cache_bytes("process_resident_memory_bytes 5\n"), None);
-    }
 }

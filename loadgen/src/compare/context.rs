@@ -147,8 +147,6 @@ fn machine(json: &Value) -> Properties {
 
 fn server(json: &Value) -> Properties {
     let mut all = Properties::new();
-    // Older builds recorded only this, and only for `kubernetes`.
-    add(&mut all, "api_version", &json["server_version"]);
     add_all(&mut all, "", &json["server"]);
     add_all(&mut all, "", &json["server"]["settings"]);
     add(&mut all, "quota_bytes", &json["target"]["quota_bytes"]);

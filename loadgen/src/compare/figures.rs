@@ -1,5 +1,5 @@
-//! Picks from each command's report the results that can be compared. A key that a report lacks,
-//! as those of older builds do, gives no figure.
+//! Picks from each command's report the results that can be compared. A key that a report lacks
+//! gives no figure.
 
 use serde_json::Value;
 
@@ -29,7 +29,7 @@ pub fn of(saved: &Saved, other: &Saved) -> Vec<Figure> {
     let (json, mut evidence) = (&saved.json, Evidence::default());
     evidence.load = load_flags(json);
     let is_cut = [&json["ended_early"], &json["interrupted"]].contains(&&true.into());
-    let is_cut = is_cut || json["complete"] == false || warns(json, "run was interrupted");
+    let is_cut = is_cut || json["complete"] == false;
     evidence.void(skips_syncs(json), "skipped syncs");
     evidence.void(is_cut, "ended early");
     let mut figures = Figures {
@@ -45,11 +45,6 @@ pub fn of(saved: &Saved, other: &Saved) -> Vec<Figure> {
         _ => figures.disks(json),
     }
     figures.all
-}
-
-/// Older builds tell some things only in a warning.
-fn warns(json: &Value, words: &str) -> bool {
-    text(&json["summary"]["warnings"]).contains(words)
 }
 
 fn skips_syncs(json: &Value) -> bool {
@@ -136,7 +131,7 @@ impl Figures {
             counts.iter().any(|it| is_positive(it.1)),
         );
         evidence.flattered(has_failed || json["caches_equal"] == false, ERRORS);
-        let was_limit = json["generator"]["was_limit"] == true || warns(json, "of its one CPU");
+        let was_limit = json["generator"]["was_limit"] == true;
         evidence.held_back(was_limit, "generator was the limit");
         evidence.held_back(json["target"]["writes_held_back"] == true, "quota");
     }
@@ -155,19 +150,12 @@ impl Figures {
     }
 
     fn bench(&mut self, json: &Value) {
-        let (is_old, is_closed) = (json["generator"].is_null(), json["loop"] == "closed loop");
+        let is_closed = json["loop"] == "closed loop";
         self.depends_on(json, &["workload", "loop", "keys", "value_size"]);
         self.depends_on(json, if is_closed { &["clients"] } else { &[] });
-        let deletes = text(&json["workload"]).contains("delete");
-        self.evidence.void(is_old && deletes, "deleted absent keys");
         let faults = ("faults found by --check", &json["check"]["faults"]);
         self.failures(json, &[("errors", &json["errors"]), faults]);
-        // The rates of older builds count what was due, however late it ended.
-        let [done, due, seconds] =
-            ["operations_in_time", "operations", "measured_seconds"].map(|key| json[key].as_f64());
-        let in_time = done.zip(seconds).map(|(done, seconds)| done / seconds);
-        let rate = in_time.or(json["operations_per_second"].as_f64());
-        self.add("operations", Unit::Rate, &rate.into());
+        self.add("operations", Unit::Rate, &json["operations_per_second"]);
         self.costs(json);
         self.group = "By operation".to_owned();
         let mix = json["latency_us_by_operation"].as_object();
@@ -175,8 +163,6 @@ impl Figures {
             self.latency(name, latency, &["p50", "p99"]);
         }
         self.group = "By step".to_owned();
-        let is_late = is_old && done < due.map(|due| due * 0.95);
-        self.evidence.flattered(is_late, "fell behind");
         for step in items(&json["steps"]) {
             let asked = Unit::Rate.show(step["rate_asked"].as_f64().unwrap_or_default());
             let name = format!("at {asked}, reached");
@@ -240,7 +226,7 @@ impl Figures {
             if search["keys"] != search["planned_keys"] {
                 self.depends_on(search, &["keys"]);
             }
-            // Older builds never compacted under load, which only spared the writes.
+            // Only a steady state has compactions, which cost the writes and spare the reads.
             let reads = search["workload"] == "get" || search["workload"] == "range";
             self.evidence.load += &(reads || search["steady_state"] == true).to_string();
             let (rate, unbounded) = (&search["operations_per_second"], self.evidence.clone());

@@ -66,8 +66,6 @@ impl Report {
             debug_assert!(taken.is_none(), "{key} is a key of the envelope");
         }
         let fact = |(name, value): &(String, String)| (name.clone(), Value::from(value.clone()));
-        let mut facts = super::released_facts::of(self);
-        facts.extend(self.facts.iter().map(fact));
         let envelope = Envelope {
             format: FORMAT,
             version: JSON_VERSION,
@@ -81,7 +79,7 @@ impl Report {
                 title: &self.title,
                 tone: self.verdict.as_ref().map(|(tone, _)| tone.name()),
                 verdict: self.verdict.as_ref().map(|(_, text)| text.as_str()),
-                facts,
+                facts: self.facts.iter().map(fact).collect(),
                 warnings: self.parts.iter().filter_map(Part::warning).collect(),
             },
             own,

@@ -8,7 +8,6 @@ mod envelope;
 mod html;
 mod plot;
 mod publish;
-mod released_facts;
 mod run;
 mod terminal;
 

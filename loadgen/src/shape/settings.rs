@@ -43,7 +43,7 @@ pub fn of<'a>(members: impl Iterator<Item = &'a Value>) -> BTreeMap<String, Stri
     all.into_iter().map(joined).collect()
 }
 
-/// Stoa tells what is in effect. Of etcd, and of Stoa 0.4.0, only the command line is known.
+/// Stoa tells what is in effect. Of etcd, only the command line is known.
 fn of_member(variables: &Value) -> Vec<(String, String)> {
     if let Some(settings) = variables["stoa.settings"].as_object() {
         return Vec::from_iter(settings.iter().map(|(name, it)| (name.clone(), text(it))));

@@ -170,17 +170,3 @@ fn only_the_write_in_flight_may_be_torn() {
         }
     }
 }
-
-#[test]
-#[ignore = "tests/run system"]
-fn file_of_version_0_1_verifies() {
-    let mut host = Host::new();
-    let mut file = vec![1; 64 << 20];
-    file[4096..4124]
-        .copy_from_slice(b"STOAPCUT\0\0\0\0\0\0\0\x17\x01\0\0\0\0\0\0\0\x06\x6e\x8f\x76");
-    fs::write(host.path(RECORDS), file).unwrap();
-    for (number, code, words) in [(1, 0, "intact"), (2, 4, "LOST: 1 of 2")] {
-        host.source = format!("--promised=1700000000000000:{number}");
-        host.verify("after", code, words);
-    }
-}

@@ -7,8 +7,8 @@
 //! - Bytes 24..28: CRC32C of all other bytes.
 //! - Bytes 28..4096: filler.
 //!
-//! A record's slot is its number times [`STRIDE`] (1 in version 0.1), modulo the file's slots. Only
-//! one write is in flight, so the only older record a power cut may damage is the one it replaces.
+//! A record's slot is its number times [`STRIDE`], modulo the file's slots. Only one write is in
+//! flight, so the only older record a power cut may damage is the one it replaces.
 
 use std::fs::{self, File};
 use std::io::{self, IoSlice};
@@ -86,9 +86,8 @@ impl RecordFile {
         Ok(RecordFile { file, slots })
     }
 
-    fn offset(&self, run: RunId, number: u64) -> u64 {
-        let stride = if run.is_timestamp() { 1 } else { STRIDE };
-        (u128::from(number) * stride % u128::from(self.slots)) as u64 * RECORD_BYTES as u64
+    fn offset(&self, number: u64) -> u64 {
+        (u128::from(number) * STRIDE % u128::from(self.slots)) as u64 * RECORD_BYTES as u64
     }
 
     /// Returns once the disk has acknowledged the record as durable.
@@ -99,7 +98,7 @@ impl RecordFile {
         block[16..24].copy_from_slice(&record.number.to_le_bytes());
         let sum = checksum(&block);
         block[24..28].copy_from_slice(&sum);
-        let at = self.offset(record.run, record.number);
+        let at = self.offset(record.number);
         let is_flush_due = sync == Sync::Both && record.number.is_multiple_of(FLUSH_EVERY);
         if sync == Sync::Fdatasync || is_flush_due {
             self.file.write_all_at(&block, at)?;
@@ -112,13 +111,10 @@ impl RecordFile {
         }
     }
 
-    /// Whatever intact record is in the slot where `run` puts `number`.
-    pub fn read(&self, run: RunId, number: u64) -> io::Result<Option<Record>> {
+    /// Whatever intact record is in the slot of `number`.
+    pub fn read(&self, number: u64) -> io::Result<Option<Record>> {
         let mut block = [0; RECORD_BYTES];
-        match self
-            .file
-            .read_exact_at(&mut block, self.offset(run, number))
-        {
+        match self.file.read_exact_at(&mut block, self.offset(number)) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
             read => read?,
         }
@@ -132,10 +128,9 @@ impl RecordFile {
         }))
     }
 
-    /// The run whose first slot holds a record, in either layout.
+    /// The run whose first slot holds a record.
     pub fn run(&self) -> Option<RunId> {
-        let first = |layout| Some(self.read(RunId(layout), 1).ok()??.run);
-        first(u64::MAX).or_else(|| first(0))
+        Some(self.read(1).ok()??.run)
     }
 }
 

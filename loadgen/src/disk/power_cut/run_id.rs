@@ -1,7 +1,7 @@
 //! The ID of a writer's run. It carries what the verifier must know even if the disk lost
 //! everything, since the observer and `--promised` keep it off that disk.
 //!
-//! - Bit 63: set. If it is clear, the ID is version 0.1's: the start in nanoseconds since 1970.
+//! - Bit 63: set.
 //! - Bits 44..63: a hash of the kernel's boot ID.
 //! - Bits 28..44: a hash of the directory's file system and inode.
 //! - Bits 12..28: random.
@@ -13,7 +13,6 @@ use std::str::FromStr;
 use std::{fmt, fs, io};
 
 use crc32c::crc32c;
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::disk::files::named;
 
@@ -31,13 +30,9 @@ impl RunId {
         RunId((fields << 12) | u64::from(crc32c(&fields.to_le_bytes()) & 0xfff))
     }
 
-    pub fn is_timestamp(self) -> bool {
-        self.0 >> 63 == 0
-    }
-
     /// Whether the checksum shows that a writer made this ID.
     pub fn is_valid(self) -> bool {
-        !self.is_timestamp() && self == RunId::with_checksum(self.0 >> 12)
+        self.0 >> 63 == 1 && self == RunId::with_checksum(self.0 >> 12)
     }
 
     pub fn began_in(self, dir: &Path) -> bool {
@@ -45,11 +40,7 @@ impl RunId {
     }
 
     pub fn began_in_this_boot(self) -> io::Result<bool> {
-        if !self.is_timestamp() {
-            return Ok(self.0 >> 44 == boot_tag()?);
-        }
-        let age = clock_gettime(ClockId::Realtime).tv_sec - (self.0 / 1_000_000_000) as i64;
-        Ok((0..=clock_gettime(ClockId::Boottime).tv_sec).contains(&age))
+        Ok(self.0 >> 44 == boot_tag()?)
     }
 }
 

@@ -51,7 +51,7 @@ fn check(file: &RecordFile, run: RunId, promised: u64, is_typed: bool) -> io::Re
     let first = beyond.saturating_sub(file.slots).max(1);
     let (mut lost, mut highest, mut has_ended) = (Vec::new(), 0, false);
     for number in first..=beyond {
-        let found = match file.read(run, number) {
+        let found = match file.read(number) {
             Err(_) if number > promised => None,
             found => found?.filter(|found| found.run == run),
         };
