@@ -21,7 +21,7 @@ use super::schedule::Schedule;
 use super::segment::{Batch, Writer};
 use super::settings::Settings;
 use super::snapshot::{AuthState, Job, Taken};
-use crate::remote::{self, Changes, Member, Members, Remote, needs_root};
+use crate::remote::{self, Changes, Members, Remote, needs_root};
 
 /// The least time between batches, and so the precision of a restore to a moment.
 const BATCH_TIME: Duration = Duration::from_millis(100);
@@ -100,9 +100,7 @@ impl<'a> Session<'a> {
     async fn follow(&mut self) -> Result<Infallible, Error> {
         let remote = self.remote.clone();
         let lost = |status: Status| remote.error(&status);
-        let stream = Member::connect(self.at.member.options.clone()).await?;
-        self.at.check_same(&stream.header).map_err(lost)?;
-        let changes = Changes::through(stream.remote, remote.clone(), self.at.revision);
+        let changes = Changes::after(remote.clone(), self.at.revision);
         let mut last_auth = None;
         let mut sync_at = Instant::now();
         let mut next = NextSnapshot::Waiting;

@@ -45,19 +45,8 @@ pub struct Changes {
 impl Changes {
     /// Follows the changes after the revision `last`.
     pub fn after(remote: Rc<Remote>, last: i64) -> Self {
-        Self::through(remote.clone(), remote, last)
-    }
-
-    /// Like [`Self::after`], but the watch alone uses `stream`. Earlier builds of Stoa answer no
-    /// call on a connection whose watch waits for its reader.
-    pub fn through(stream: Rc<Remote>, remote: Rc<Remote>, last: i64) -> Self {
         let (out, batches) = flume::bounded(1);
-        let watcher = Watcher {
-            stream,
-            remote,
-            last,
-            out,
-        };
+        let watcher = Watcher { remote, last, out };
         let (task, _task) = watcher.run().remote_handle();
         drop(spawn_scheduled(task));
         Self { batches, _task }
@@ -75,7 +64,6 @@ impl Changes {
 }
 
 struct Watcher {
-    stream: Rc<Remote>,
     remote: Rc<Remote>,
     /// The last revision that was sent to `out`.
     last: i64,
@@ -106,9 +94,9 @@ impl Watcher {
             if self.remote.is_compacted(self.last.max(1)).await? {
                 return Err(compacted(self.last + 1));
             }
-            let link = self.stream.link().await?;
+            let link = self.remote.link().await?;
             if let Err(status) = self.watch_on(&link).await {
-                self.stream.leave_after(&link, &status);
+                self.remote.leave_after(&link, &status);
                 return Err(status);
             }
         }
@@ -128,7 +116,7 @@ impl Watcher {
         let request = pb::WatchRequest { request_union };
         let mut body = start(link, Method::Watch, &request, Keep::Fields)?;
         let mut batch = Vec::new();
-        while self.stream.uses(link) {
+        while self.remote.uses(link) {
             let Ok(first) = within(SILENT_MAX, body.next_fields().map(Ok)).await else {
                 self.remote.revision().await?;
                 continue;
