@@ -111,7 +111,7 @@ fn migration() {
 #[test]
 #[ignore = "tests/run release"]
 fn upgrade_and_go_back() {
-    let old = peer::built().unwrap().join("released/0.1.0/stoa");
-    assert!(old.exists(), "no Stoa 0.1.0: run tests/peer/released");
+    let old = peer::built().unwrap().join("released/0.5.0/stoa");
+    assert!(old.exists(), "no Stoa 0.5.0: run tests/peer/released");
     run_with("upgrade_and_go_back", &[("STOA_OLD", &old)]);
 }

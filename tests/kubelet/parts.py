@@ -118,7 +118,7 @@ def patches(cluster: Cluster) -> None:
     objects, patched = cluster.write(), node.container()
     cluster.upgrade(f"--patches {PATCHES}")
     check(node.container() == patched, "an upgrade with the patches keeps them")
-    objects = cluster.expect(objects, "an upgrade with the patches of 0.2.0")
+    objects = cluster.expect(objects, "an upgrade with a patch that sets the image")
 
     cluster.follow("kubernetes#record-the-image", "kubernetes#if-a-patch-sets-the-image")
     cluster.upgrade()

@@ -1,4 +1,4 @@
-"""Upgrades a cluster of Stoa 0.1.0, whose program STOA_OLD names, and takes it back."""
+"""Upgrades a cluster of the previous release, whose program STOA_OLD names, and takes it back."""
 
 import json
 import os
@@ -29,14 +29,15 @@ def upgrade_and_go_back(pages: Pages) -> None:
         for host in hosts:
             install(host, program)
             version = json.loads(host.run(restart).splitlines()[-1])["stoa"]
-            check((version == "0.1.0") == (program == old), f"{version} is that of {program}")
+            installed = host.sh("stoa --version")
+            check(f"Stoa Version: {version}\n" in installed, f"{version} is that of {program}")
             check_cluster(hosts)
 
     a = hosts[0]
     a.run(prepare)
     roll_out(new)
     level = "curl -fsSi http://$IP:2380/version"
-    wait("the new format is in use", lambda: "X-Stoa-Level: 7" not in a.sh(level))
+    wait("the new format is in use", lambda: "X-Stoa-Level: 9" in a.sh(level))
     a.run(pages["upgrade#go-back"][0])
     wait("all have the old format", lambda: all(map(may_go_back, hosts)))
     roll_out(old)

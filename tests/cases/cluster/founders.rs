@@ -37,7 +37,7 @@ fn shards_of(target: &Target) -> u64 {
     each.iter().sum()
 }
 
-pub(super) fn all_serve_with(targets: &[Target], shards: u64) {
+fn all_serve_with(targets: &[Target], shards: u64) {
     run(async {
         let client = connect(&targets[0]).await;
         for n in 0..20 {

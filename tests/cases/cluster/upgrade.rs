@@ -1,18 +1,21 @@
-//! A cluster of each release, which `tests/peer/released` builds, is upgraded to this build a
-//! member at a time while clients use it.
+//! A cluster of the previous release, which `tests/peer/released` builds, is upgraded to this build
+//! a member at a time while clients use it, taken back, and upgraded again.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
+use engine::level;
 use testkit::client::{Client, pair, pb, put_op, range_op, run, txn};
 use testkit::limit::Deadline;
 use testkit::target::{Kind, Launch, Target};
-use testkit::{node, peer};
+use testkit::{node, peer, wait};
 use tests::clients::Clients;
-use tests::snapshots::{LEVEL, command, said, tools};
+use tests::snapshots::{LEVEL, command, said, text, tools};
 use tests::users;
 
 use super::{TIMEOUT, WRITERS, answered, ask, connect, lead};
@@ -21,25 +24,31 @@ mod calls;
 
 const KIND: Kind = Kind::Stoa(4);
 
+/// A long timeout prevents spurious elections on a busy machine.
+const PATIENT: &str = "--election-timeout=5000";
+
+/// The exit codes of a release that meets files, or a cluster, of a newer format.
+const NEWER_FORMAT: i32 = 13;
+const OUTDATED: i32 = 25;
+
 const LEASE: i64 = 7;
 const TTL: i64 = 60;
 
 /// Enough values of 100 kB that a response with all of them does not fit one message of a peer.
 const LARGE_VALUES: usize = 8;
 
-fn released(version: &str) -> PathBuf {
+fn released() -> PathBuf {
     let given = std::env::var_os("STOA_RELEASED_BIN").map(PathBuf::from);
-    let built = format!("released/{version}/stoa");
-    let path = given.unwrap_or_else(|| peer::built().unwrap().join(built));
+    let path = given.unwrap_or_else(|| peer::built().unwrap().join("released/0.5.0/stoa"));
     path.canonicalize().unwrap_or_else(|why| {
         let remedy = "run tests/peer/released, or set STOA_RELEASED_BIN to the path of one";
         panic!("no released Stoa at {}: {why}: {remedy}", path.display())
     })
 }
 
-fn launch_of(version: &str) -> Launch {
+fn released_launch() -> Launch {
     Launch {
-        program: Some(released(version)),
+        program: Some(released()),
         ..Launch::default()
     }
 }
@@ -123,12 +132,75 @@ async fn serves(member: &Target) {
     assert_eq!(sizes, [100_000; LARGE_VALUES], "{addr}");
 }
 
-/// Upgrades the members in their order. The last one leads at first, and `leader` after each step.
-fn upgrade_under(version: &str, leader: usize) {
-    let launch = launch_of(version);
-    // A long timeout prevents spurious elections on a busy machine.
-    let patient = ["--election-timeout", "5000"];
-    let mut targets = Target::cluster_as(&KIND, 3, &patient, &launch).unwrap();
+fn etcdctl(target: &Target, args: &[&str]) -> Command {
+    let [etcdctl, ..] = tools(LEVEL);
+    let mut command = command(&etcdctl, &["--command-timeout=3m", "--endpoints"]);
+    command.arg(target.endpoint()).args(args);
+    command
+}
+
+/// Waits until each member names `level` as the cluster's, and then has it write a checkpoint.
+fn checkpoint_at(targets: &[Target], level: u16) {
+    for target in targets {
+        wait::until(|| {
+            let (mut io, mut page) = (
+                TcpStream::connect(target.peer_addr()).unwrap(),
+                String::new(),
+            );
+            io.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n")
+                .unwrap();
+            io.read_to_string(&mut page).unwrap();
+            wait::check(page.contains(&format!("X-Stoa-Level: {level}\r\n")), page)
+        });
+        said(etcdctl(target, &["defrag"])).unwrap();
+    }
+}
+
+fn stop(target: &mut Target) {
+    let ended = target.stop().unwrap().unwrap();
+    assert!(ended.success(), "{} ended with {ended}", target.addr());
+}
+
+fn start_as(target: &mut Target, program: &Path) {
+    target.set_program(program.to_owned());
+    target.restart().unwrap();
+}
+
+/// Requests the downgrade, and waits until every member allows the previous release.
+fn downgrade(targets: &[Target]) {
+    let log = |target: &Target| target.process().log_text();
+    let lengths: Vec<usize> = targets.iter().map(|it| log(it).len()).collect();
+    said(etcdctl(&targets[0], &["downgrade", "enable", "3.7"])).unwrap();
+    for (target, length) in targets.iter().zip(lengths) {
+        wait::until(|| {
+            let new = log(target).split_off(length);
+            wait::check(
+                new.contains("the previous release can open the data directory"),
+                new,
+            )
+        });
+    }
+}
+
+/// Waits until every member reports that no downgrade is in progress.
+fn wait_for_end_of_downgrade(targets: &[Target]) {
+    for target in targets {
+        wait::until(|| {
+            let status: pb::StatusResponse =
+                run(async { ask(&connect(target).await, "Maintenance/Status", &()).await });
+            let is_over = status.downgrade_info.is_some_and(|it| !it.enabled);
+            wait::check(is_over, "the downgrade goes on")
+        });
+    }
+}
+
+/// Takes `members` of the previous release to this build, back, and to this build again, each time
+/// in their order. The last one leads at first, and `leader` after each step.
+fn upgrade_twice(members: usize, leader: usize) {
+    let (old, new) = (released(), node::stoa().unwrap());
+    // A member that healed would hide that it cannot open its own files.
+    let flags = [PATIENT, "--heal-damage=false"];
+    let mut targets = Target::cluster_as(&KIND, members, &flags, &released_launch()).unwrap();
     run(async { fill(&connect(&targets[0]).await).await });
     let addrs: Vec<SocketAddr> = targets.iter().map(Target::addr).collect();
     let (keeps, until) = channel();
@@ -136,23 +208,50 @@ fn upgrade_under(version: &str, leader: usize) {
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
     let all_serve_under = |targets: &[Target], leader| {
         run(lead(targets, leader));
-        clients.more(200).unwrap();
+        clients.more(100).unwrap();
         for (at, member) in targets.iter().enumerate() {
             run(serves(member));
-            run(calls::through(member, &targets[(at + 1) % 3]));
+            run(calls::through(member, &targets[(at + 1) % members]));
+        }
+    };
+    let roll_out = |targets: &mut [Target], program: &Path, end: fn(&mut Target)| {
+        for at in 0..members {
+            end(&mut targets[at]);
+            if members > 1 {
+                // These writes need both other members, and the stopped one must catch up on them.
+                clients.more(50).unwrap();
+            }
+            start_as(&mut targets[at], program);
+            all_serve_under(targets, leader);
         }
     };
 
-    all_serve_under(&targets, 2);
-    for at in 0..3 {
-        let ended = targets[at].stop().unwrap().unwrap();
-        assert!(ended.success(), "member {at} ended with {ended}");
-        // These need both other members, whatever their builds, and this one must catch up on them.
-        clients.more(100).unwrap();
-        targets[at].become_kind(KIND).unwrap();
-        targets[at].restart().unwrap();
-        all_serve_under(&targets, leader);
-    }
+    all_serve_under(&targets, members - 1);
+    roll_out(&mut targets, &new, stop);
+    checkpoint_at(&targets, level::LEVEL);
+
+    // The refusal harms nothing.
+    stop(&mut targets[0]);
+    targets[0].set_program(old.clone());
+    let (status, output) = targets[0].refused().unwrap();
+    assert!(
+        matches!(status.code(), Some(NEWER_FORMAT | OUTDATED)),
+        "{output}"
+    );
+    start_as(&mut targets[0], &new);
+    all_serve_under(&targets, leader);
+
+    downgrade(&targets);
+    roll_out(&mut targets, &old, stop);
+    wait_for_end_of_downgrade(&targets);
+    // The previous release replaces files that this build has written, and logs more after that.
+    checkpoint_at(&targets, level::OLDEST);
+    clients.more(100).unwrap();
+
+    roll_out(&mut targets, &new, Target::kill);
+    checkpoint_at(&targets, level::LEVEL);
+    // This build now starts from files of its own again.
+    roll_out(&mut targets, &new, stop);
 
     drop(keeps);
     keeper.join().expect("the lease is kept");
@@ -162,140 +261,84 @@ fn upgrade_under(version: &str, leader: usize) {
 
 #[test]
 #[ignore = "tests/run release"]
-fn members_of_0_1_are_upgraded_under_an_old_leader() {
-    upgrade_under("0.1.0", 2);
+fn members_are_upgraded_twice_under_an_old_leader() {
+    upgrade_twice(3, 2);
 }
 
 #[test]
 #[ignore = "tests/run release"]
-fn members_of_0_1_are_upgraded_under_a_new_leader() {
-    upgrade_under("0.1.0", 0);
+fn members_are_upgraded_twice_under_a_new_leader() {
+    upgrade_twice(3, 0);
 }
 
 #[test]
 #[ignore = "tests/run release"]
-fn members_of_0_2_are_upgraded_under_an_old_leader() {
-    upgrade_under("0.2.0", 2);
+fn single_member_is_upgraded_twice() {
+    upgrade_twice(1, 0);
 }
 
 #[test]
 #[ignore = "tests/run release"]
-fn members_of_0_2_are_upgraded_under_a_new_leader() {
-    upgrade_under("0.2.0", 0);
-}
-
-#[test]
-#[ignore = "tests/run release"]
-fn members_of_0_3_are_upgraded_under_an_old_leader() {
-    upgrade_under("0.3.0", 2);
-}
-
-#[test]
-#[ignore = "tests/run release"]
-fn members_of_0_3_are_upgraded_under_a_new_leader() {
-    upgrade_under("0.3.0", 0);
-}
-
-#[test]
-#[ignore = "tests/run release"]
-fn members_of_0_4_are_upgraded_under_an_old_leader() {
-    upgrade_under("0.4.0", 2);
-}
-
-#[test]
-#[ignore = "tests/run release"]
-fn members_of_0_4_are_upgraded_under_a_new_leader() {
-    upgrade_under("0.4.0", 0);
-}
-
-/// Apart from the upgrades under load, whose clients do not log in.
-#[test]
-#[ignore = "tests/run release"]
-fn permissions_change_at_once_in_a_mixed_cluster() {
-    for version in ["0.1.0", "0.2.0", "0.3.0", "0.4.0"] {
-        let flags = ["--election-timeout=5000", "--bcrypt-cost=4"];
-        let mut targets =
-            Target::prepare_cluster_as(&KIND, 3, &flags, &launch_of(version)).unwrap();
-        targets[0].become_kind(KIND).unwrap();
-        Target::restart_all(&mut targets).unwrap();
-        run(async {
-            users::secure(&connect(&targets[0]).await).await;
-            for leader in [0, 2] {
-                // `lead` does not log in.
-                let root = calls::as_user(&targets[0], "root").await;
-                let () = ask(&root, "Auth/AuthDisable", &()).await;
-                // It asks each member for its status, which does not wait for the leader.
-                for target in &targets {
-                    connect(target).await.get("k", "l").await.unwrap();
-                }
-                lead(&targets, leader).await;
-                let () = ask(&connect(&targets[0]).await, "Auth/AuthEnable", &()).await;
-                calls::change_permissions(&targets).await;
-            }
-        });
-    }
-}
-
-/// The new index format is written only once all members can read it, and not after a downgrade.
-#[test]
-#[ignore = "tests/run release"]
-fn members_can_return_to_0_1() {
-    let launch = launch_of("0.1.0");
-    let mut targets = Target::cluster_as(&KIND, 3, &["--election-timeout=5000"], &launch).unwrap();
+fn members_go_back_without_a_downgrade_until_the_last_is_upgraded() {
+    let mut targets = Target::cluster_as(&KIND, 3, &[PATIENT], &released_launch()).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
-    let [etcdctl, ..] = tools(LEVEL);
-    let ask = |target: &Target, args: &[&str]| {
-        let mut asked = command(
-            &etcdctl,
-            &["--command-timeout=3m", "--endpoints", &target.endpoint()],
-        );
-        asked.args(args);
-        said(asked).unwrap();
-    };
-    let manifest_version =
-        |it: &Target| std::fs::read(it.store_dir().join("checkpoint/MANIFEST")).unwrap()[8];
-    let switch = |target: &mut Target, program: PathBuf| {
-        target.stop().unwrap();
-        target.set_program(program);
-        target.restart().unwrap();
-        clients.more(50).unwrap();
-        ask(target, &["defrag"]);
-    };
-    for target in &mut targets[..2] {
-        switch(target, node::stoa().unwrap());
-        assert_eq!(manifest_version(target), 2);
-    }
-    switch(&mut targets[2], node::stoa().unwrap());
-    let deadline = Deadline::start();
-    while let Some(target) = targets.iter().find(|it| manifest_version(it) != 3) {
-        deadline.check();
-        ask(target, &["defrag"]);
-    }
-    ask(&targets[0], &["downgrade", "enable", "3.7"]);
-    for target in &mut targets {
-        while !target
-            .process()
-            .log_text()
-            .contains("the previous release can open")
-        {
-            deadline.check();
-            clients.more(10).unwrap();
+    for program in [node::stoa().unwrap(), released()] {
+        for target in &mut targets[..2] {
+            stop(target);
+            start_as(target, &program);
+            clients.more(50).unwrap();
         }
-        switch(target, released("0.1.0"));
+        checkpoint_at(&targets, level::OLDEST);
+        if program != released() {
+            // The leader's release would take this for a downgrade to its own predecessor.
+            run(lead(&targets, 2));
+            let asked = etcdctl(&targets[0], &["downgrade", "enable", "3.7"]).output();
+            let told = text(&asked.unwrap());
+            assert!(told.contains("invalid downgrade target version"), "{told}");
+        }
     }
     run(clients.end().unwrap().check(&targets)).unwrap();
 }
 
 #[test]
 #[ignore = "tests/run release"]
-fn founders_take_the_shard_count_of_a_released_one() {
-    let launch = launch_of("0.1.0");
-    let kind = Kind::StoaByDefault;
-    let mut targets = Target::prepare_cluster_as(&kind, 3, &["--cores=1"], &launch).unwrap();
-    for target in &mut targets[1..] {
-        target.become_kind(kind.clone()).unwrap();
-    }
-    Target::restart_all(&mut targets[..2]).unwrap();
-    targets[2].restart().unwrap();
-    super::founders::all_serve_with(&targets, 4);
+fn previous_release_cannot_join_an_upgraded_cluster() {
+    let first = Target::start(KIND, &[]).unwrap();
+    let mut newcomer = Target::newcomer(&first).unwrap();
+    let urls = format!("--peer-urls={}", newcomer.peer_url());
+    said(etcdctl(
+        &first,
+        &["member", "add", "old", "--learner", &urls],
+    ))
+    .unwrap();
+    newcomer.set_program(released());
+    let (status, output) = newcomer.refused().unwrap();
+    assert_eq!(status.code(), Some(OUTDATED), "{output}");
+    assert!(output.contains("etcdctl downgrade enable 3.7"), "{output}");
+    start_as(&mut newcomer, &node::stoa().unwrap());
+}
+
+/// Apart from the upgrades under load, whose clients do not log in.
+#[test]
+#[ignore = "tests/run release"]
+fn permissions_change_at_once_in_a_mixed_cluster() {
+    let flags = [PATIENT, "--bcrypt-cost=4"];
+    let mut targets = Target::prepare_cluster_as(&KIND, 3, &flags, &released_launch()).unwrap();
+    targets[0].become_kind(KIND).unwrap();
+    Target::restart_all(&mut targets).unwrap();
+    run(async {
+        users::secure(&connect(&targets[0]).await).await;
+        for leader in [0, 2] {
+            // `lead` does not log in.
+            let root = calls::as_user(&targets[0], "root").await;
+            let () = ask(&root, "Auth/AuthDisable", &()).await;
+            // It asks each member for its status, which does not wait for the leader.
+            for target in &targets {
+                connect(target).await.get("k", "l").await.unwrap();
+            }
+            lead(&targets, leader).await;
+            let () = ask(&connect(&targets[0]).await, "Auth/AuthEnable", &()).await;
+            calls::change_permissions(&targets).await;
+        }
+    });
 }
