@@ -188,6 +188,16 @@ pub fn check_response_size(bytes: u64) -> Result<(), Error> {
 }
 
 impl Error {
+    /// For a member whose history is not that of its cluster, as `evidence` shows.
+    pub fn diverged(evidence: &str) -> Self {
+        Self::Identity(format!(
+            "{evidence}: the other members have lost data that this one has, or were founded \
+             anew; this member's files are unchanged; to keep its data and discard theirs, stop \
+             them and start it with --force-new-cluster; to rejoin them, move its data aside and \
+             start with --initial-cluster-state existing"
+        ))
+    }
+
     /// The error for a release of level `has` ([`crate::level`]) that reads data of level `needed`.
     pub fn outdated(needed: u16, has: u16) -> Self {
         let minor = crate::level::minor_version(has);

@@ -45,6 +45,11 @@ id!(
     Epoch(u64)
 );
 id!(
+    /// A random number that tells a member's store from its earlier ones, and from those of other
+    /// clusters with the same IDs. 0 stands for a file that names no store.
+    StoreId(u32)
+);
+id!(
     /// A member of the cluster, as etcd's member id.
     MemberId(u64)
 );

@@ -39,8 +39,11 @@ impl Damage {
 
 /// Ends a start that could not open the store, or has the next process heal it.
 pub fn on_failed_start(config: &Config, exit: &Exit) -> ! {
+    let heals = is_enabled(config) && config.expects_members();
+    let aside = Aside::of(&config.data_dir, config.wal_dir.as_deref());
     match exit {
-        Exit::Corruption(what) if is_enabled(config) && config.expects_members() => {
+        Exit::Corruption(what) if heals => Damage::Found(what.clone()).hand_over(),
+        Exit::BadConfig(what) if heals && aside.has_only_log() => {
             Damage::Found(what.clone()).hand_over()
         }
         _ => fatal::exit(exit),

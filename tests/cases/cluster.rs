@@ -49,6 +49,7 @@ mod rejoin;
 mod releases;
 mod renewals;
 mod secured;
+mod slips;
 mod slow_disks;
 mod transport;
 mod unstarted;

@@ -204,7 +204,7 @@ fn wal_dir_is_honoured() {
     // Without its log the server must not begin a new one.
     target.set_extra(&[]);
     let (status, text) = target.refused().unwrap();
-    assert_eq!(status.code(), Some(21), "{text}");
+    assert_eq!(status.code(), Some(10), "{text}");
     assert!(text.contains("--wal-dir"), "{text}");
     target.set_extra(&["--wal-dir", wal.to_str().unwrap()]);
     target.restart().unwrap();

@@ -326,7 +326,7 @@ fn options(id: u64, caches_pages: bool) -> NodeOptions {
     let mut options = node::options(&SHAPE);
     let others = FOUNDERS.into_iter().filter(|other| *other != id);
     options.others = others.map(|other| (MemberId(other), peer(other))).collect();
-    options.identity = Identity::new(7, id);
+    options.identity = Identity::new(7, id).with_store(options.identity.store);
     options.peer = Peer {
         level: options.peer.level,
         ..peer(id)

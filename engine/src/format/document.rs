@@ -1,5 +1,5 @@
-//! A document is a small file that is written whole and replaced atomically. The superblock and the
-//! manifest use this format.
+//! A document is a small file that is written whole and replaced atomically. The superblock, the
+//! manifest and the slots of the witness use this format.
 //!
 //! | offset | bytes | field (little endian) |
 //! |---|---|---|
@@ -8,7 +8,8 @@
 //! | 10 | 2 | zero |
 //! | 12 | 4 | length of the payload, bytes |
 //! | 16 | 4 | CRC32C of everything behind this header, padding included |
-//! | 20 | 8 | zero |
+//! | 20 | 4 | the store, or zero |
+//! | 24 | 4 | zero |
 //! | 28 | 4 | CRC32C of bytes 0..28 |
 //! | 32 | | payload: an rkyv archive, its root last |
 //! | | | zeros up to the next block |
@@ -21,6 +22,7 @@ use rkyv::util::AlignedVec;
 use super::fault::{Fault, IoContext, join};
 use super::raw::{put, u16_at, u32_at};
 use crate::env::{DirectBuf, Disk, OpenMode, none_if_missing};
+use crate::ids::StoreId;
 use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
 
 pub const HEAD_BYTES: usize = 32;
@@ -35,6 +37,11 @@ pub struct Kind {
 impl Kind {
     /// Returns the file contents for `payload`, padded to a multiple of the block size.
     pub fn encode(&self, payload: &[u8]) -> Vec<u8> {
+        self.encode_for(StoreId(0), payload)
+    }
+
+    /// As [`Kind::encode`], for a document that names its store.
+    pub fn encode_for(&self, store: StoreId, payload: &[u8]) -> Vec<u8> {
         let payload_len = u32::try_from(payload.len()).expect("a document is far below 4 GiB");
         let mut image = vec![0; (HEAD_BYTES + payload.len()).next_multiple_of(BLOCK_BYTES)];
         image[HEAD_BYTES..HEAD_BYTES + payload.len()].copy_from_slice(payload);
@@ -43,6 +50,7 @@ impl Kind {
         put(&mut image, 8, self.version.to_le_bytes());
         put(&mut image, 12, payload_len.to_le_bytes());
         put(&mut image, 16, crc.to_le_bytes());
+        put(&mut image, 20, store.0.to_le_bytes());
         let head_crc = crc32c::crc32c(&image[..28]);
         put(&mut image, 28, head_crc.to_le_bytes());
         image
@@ -83,6 +91,18 @@ impl Kind {
         payload.extend_from_slice(&image[HEAD_BYTES..HEAD_BYTES + payload_len]);
         Ok(payload)
     }
+}
+
+/// The store that a document names. [`Kind::decode`] must have accepted `image`.
+pub fn store_of(image: &[u8]) -> StoreId {
+    StoreId(u32_at(image, 20))
+}
+
+/// The document at the start of `bytes`, by the length that its header gives.
+pub fn within(bytes: &[u8]) -> &[u8] {
+    let len = |head| (HEAD_BYTES + u32_at(head, 12) as usize).next_multiple_of(BLOCK_BYTES);
+    let end = bytes.get(..HEAD_BYTES).map(len);
+    end.and_then(|end| bytes.get(..end)).unwrap_or(bytes)
 }
 
 /// A copy of `image` with the length that its header gives, and zeros for all but the payload.

@@ -7,6 +7,10 @@ use thiserror::Error;
 
 use crate::error::{Class, Error, IoFailure};
 
+/// What the operator is told about a file of another store.
+pub const OTHER_STORE: &str = "belongs to another store than the superblock; check --data-dir, \
+    --wal-dir and the volumes that are mounted there";
+
 /// A file error. It is `Clone` so that callers who share one read can share its result.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum Fault {
@@ -51,6 +55,9 @@ pub enum Fault {
         cluster: u64,
         member: u64,
     },
+    /// The file has this member's IDs, but was written for an earlier store or another cluster.
+    #[error("{path}: {OTHER_STORE}")]
+    OtherStore { path: String },
     /// An I/O error that cannot be retried. The node must stop.
     #[error(transparent)]
     Io(IoFailure),
@@ -103,7 +110,7 @@ impl Fault {
     /// Whether the file is damaged, missing or misplaced, and not merely out of reach.
     pub fn is_damage(&self) -> bool {
         match self {
-            Self::Corrupt { .. } | Self::Foreign { .. } => true,
+            Self::Corrupt { .. } | Self::Foreign { .. } | Self::OtherStore { .. } => true,
             Self::Io(failure) => failure.is_damage(),
             Self::NoSpace { .. } | Self::Newer { .. } | Self::Older { .. } => false,
         }
@@ -137,7 +144,8 @@ impl From<Fault> for Error {
             Fault::Corrupt { .. }
             | Fault::Newer { .. }
             | Fault::Older { .. }
-            | Fault::Foreign { .. } => Self::Damaged(fault.to_string()),
+            | Fault::Foreign { .. }
+            | Fault::OtherStore { .. } => Self::Damaged(fault.to_string()),
         }
     }
 }

@@ -6,13 +6,14 @@
 use std::ops::Range;
 
 use rkyv::util::AlignedVec;
+use rkyv::with::Skip;
 use rkyv::{Archive, Deserialize, Serialize, rancor};
 
 use super::checkpoint::IndexHead;
 use super::document::{self, Kind};
 use super::fault::Fault;
 use super::identity::Identity;
-use crate::ids::ShardId;
+use crate::ids::{ShardId, StoreId};
 
 pub const MANIFEST: Kind = Kind {
     magic: *b"STOAMNFT",
@@ -44,6 +45,9 @@ pub struct Manifest<Shard = ShardImage> {
     pub lanes: Vec<LogEnd>,
     /// Leases, alarms and the remaining replicated state, serialized by their own modules.
     pub meta: Vec<u8>,
+    /// Stored in the document's header, where the previous release ignores it.
+    #[rkyv(with = Skip)]
+    pub store: StoreId,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
@@ -148,13 +152,18 @@ impl<S> Manifest<S> {
             groups: self.groups.clone(),
             lanes: self.lanes.clone(),
             meta: self.meta.clone(),
+            store: self.store,
         }
     }
 }
 
 impl Manifest {
+    pub fn identity(&self) -> Identity {
+        Identity::new(self.cluster, self.member).with_store(self.store)
+    }
+
     pub fn encode(&self) -> Vec<u8> {
-        MANIFEST.encode(&self.to_payload())
+        MANIFEST.encode_for(self.store, &self.to_payload())
     }
 
     pub fn decode(path: &str, image: &[u8]) -> Result<Self, Fault> {
@@ -162,7 +171,11 @@ impl Manifest {
             Err(Fault::Older { .. }) => {
                 Self::from_version_2(path, &MANIFEST_2.decode(path, image)?)
             }
-            payload => Self::from_payload(path, &payload?),
+            payload => {
+                let manifest = Self::from_payload(path, &payload?)?;
+                let store = document::store_of(image);
+                Ok(Self { store, ..manifest })
+            }
         }
     }
 

@@ -8,7 +8,7 @@
 //! | 10 | 1 | kind: 1 records, 2 one record larger than [`PAGE_BYTES`] |
 //! | 11 | 1 | zero |
 //! | 12 | 2 | shard |
-//! | 14 | 2 | zero |
+//! | 14 | 2 | low half of the CRC32C of the member and the store, or zero |
 //! | 16 | 4 | number of the page file |
 //! | 20 | 4 | first block in the file |
 //! | 24 | 4 | length of the page, blocks |
@@ -17,7 +17,7 @@
 //! | 36 | 4 | CRC32C of everything behind this header, padding included |
 //! | 40 | 8 | cluster |
 //! | 48 | 8 | member |
-//! | 56 | 4 | zero |
+//! | 56 | 4 | the store, or zero |
 //! | 60 | 4 | CRC32C of bytes 0..60 |
 //! | 64 | | payload: the archive, its root last |
 //! | | | zeros up to the next block |
@@ -25,6 +25,9 @@
 //! The header records the page's location, which detects misdirected reads and writes. The archive
 //! is little-endian with 32-bit relative pointers, 8-byte aligned. Its layout is part of the format
 //! version and is pinned by a golden fixture.
+//!
+//! A release that writes format 4 copies a peer's page with its own member and the peer's store. So
+//! the store counts only if the checksum at offset 14 matches.
 
 use bytes::Bytes;
 use rkyv::util::AlignedVec;
@@ -35,7 +38,7 @@ use super::checksum;
 use super::fault::Fault;
 use super::identity::Identity;
 use super::raw::{put, u16_at, u32_at, u64_at};
-use crate::ids::ShardId;
+use crate::ids::{ShardId, StoreId};
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_BYTES_MIN};
 use crate::memory::segments::{Segments, Usage};
 
@@ -165,10 +168,7 @@ impl PageDraft {
         put(head, 28, self.payload_len.to_le_bytes());
         put(head, 32, self.records.to_le_bytes());
         put(head, 36, crc.to_le_bytes());
-        put(head, 40, place.identity.cluster.0.to_le_bytes());
-        put(head, 48, place.identity.member.0.to_le_bytes());
-        let head_crc = checksum::crc(0, &head[..60]);
-        put(head, 60, head_crc.to_le_bytes());
+        sign_head(head, place.identity);
         Page {
             image: Bytes::from_owner(self.image),
             payload_len: self.payload_len as usize,
@@ -206,8 +206,7 @@ impl PageHead {
         if version > VERSION {
             return Err(Fault::newer(path, version, VERSION));
         }
-        let found = Identity::new(u64_at(head, 40), u64_at(head, 48));
-        found.check(&place.identity, path)?;
+        owner_in(head).check(&place.identity, path)?;
         let at = (u16_at(head, 12), u32_at(head, 16), u32_at(head, 20));
         if at != (place.shard.0, place.file, place.block) {
             let (shard, file, block) = at;
@@ -233,11 +232,11 @@ impl PageHead {
         Ok(head)
     }
 
-    /// The member that the header at the start of `bytes` names, if its checksum is right.
+    /// The owner that the header at the start of `bytes` names, if its checksum is right.
     pub fn owner(bytes: &[u8]) -> Option<Identity> {
         let head = bytes.get(..HEAD_BYTES)?;
         let is_sound = head[..8] == MAGIC && checksum::crc(0, &head[..60]) == u32_at(head, 60);
-        is_sound.then(|| Identity::new(u64_at(head, 40), u64_at(head, 48)))
+        is_sound.then(|| owner_in(head))
     }
 
     /// Rewrites this header in `image` so that the page belongs to `owner`, at the same location.
@@ -256,12 +255,36 @@ impl PageHead {
                 "page checksum mismatch",
             ));
         }
-        put(image, 40, owner.cluster.0.to_le_bytes());
-        put(image, 48, owner.member.0.to_le_bytes());
-        let head_crc = checksum::crc(0, &image[..60]);
-        put(image, 60, head_crc.to_le_bytes());
+        sign_head(image, owner);
         Ok(())
     }
+}
+
+/// Completes a page's header with its owner and its checksum.
+fn sign_head(head: &mut [u8], owner: Identity) {
+    put(head, 40, owner.cluster.0.to_le_bytes());
+    put(head, 48, owner.member.0.to_le_bytes());
+    put(head, 56, owner.store.0.to_le_bytes());
+    let check = if owner.store.0 == 0 {
+        0
+    } else {
+        store_check(head)
+    };
+    put(head, 14, check.to_le_bytes());
+    let head_crc = checksum::crc(0, &head[..60]);
+    put(head, 60, head_crc.to_le_bytes());
+}
+
+fn owner_in(head: &[u8]) -> Identity {
+    let member = Identity::new(u64_at(head, 40), u64_at(head, 48));
+    match u16_at(head, 14) == store_check(head) {
+        true => member.with_store(StoreId(u32_at(head, 56))),
+        false => member,
+    }
+}
+
+fn store_check(head: &[u8]) -> u16 {
+    checksum::crc(0, &head[48..60]) as u16
 }
 
 /// A validated page. Clones share its buffer.

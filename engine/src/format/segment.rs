@@ -14,7 +14,9 @@
 //! | 56 | 8 | bytes of the file |
 //! | 64 | 4 | chain: crc of the frame before its first |
 //! | 68 | 2 | lane |
-//! | 70 | 10 | zero |
+//! | 70 | 2 | zero |
+//! | 72 | 4 | the store, or zero |
+//! | 76 | 4 | zero |
 //! | 80 | | zeros to 2048, where the second copy starts; zeros to 4096 |
 //!
 //! Numbers are little-endian. `crc` seeds the frames' checksums. The sectors after the first block
@@ -26,7 +28,7 @@
 use super::checksum::crc;
 use super::identity::Identity;
 use super::raw::{bytes_at, put, u16_at, u32_at, u64_at};
-use crate::ids::LaneId;
+use crate::ids::{LaneId, StoreId};
 use crate::limits::BLOCK_BYTES;
 
 /// File offset of a segment's first frame.
@@ -84,6 +86,7 @@ impl Header {
         put(first, 56, self.bytes.to_le_bytes());
         put(first, 64, self.chain.to_le_bytes());
         put(first, 68, self.lane.0.to_le_bytes());
+        put(first, 72, self.identity.store.0.to_le_bytes());
         let seed = checksum(first);
         put(first, 12, seed.to_le_bytes());
         second[..USED_BYTES].copy_from_slice(&first[..USED_BYTES]);
@@ -120,7 +123,8 @@ impl Header {
 
     fn decode(copy: &[u8]) -> Self {
         Self {
-            identity: Identity::new(u64_at(copy, 16), u64_at(copy, 24)),
+            identity: Identity::new(u64_at(copy, 16), u64_at(copy, 24))
+                .with_store(StoreId(u32_at(copy, 72))),
             lane: LaneId(u16_at(copy, 68)),
             number: u64_at(copy, 32),
             era: u64_at(copy, 40),

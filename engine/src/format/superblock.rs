@@ -7,29 +7,34 @@
 use std::collections::BTreeSet;
 
 use rkyv::rancor;
+use rkyv::with::Skip;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::document::{self, Kind};
 use super::fault::{Fault, IoContext};
 use super::identity::Identity;
 use crate::env::Disk;
+use crate::ids::StoreId;
 use crate::limits::SHARDS_MAX;
 
 /// Name of the file, at the root of the data directory.
 pub const NAME: &str = "SUPERBLOCK";
 pub const KIND: Kind = Kind {
     magic: *b"STOASUPR",
-    version: 2,
+    version: 3,
 };
 
-/// The same payload, from builds that held one election for all groups. They must not open a
-/// directory whose groups have had their own.
+/// The same payload, for a store without a [witness](super::witness). The previous release opens
+/// such a store, and would not keep a witness up to date.
+const UNWITNESSED_KIND: Kind = Kind { version: 2, ..KIND };
+
+/// The same payload, in formats 1 and 2.
 const FORMER_KIND: Kind = Kind { version: 1, ..KIND };
 
 /// Its name while it is being written.
 pub const TEMP: &str = "SUPERBLOCK.new";
 
-/// Parameters that are fixed for the lifetime of a data directory.
+/// A data directory's owner, and the parameters that are fixed for its lifetime.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
     pub cluster: u64,
@@ -41,24 +46,36 @@ pub struct Superblock {
     pub shard_hash_version: u16,
     /// Version of the server that made the directory.
     pub created_by: String,
+    /// Stored in the document's header, where the previous release ignores it.
+    #[rkyv(with = Skip)]
+    pub store: StoreId,
+    /// Whether the store must have a witness. Stored as the document's version.
+    #[rkyv(with = Skip)]
+    pub has_witness: bool,
 }
 
 impl Superblock {
-    /// The cluster and member ids that all other files must carry.
+    /// The owner that all other files must name.
     pub fn identity(&self) -> Identity {
-        Identity::new(self.cluster, self.member)
+        Identity::new(self.cluster, self.member).with_store(self.store)
     }
 
     pub fn encode(&self) -> Vec<u8> {
         let payload =
             rkyv::to_bytes::<rancor::Error>(self).expect("writing to memory does not fail");
-        KIND.encode(&payload)
+        let kind = if self.has_witness {
+            KIND
+        } else {
+            UNWITNESSED_KIND
+        };
+        kind.encode_for(self.store, &payload)
     }
 
     pub fn decode(path: &str, image: &[u8]) -> Result<Self, Fault> {
-        let payload = match KIND.decode(path, image) {
-            Err(Fault::Older { .. }) => FORMER_KIND.decode(path, image)?,
-            decoded => decoded?,
+        let (payload, has_witness) = match KIND.decode(path, image) {
+            Err(Fault::Older { found: 2, .. }) => (UNWITNESSED_KIND.decode(path, image)?, false),
+            Err(Fault::Older { .. }) => (FORMER_KIND.decode(path, image)?, false),
+            decoded => (decoded?, true),
         };
         let bad = |what: String| Fault::corrupt(path, document::HEAD_BYTES as u64, what);
         let block = rkyv::from_bytes::<Self, rancor::Error>(&payload)
@@ -66,7 +83,11 @@ impl Superblock {
         if block.shards == 0 || block.shards > SHARDS_MAX {
             return Err(bad(format!("{} shards", block.shards)));
         }
-        Ok(block)
+        Ok(Self {
+            store: document::store_of(image),
+            has_witness,
+            ..block
+        })
     }
 }
 
@@ -106,15 +127,10 @@ pub async fn load(disk: &Disk) -> Result<Option<Superblock>, Fault> {
         .transpose()
 }
 
-/// Gives the superblock the current version, if it has the former. Returns whether it had.
-pub async fn raise(disk: &Disk) -> Result<bool, Fault> {
-    let image = document::read(disk, NAME).await?.unwrap_or_default();
-    let Ok(payload) = FORMER_KIND.decode(NAME, &image) else {
-        return Ok(false);
-    };
+/// Atomically replaces the superblock.
+pub async fn replace(disk: &Disk, block: &Superblock) -> Result<(), Fault> {
     document::remove_leftover(disk, "", TEMP).await?;
-    document::replace(disk, "", NAME, TEMP, &KIND.encode(&payload)).await?;
-    Ok(true)
+    document::replace(disk, "", NAME, TEMP, &block.encode()).await
 }
 
 #[cfg(test)]

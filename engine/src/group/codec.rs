@@ -260,5 +260,14 @@ pub fn position(at: &LogPosition) -> LogId {
     }
 }
 
+/// The form in which a manifest or a witness stores the log id `at`.
+pub fn stored(at: LogId) -> LogPosition {
+    LogPosition {
+        term: at.term,
+        node: 0,
+        index: at.index,
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -158,6 +158,14 @@ impl Entries {
         found.map(|it| &it.1).or(self.first_members.as_ref())
     }
 
+    /// The memberships from the one in force after `len` entries on.
+    pub fn members_from(&self, len: u64) -> impl Iterator<Item = &Arc<Members>> {
+        let later = self.memberships.iter().filter(move |it| it.0 >= len);
+        self.members_at(len)
+            .into_iter()
+            .chain(later.map(|it| &it.1))
+    }
+
     /// The membership, given that `committed` entries are. openraft logs a membership only once the
     /// one before it is committed.
     pub fn membership(&self, committed: u64) -> Option<Membership> {

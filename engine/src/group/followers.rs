@@ -46,7 +46,7 @@ impl Followers<'_> {
     }
 
     /// The last entry that each other member has acknowledged. Empty unless this node leads.
-    pub(super) fn matched(&self) -> BTreeMap<MemberId, Option<LogId>> {
+    pub fn matched(&self) -> BTreeMap<MemberId, Option<LogId>> {
         let metrics = self.replica.raft().data_metrics();
         let (metrics, withheld) = (
             metrics.borrow_watched(),

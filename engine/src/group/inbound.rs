@@ -166,13 +166,15 @@ impl Inbound {
                 number,
                 head,
                 entries,
-            } if self.may_follow(from, head) => {
+            } if self.may_follow(from, head, &entries) => {
                 self.on_append(from, (token, number), head, entries)
             }
-            LogMessage::Heartbeat { token, head } if self.may_follow(from, head) => {
+            LogMessage::Heartbeat { token, head } if self.may_follow(from, head, &[]) => {
                 self.on_heartbeat(from, token, head);
             }
-            LogMessage::Commit(head) if self.may_follow(from, head) => self.on_commit(from, head),
+            LogMessage::Commit(head) if self.may_follow(from, head, &[]) => {
+                self.on_commit(from, head)
+            }
             LogMessage::AskHeartbeat => self.replica.send_heartbeats(),
             LogMessage::AskEnd { token } => {
                 // A member whose disk hangs can neither vote nor campaign, so it must not count.
@@ -203,7 +205,7 @@ impl Inbound {
     }
 
     /// Whether to process a leader's message. If so, records that the leader is alive.
-    fn may_follow(&self, from: MemberId, head: Head) -> bool {
+    fn may_follow(&self, from: MemberId, head: Head, entries: &[Entry]) -> bool {
         let replica = &self.replica;
         let is_admitted = self.admitted_from.get().is_some_and(|it| head.term >= it);
         if !is_admitted && !replica.owner.is_whole() {
@@ -213,13 +215,11 @@ impl Inbound {
             // openraft refuses it.
             return true;
         }
-        let committed = head.after.filter(|at| at.index < replica.committed_len());
-        let own = committed.and_then(|at| replica.log.entries().id_at(at.index));
-        if let Some(own) = own.filter(|own| Some(*own) != committed) {
-            replica.owner.fail(Error::Damaged(format!(
-                "group {}: entry {} from member {from:x} conflicts with a committed \
-                 entry; one of the two logs is damaged",
-                replica.id, own.index
+        let mut named = head.after.into_iter().chain(entries.iter().map(|it| it.id));
+        if let Some(id) = named.find(|id| replica.conflicts_with_committed(*id)) {
+            replica.owner.fail(Error::diverged(&format!(
+                "entry {id} of group {} from member {from:x} conflicts with a committed entry",
+                replica.id
             )));
             return false;
         }

@@ -21,6 +21,8 @@ pub struct GroupLog {
     pub places: BTreeMap<u64, FrameLocation>,
     /// The log on disk does not match the checkpoint and must be reset.
     pub needs_reset: bool,
+    /// The last entry that the witness records as committed.
+    pub committed: Option<LogId>,
     /// The lanes that hold its frames. A shard changes lanes when the number of cores does.
     pub lanes: BTreeSet<LaneId>,
 }

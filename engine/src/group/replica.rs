@@ -39,6 +39,8 @@ pub struct Replica {
     raft_stops: Cell<u64>,
     /// Number of committed entries.
     committed: Cell<u64>,
+    /// The last entry that an earlier process has recorded as committed.
+    witnessed: Option<LogId>,
 }
 
 impl Replica {
@@ -52,7 +54,7 @@ impl Replica {
                 reports.fail(Error::from(error));
             }
         };
-        let checkpoint = (covered, start.members.clone());
+        let (checkpoint, witnessed) = ((covered, start.members.clone()), start.log.committed);
         let log = LogStore::new(id, (start.lane, start.reader), start.log, checkpoint, fail);
         let voter = owner.clone();
         log.on_vote(move |vote| voter.voted(vote));
@@ -78,12 +80,50 @@ impl Replica {
             raft: RefCell::default(),
             raft_stops: Cell::new(0),
             committed: Cell::new(LogId::len(covered)),
+            witnessed,
         }
     }
 
     /// Number of entries that are known to be committed. It only rises.
     pub(super) fn committed_len(&self) -> u64 {
         self.committed.get()
+    }
+
+    /// The last entry that is both committed and durable here.
+    pub fn last_secured(&self) -> Option<LogId> {
+        let entries = self.log.entries();
+        let len = self.committed.get().min(entries.durable_len());
+        let last = len.checked_sub(1).and_then(|index| entries.id_at(index));
+        last.max(entries.purged()).max(self.witnessed)
+    }
+
+    /// Waits until the entries that are committed now are durable here.
+    pub async fn wait_secured(&self) {
+        if let Some(index) = self.committed.get().checked_sub(1) {
+            self.wait_durable(index).await;
+        }
+    }
+
+    /// Whether a leader's entry `id` would take the place of a committed one.
+    pub(super) fn conflicts_with_committed(&self, id: LogId) -> bool {
+        if id.index >= self.committed.get().max(LogId::len(self.witnessed)) {
+            return false;
+        }
+        let entries = self.log.entries();
+        match (entries.id_at(id.index), entries.purged()) {
+            (Some(own), _) => own != id,
+            (None, Some(purged)) if id.index == purged.index => purged != id,
+            (None, Some(purged)) => id.index < purged.index && id.term > purged.term,
+            (None, None) => false,
+        }
+    }
+
+    /// The level of the membership as of the entry `last`, and the lowest from there on.
+    pub fn levels_from(&self, last: LogId) -> Option<(u16, u16)> {
+        let entries = self.log.entries();
+        let mut levels = entries.members_from(last.index + 1).map(|it| it.level());
+        let first = levels.next()?;
+        Some((first, levels.fold(first, u16::min)))
     }
 
     pub(super) fn note_committed(&self, last: Option<LogId>) {

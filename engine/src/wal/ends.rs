@@ -1,15 +1,14 @@
-//! Checks the recovered lanes against the ends recorded in the checkpoint. The log alone cannot
-//! detect a lost last segment, and a lost first segment looks like a released one. The shards
-//! record the ends, and startup checks them.
+//! Checks the recovered lanes against the ends recorded in the checkpoint and the witness. The log
+//! alone cannot detect a lost last segment, and a lost first segment looks like a released one.
 //!
 //! A lane never legitimately ends before its recorded end: a new era continues after the last
-//! recovered frame, the current segment is never released, and a lane is removed only once the
-//! current checkpoint does not list it.
+//! recovered frame, the current segment is never released, and a lane is removed only once
+//! neither record lists it.
 
 use super::{Lane, LaneImage, WalError, names};
 use crate::format::manifest::LogEnd;
 use crate::format::segment::HEADER_BYTES;
-use crate::ids::LaneId;
+use crate::ids::{LaneId, StoreId};
 
 impl Lane {
     /// Where the lane's durable part ends now.
@@ -50,6 +49,28 @@ pub fn check_ends(dir: &str, images: &[LaneImage], ends: &[LogEnd]) -> Result<()
             found,
             known: end.lsn,
         });
+    }
+    Ok(())
+}
+
+/// Checks that the last segment of each lane in `ends` names `store`. Every start begins a segment,
+/// so a lane that a witness lists cannot end in a segment of an earlier format.
+///
+/// # Errors
+/// `OtherStore`.
+pub fn check_store(
+    dir: &str,
+    images: &[LaneImage],
+    ends: &[LogEnd],
+    store: StoreId,
+) -> Result<(), WalError> {
+    for tail in images.iter().map(|image| &image.tail) {
+        if let Some(last) = tail.segments.last().filter(|_| tail.store != store)
+            && ends.iter().any(|end| end.lane == tail.lane.0)
+        {
+            let file = names::segment(&names::lane_dir(dir, tail.lane), last.number).into();
+            return Err(WalError::OtherStore { file });
+        }
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use thiserror::Error;
 
 use crate::error::{Class, Error, IoFailure};
-use crate::format::fault::Fault;
+use crate::format::fault::{Fault, OTHER_STORE};
 
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum WalError {
@@ -27,10 +27,10 @@ pub enum WalError {
         /// The first missing segment.
         number: u64,
     },
-    /// A lane ends before a frame that was durable when a checkpoint was made.
+    /// A lane ends before a frame that the checkpoint or the witness records as durable.
     #[error(
         "{file}: missing or truncated at offset {offset}: the log ends with frame \
-         {found}, but the checkpoint records frame {known} as durable"
+         {found}, but frame {known} was durable"
     )]
     EndsEarly {
         /// The segment that the frame was in.
@@ -39,7 +39,7 @@ pub enum WalError {
         offset: u64,
         /// The last recovered LSN.
         found: u64,
-        /// The last durable LSN according to the checkpoint.
+        /// The last LSN that is recorded as durable.
         known: u64,
     },
     /// Written by a later version of this program.
@@ -68,6 +68,8 @@ pub enum WalError {
         found: u64,
         own: u64,
     },
+    #[error("{file}: {OTHER_STORE}")]
+    OtherStore { file: Arc<str> },
     /// No space for another segment. Nothing was queued; appends work again when there is space.
     #[error("no space is left for the log")]
     NoSpace,
@@ -95,6 +97,14 @@ impl WalError {
         }
     }
 
+    /// Whether a segment is another store's.
+    pub fn is_foreign(&self) -> bool {
+        matches!(
+            self,
+            Self::OtherCluster { .. } | Self::OtherMember { .. } | Self::OtherStore { .. }
+        )
+    }
+
     pub fn class(&self) -> Class {
         match self {
             Self::NoSpace | Self::Busy => Class::Retry,
@@ -108,6 +118,7 @@ impl WalError {
             | Self::OlderFormat { .. }
             | Self::OtherCluster { .. }
             | Self::OtherMember { .. }
+            | Self::OtherStore { .. }
             | Self::Exists(_)
             | Self::Misuse(_) => Class::Fatal,
         }
@@ -129,7 +140,8 @@ impl From<WalError> for Error {
             | WalError::NewerFormat { .. }
             | WalError::OlderFormat { .. }
             | WalError::OtherCluster { .. }
-            | WalError::OtherMember { .. } => Self::Damaged(error.to_string()),
+            | WalError::OtherMember { .. }
+            | WalError::OtherStore { .. } => Self::Damaged(error.to_string()),
             WalError::Stopped => Self::Stopped,
             WalError::Busy
             | WalError::TooLarge { .. }

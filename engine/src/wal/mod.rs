@@ -36,7 +36,7 @@ mod writer;
 
 pub use bypass::FailedWrite;
 pub use bypass_writer::{BypassWriter, Bypassed};
-pub use ends::{check_begins, check_ends};
+pub use ends::{check_begins, check_ends, check_store};
 pub use error::WalError;
 pub use extents::Extents;
 pub use frame_reader::FrameReader;

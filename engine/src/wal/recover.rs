@@ -16,7 +16,7 @@
 //! | numbers missing at the front | released | the remaining frames |
 //! | frames beyond the next era's first LSN | truncated by an earlier recovery | ignored |
 //! | `new-...` | killed while zero-filling | removed when the lane starts |
-//! | another cluster or member, or a newer format | a foreign file | a specific error |
+//! | another cluster, member or store, or a newer format | a foreign file | a specific error |
 
 use bytes::Bytes;
 
@@ -27,7 +27,7 @@ use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
 use crate::format::frame::{self, HEAD_BYTES};
 use crate::format::sector::SECTOR_BYTES;
 use crate::format::segment::{Found, HEADER_BYTES, Header, VERSION};
-use crate::ids::LaneId;
+use crate::ids::{LaneId, StoreId};
 use crate::limits::WAL_FILL_BYTES;
 
 /// A recovered frame.
@@ -62,6 +62,8 @@ pub struct LaneTail {
     /// The last era in it, 0 if none.
     pub era: u64,
     pub last_lsn: Lsn,
+    /// The store that its last segment names.
+    pub store: StoreId,
     pub(super) chain: u32,
     pub(super) next_segment: u64,
     pub(super) segments: Vec<TailSegment>,
@@ -74,6 +76,7 @@ impl LaneTail {
             lane,
             era: 0,
             last_lsn: Lsn(0),
+            store: StoreId(0),
             chain: 0,
             next_segment: first,
             segments: Vec::new(),
@@ -309,7 +312,7 @@ pub(super) async fn open(
     }))
 }
 
-/// Rejects a segment written by another cluster or member.
+/// Rejects a segment written for another cluster, member or store.
 fn check_owner(path: &str, header: &Header, identity: Identity) -> Result<(), WalError> {
     let (found, own) = (header.identity.cluster.0, identity.cluster.0);
     if found != own {
@@ -327,7 +330,10 @@ fn check_owner(path: &str, header: &Header, identity: Identity) -> Result<(), Wa
             own,
         });
     }
-    Ok(())
+    match header.identity.is_other_store(&identity) {
+        true => Err(WalError::OtherStore { file: path.into() }),
+        false => Ok(()),
+    }
 }
 
 /// Reads one segment's frames. `next` is the header of the segment that follows.
@@ -391,6 +397,7 @@ pub(super) async fn read_segment(
         }
     }
     tail.era = era;
+    tail.store = header.identity.store;
     tail.last_lsn = Lsn(cursor.lsn.saturating_sub(1));
     tail.chain = cursor.chain;
     tail.segments.push(TailSegment {

@@ -9,7 +9,7 @@ use super::lane::pace::pauses;
 use super::lane::stall::Task;
 use super::segment_files::{fill, mode};
 use super::{Lane, Room, WalError, names};
-use crate::env::DiskFile;
+use crate::env::{DiskFile, none_if_missing};
 
 enum Job {
     /// Recycle the segment under this number, or remove it if `None`.
@@ -93,17 +93,23 @@ impl Lane {
             let synced = disk.sync_dir(dir).await;
             synced.io_context("sync the directory", dir)
         };
+        // A segment that somebody has deleted counts as removed, and a new file takes its place.
         let Some(number) = to else {
-            let remove = async || disk.remove(&from).await.io_context("remove", &from);
+            let remove =
+                async || none_if_missing(disk.remove(&from).await).io_context("remove", &from);
             self.until_space(Task::Segments, remove).await?;
             self.until_space(Task::Segments, sync).await?;
             self.count(|counts| counts.removed += 1);
             return Ok(());
         };
         let path = names::segment(dir, number);
-        let rename = async || disk.rename(&from, &path).await.io_context("rename", &from);
-        self.until_space(Task::Segments, rename).await?;
+        let rename =
+            async || none_if_missing(disk.rename(&from, &path).await).io_context("rename", &from);
+        let renamed = self.until_space(Task::Segments, rename).await?;
         self.until_space(Task::Segments, sync).await?;
+        if renamed.is_none() {
+            return Ok(());
+        }
         let mode = mode(self.0.state.borrow().options);
         let open = async || disk.open(&path, mode).await.io_context("open", &path);
         let file = self.until_space(Task::Segments, open).await?;

@@ -10,7 +10,7 @@ use super::Flags;
 /// Valid bcrypt costs.
 const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 
-const COST_DEFAULT: u32 = 10;
+pub const COST_DEFAULT: u32 = 10;
 
 /// JWT lifetime unless `ttl=` is given.
 const JWT_TTL: Duration = Duration::from_secs(300);

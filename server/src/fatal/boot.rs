@@ -50,7 +50,7 @@ pub fn boot_exit(error: &BootError) -> Exit {
                 found,
                 oldest,
             } => format(path, u32::from(*found), format!("from {oldest} on")),
-            Fault::Foreign { .. } => Exit::IdentityMismatch(text),
+            Fault::Foreign { .. } | Fault::OtherStore { .. } => Exit::IdentityMismatch(text),
             Fault::Io(failure) => io_exit(failure),
         },
         BootError::Wal(wal) => match wal {
@@ -64,9 +64,7 @@ pub fn boot_exit(error: &BootError) -> Exit {
                 oldest,
             } => format(file, *found, format!("from {oldest} on")),
             WalError::Io(failure) => io_exit(failure),
-            WalError::OtherCluster { .. } | WalError::OtherMember { .. } => {
-                Exit::IdentityMismatch(text)
-            }
+            foreign if foreign.is_foreign() => Exit::IdentityMismatch(text),
             WalError::Corrupt { .. }
             | WalError::LostSegment { .. }
             | WalError::EndsEarly { .. } => Exit::Corruption(text),
@@ -82,6 +80,8 @@ pub fn boot_exit(error: &BootError) -> Exit {
         },
         BootError::Split => Exit::IdentityMismatch(text),
         BootError::Outdated(_) => Exit::OutdatedRelease(text),
-        BootError::ShardCount { .. } | BootError::NoMemory(_) => Exit::BadConfig(text),
+        BootError::ShardCount { .. } | BootError::NoMemory(_) | BootError::WalDir(_) => {
+            Exit::BadConfig(text)
+        }
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use engine::format::identity::Identity;
 use engine::group::types::Peer;
+use engine::ids::StoreId;
 use engine::limits::{
     BATCH_BYTES_MAX, CHECKPOINT_WAL_BYTES, WATCH_RECENT_BYTES, buffer_bytes, staged_bytes_max,
 };
@@ -15,7 +16,7 @@ use tuning::{DurableWrites, Profile};
 
 use crate::admission::limits::MESSAGE_OVERHEAD_BYTES;
 use crate::config::{AutoCompaction, ClusterState, Config, version};
-use crate::sizing;
+use crate::{sizing, store_dir};
 
 /// No more than 1/N of the memory is logged between checkpoints, or kept: the log's small entries
 /// take almost as much in memory. A start keeps as much of their payloads.
@@ -43,8 +44,10 @@ pub(super) fn node_options(
     let flags = &config.flags;
     let memory = sizing::memory::usable();
     let lanes = sizing::lanes(&profile.wal, cores, shards);
+    let store = StoreId(rand::random_range(1..=u32::MAX));
     NodeOptions {
-        identity: Identity::new(config.cluster_id.0, config.member_id.0),
+        identity: Identity::new(config.cluster_id.0, config.member_id.0).with_store(store),
+        wal_dir: config.wal_dir.as_deref().map(store_dir::wal_name),
         peer: own_peer(config),
         others: config.others.clone(),
         learners: config.learners.clone(),

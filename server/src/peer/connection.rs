@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::error::{Error, check_response_size};
+use engine::format::standing::Standing;
 use engine::memory::{Charge, Ledger, Purpose};
 use engine::node::cores::message::{PeerMessage, Position, peer_wire};
 use futures::channel::oneshot;
@@ -14,7 +15,7 @@ use rustc_hash::FxHashMap;
 
 use super::call_head::CallHead;
 use super::frame::{self, Frame, Kind};
-use super::hello::{Hello, Lane};
+use super::hello::{Hello, Lane, STANDINGS};
 use super::outbox::Outbox;
 use super::refusal::refusal;
 use crate::grpc::{Code, Reply, Status};
@@ -56,15 +57,29 @@ pub struct Connection {
     pub last_pong: Cell<u64>,
     /// Why this node ends the connection.
     pub closed: Cell<Option<&'static str>>,
+    /// What the other end has said of itself, until its process counts as the member.
+    pub standing: Cell<Option<Box<Standing>>>,
+    /// Whether the other end's protocol version has standings.
+    takes_standings: bool,
     /// Calls awaiting a response, by token.
     calls: RefCell<FxHashMap<u64, Awaited>>,
     last_token: Cell<u64>,
 }
 
 impl Connection {
-    /// A connection to the process `run` that began with `hello`, sent by either side.
+    /// A connection to the process `run` that began with `hello`, sent by either side. In one
+    /// from this side, the newest version must be the agreed one.
     pub fn new(hello: &Hello, run: u64, is_dialed: bool, counters: Arc<LinkCounters>) -> Rc<Self> {
+        let takes_standings = hello.newest >= STANDINGS;
+        // A process of the previous release says nothing, and is not refused for its predecessor.
+        let silence = Standing {
+            process: run,
+            ..Standing::default()
+        };
+        let is_silent = !takes_standings && hello.lane != Lane::Backup;
         Rc::new(Self {
+            standing: Cell::new(is_silent.then(|| silence.into())),
+            takes_standings: takes_standings && hello.lane != Lane::Backup,
             run,
             core: hello.core,
             lane: hello.lane,
@@ -85,6 +100,13 @@ impl Connection {
 
     /// Queues an engine message, or drops it if the queue is full.
     pub fn send_message(&self, message: PeerMessage) {
+        let is_new = matches!(
+            message,
+            PeerMessage::Standing(_) | PeerMessage::WentBack { .. }
+        );
+        if is_new && !self.takes_standings {
+            return;
+        }
         self.outbox
             .push(Kind::Engine, 0, &peer_wire::encode(&message));
     }

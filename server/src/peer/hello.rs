@@ -48,7 +48,10 @@ const MAGIC: &[u8; 8] = b"STOAPEER";
 /// The protocol versions that this release speaks. A release that adds one keeps speaking that of
 /// its predecessor, so that members can be upgraded one at a time.
 pub const OLDEST: u16 = 7;
-pub const NEWEST: u16 = 7;
+pub const NEWEST: u16 = STANDINGS;
+
+/// From this version on, a connection carries the sender's standing before any other message.
+pub const STANDINGS: u16 = 8;
 
 /// What a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -146,7 +146,7 @@ pub fn find_quorum(
         Exit::Unavailable(_) => "the other members have no quorum",
         _ => "the cluster does not list it",
     })?;
-    if identity.is_some_and(|it| it != Identity::new(cluster.id, own)) {
+    if identity.is_some_and(|it| (it.cluster.0, it.member.0) != (cluster.id, own)) {
         return Err("its data is of another cluster or member than its peers know");
     }
     let others = cluster.members.into_iter().filter(|it| it.id != own);

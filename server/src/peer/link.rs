@@ -251,6 +251,7 @@ impl Link {
         if self.is_over.get() {
             return io::Error::other("member was removed");
         }
+        self.send_standing(connection);
         self.connections.borrow_mut().push(connection.clone());
         let _listed = Listed(self, connection);
         self.choose();
@@ -273,8 +274,22 @@ impl Link {
         let (local, member) = (&self.local, self.hello.to);
         let counts = self.counts(connection) && !self.is_over.get();
         match frame.kind {
+            // It comes whether or not this process counts for the sender.
+            Kind::Engine if peer_wire::is_standing(&frame.payload) => {
+                match peer_wire::decode(frame.payload) {
+                    Some(PeerMessage::Standing(standing)) => {
+                        connection.standing.set(Some(standing))
+                    }
+                    _ => {
+                        return self.close(|it| std::ptr::eq(it, connection), "malformed standing");
+                    }
+                }
+                if counts {
+                    self.pass_on_standing(connection);
+                }
+            }
             // The sender retransmits it.
-            Kind::Engine if !counts => {}
+            Kind::Engine if !counts || !connection.is_open() => {}
             Kind::Engine => match peer_wire::decode(frame.payload) {
                 Some(message) => {
                     // A peer sends these only to the process that counts for it.
@@ -318,6 +333,19 @@ impl Link {
                 connection.last_pong.set(frame.token);
                 self.changed.notify();
             }
+        }
+    }
+
+    fn send_standing(&self, connection: &Connection) {
+        let standing = self.local.core.context().meetings().standing();
+        connection.send_message(PeerMessage::Standing(standing.into()));
+    }
+
+    /// Gives the engine the standing that has come on `connection`, whose process counts. That of a
+    /// copy must not pass for the member's.
+    fn pass_on_standing(&self, connection: &Connection) {
+        if let Some(standing) = connection.standing.take() {
+            (self.local.core).receive_peer(self.hello.to, PeerMessage::Standing(standing));
         }
     }
 
@@ -381,12 +409,18 @@ impl Link {
             let best = || usable.min_by_key(|it| !it.is_dialed).cloned();
             *path = path.take().filter(|it| it.is_open()).or_else(best);
         }
-        let is_connected = paths[0].is_some();
+        let bulk = paths[0].clone();
+        drop(paths);
+        // Every change of the process that counts ends here, so no message overtakes a standing.
+        counted.iter().for_each(|it| self.pass_on_standing(it));
+        let is_connected = bulk.is_some();
         if is_connected != self.connected_at.get().is_some() {
             self.connected_at.set(is_connected.then(Instant::now));
             self.counters.is_connected.set(i64::from(is_connected));
             self.counters.disconnected.add(u64::from(!is_connected));
-            if is_connected {
+            if let Some(bulk) = bulk {
+                // Announcements were dropped while there was no path.
+                self.send_standing(&bulk);
                 // Scripts wait for this etcd log message.
                 let text = "established TCP streaming connection with remote peer";
                 tracing::info!("remote-peer-id" = self.hex_id(), "{text}");

@@ -173,7 +173,11 @@ impl Dialer<'_> {
             io.flush().await?;
             let mut received = BytesMut::new();
             let welcome = self.read_welcome(place, &mut io, &mut received).await?;
-            let connection = Connection::new(&hello, welcome.run, true, link.counters.clone());
+            let agreed = Hello {
+                newest: welcome.version,
+                ..hello
+            };
+            let connection = Connection::new(&agreed, welcome.run, true, link.counters.clone());
             Ok(((connection, io, received), welcome))
         };
         within(self.patience.get(), opening).await

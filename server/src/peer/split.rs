@@ -5,7 +5,7 @@
 //! | this member | stops for |
 //! |---|---|
 //! | began empty | a caller that expects its ID, or a member with its name and URL |
-//! | was restored alone | a majority of the former voters, which can take writes without it |
+//! | was restored alone | a majority of the former voters that are such callers, at any time |
 //! | was forced, has or had peers | nobody |
 //!
 //! Another `--initial-cluster-token` than the caller's asks for a new cluster, so then only the ID
@@ -130,6 +130,7 @@ impl SplitGuard {
             it.has_served() && it.name == about.peer.name && shares_url
         });
         let is_namesake = is_namesake && (has_own_id || !caller.has_other_token(self.token));
+        let is_for_us = has_own_id || is_namesake;
         let stop = |advice: &str| {
             let why = format!("{}: {advice}", describe(caller));
             core.context().stop(&Error::Identity(why));
@@ -139,7 +140,7 @@ impl SplitGuard {
                 stop(&format!("this member has lost its data; {REJOIN_ADVICE}"));
             }
         } else if core.cluster.is_newly_restored() {
-            if has_own_id && self.is_quorum_calling(caller) {
+            if is_for_us && self.is_quorum_calling(caller) {
                 stop(&format!(
                     "this member was restored alone, but its former cluster is still running; to \
                      keep the restored data, stop the other members permanently and restart; \
@@ -148,11 +149,8 @@ impl SplitGuard {
             }
         } else if hello.from != about.member {
             let is_split = match core.cluster.was_restored().await {
-                // With another cluster ID, clients can tell the two apart.
-                true => {
-                    has_own_id && self.is_quorum_calling(caller) && hello.cluster == about.cluster
-                }
-                false => has_own_id || is_namesake,
+                true => is_for_us && self.is_quorum_calling(caller),
+                false => is_for_us,
             };
             if is_split {
                 core.cluster.mark_split().await;

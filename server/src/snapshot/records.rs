@@ -58,6 +58,9 @@ pub fn superblock(ids: (u64, u64), shards: u16) -> Superblock {
         shard_hash: route::HASH_NAME.to_owned(),
         shard_hash_version: 1,
         created_by: version::OWN.to_owned(),
+        // The first start draws the ID, so that a restore can resume.
+        store: Default::default(),
+        has_witness: false,
     }
 }
 

@@ -49,6 +49,12 @@ impl Aside {
         self.dir.join(STORE)
     }
 
+    /// Whether an earlier attempt was interrupted after it moved the log, but not the store.
+    pub fn has_only_log(&self) -> bool {
+        let is_moved = |wal: &PathBuf| wal.join(LOG).join(WAL_DIR).exists();
+        self.wal.as_ref().is_some_and(is_moved) && super::of(&self.dir).join(REJOIN).exists()
+    }
+
     /// Returns why the store may not be set aside, if so.
     pub fn check(&self) -> Result<(), String> {
         let store = super::of(&self.dir);
@@ -75,8 +81,7 @@ impl Aside {
             match (has_log, moved.exists()) {
                 (true, true) => return taken(&wal.join(LOG)),
                 (true, false) => needs.push((wal, used_bytes(&log))),
-                // An earlier attempt was interrupted between the two moves.
-                (false, true) if store.join(REJOIN).exists() => {}
+                (false, true) if self.has_only_log() => {}
                 (false, _) => return empty(wal),
             }
         }

@@ -55,6 +55,12 @@ pub fn wal_mount(wal_dir: Option<&Path>) -> Option<(&'static str, &Path)> {
     wal_dir.map(|dir| (WAL_DIR, dir))
 }
 
+/// The name by which the store's witness knows `wal_dir`.
+pub fn wal_name(wal_dir: &Path) -> String {
+    let real = wal_dir.canonicalize();
+    real.as_deref().unwrap_or(wal_dir).display().to_string()
+}
+
 /// Whether `wal_dir` only spells out etcd's default, which an import moves aside, and so stands for
 /// no separate directory. A store that was created with it keeps its WAL there.
 pub fn is_default_wal(dir: &Path, wal_dir: &Path) -> bool {

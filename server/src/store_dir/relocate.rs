@@ -5,7 +5,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::{fs, io};
 
-use engine::format::superblock;
+use engine::format::{superblock, witness};
 use engine::mvcc::{checkpoint, pages};
 use engine::node::cluster::markers::{INITIALIZING, JOINING, RESTORING};
 use engine::node::options::WAL_DIR;
@@ -16,7 +16,7 @@ use crate::store_dir;
 use crate::whole_file::sync;
 
 /// The files and directories that a store can contain.
-pub const PARTS: [&str; 8] = [
+pub const PARTS: [&str; 9] = [
     WAL_DIR,
     checkpoint::DIR,
     pages::DIR,
@@ -24,6 +24,7 @@ pub const PARTS: [&str; 8] = [
     JOINING,
     INITIALIZING,
     RESTORING,
+    witness::NAME,
     superblock::NAME,
 ];
 

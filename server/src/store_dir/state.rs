@@ -4,7 +4,7 @@
 use std::io;
 use std::path::Path;
 
-use engine::format::superblock;
+use engine::format::{superblock, witness};
 use engine::mvcc::{checkpoint, pages};
 use engine::node::cluster::markers::{INITIALIZING, RESTORING};
 use engine::node::options::WAL_DIR;
@@ -80,7 +80,13 @@ fn has_parts(places: &[&Path], wal: Option<&Path>) -> bool {
     let has = |part: &str| places.iter().any(|place| is_part(&place.join(part)));
     // A store whose initialization was interrupted never held data.
     !has(INITIALIZING)
-        && [WAL_DIR, checkpoint::DIR, pages::DIR, RESTORING]
-            .into_iter()
-            .any(has)
+        && [
+            WAL_DIR,
+            checkpoint::DIR,
+            pages::DIR,
+            witness::NAME,
+            RESTORING,
+        ]
+        .into_iter()
+        .any(has)
 }

@@ -54,24 +54,6 @@ pub(super) fn copy_data(target: &mut Target) -> PathBuf {
     copy
 }
 
-/// Stoa only: etcd panics.
-#[test]
-#[ignore = "tests/run system"]
-fn rolled_back_follower_catches_up() {
-    let mut targets = Target::cluster(&Kind::Stoa(1), 3, &[]).unwrap();
-    let follower = (run(Target::leader(&targets)) + 1) % 3;
-    let follower = &mut targets[follower];
-    let copy = copy_data(follower);
-    for key in ["a", "b", "c"] {
-        write(follower, key);
-    }
-    follower.kill();
-    std::fs::remove_dir_all(follower.data_dir()).unwrap();
-    std::fs::rename(copy, follower.data_dir()).unwrap();
-    follower.restart().unwrap();
-    assert_has(follower, "c");
-}
-
 /// The first control plane node of kubeadm keeps such flags. Stoa only: etcd rejoins by itself.
 #[test]
 #[ignore = "tests/run release"]

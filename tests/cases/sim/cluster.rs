@@ -41,6 +41,9 @@ fn cluster_invariants_hold_under_faults() {
     let has_reached = |state| coverage.iter().any(|run| run.with_state(state) == *run);
     assert!(has_reached(Rare::WritesQueued), "no write had to wait");
     assert!(has_reached(Rare::ReturnedToCalm), "none was disturbed");
+    assert!(has_reached(Rare::SlipRefused), "no slip was refused");
+    assert!(has_reached(Rare::WentBack), "no member went back");
+    assert!(has_reached(Rare::HolderStopped), "no holder had to stop");
     assert!(sum(|run| run.crashes) > 0, "too few crashes");
     assert!(sum(|run| run.multi_part) > 0, "no multi-part revision");
     assert!(sum(|run| run.compared) > count, "too few hash checks");

@@ -12,7 +12,7 @@ use engine::group::outgoing::Outgoing;
 use engine::group::raft::{Ballot, Types};
 use engine::group::recovered::GroupLog;
 use engine::group::types::{Entry, LogId, Payload, Vote};
-use engine::ids::{ClusterId, GroupId, LaneId, MemberId};
+use engine::ids::{ClusterId, GroupId, LaneId, MemberId, StoreId};
 use engine::wal::{Identity, Lane, LaneOptions, recover};
 use futures::poll;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -23,6 +23,7 @@ use tests::sim::tasks::{self, spawn};
 const ME: Identity = Identity {
     cluster: ClusterId(7),
     member: MemberId(9),
+    store: StoreId(0),
 };
 
 fn open(disk: &MemoryDisk, lane: &Lane, found: GroupLog) -> LogStore {

@@ -226,7 +226,7 @@ fn pages_give_all_keys_without_the_checkpoint_and_the_report_warns() {
     assert!(!report.is_whole && report.has_unknown_changes && report.may_lack_accounts);
     assert_eq!(
         (report.authentication, report.regranted_leases),
-        (Authentication::Unknown, 1)
+        (Authentication::Lost, 1)
     );
 }
 

@@ -50,6 +50,7 @@ pub async fn boot(
     member.servers.replace(serve(&cores, &links, &limits));
     heap.count_responses(&member.servers.borrow());
     member.cores.replace(Some(cores.clone()));
+    member.last_life.set(member.life.get());
     for at in 0..CORES_MAX {
         let receive = net.clone().receive(cores.clone(), at);
         drop(spawn_on(member.life.get(), at % cores.len(), receive));

@@ -36,6 +36,7 @@ use crate::sim::tasks::{self, JoinHandle, spawn_in};
 use crate::sim::{audit, heap};
 
 mod age;
+mod amnesia;
 mod backlog;
 mod disturbances;
 mod expiries;
@@ -57,6 +58,7 @@ mod requests;
 mod scenarios;
 mod settings;
 mod shortages;
+mod slips;
 mod stalls;
 mod steady;
 mod summary;
@@ -113,6 +115,8 @@ struct Cluster {
     requests: RefCell<Vec<JoinHandle<()>>>,
     /// The membership change in flight, if any.
     changing: RefCell<Option<Changing>>,
+    /// A copy of a member's files that an operator may put back.
+    copy: RefCell<Option<slips::Copy>>,
     /// Fault injection has ended.
     is_healed: Cell<bool>,
     /// The last observed cluster level.
@@ -212,6 +216,7 @@ impl Cluster {
             bursts: Rc::default(),
             requests: RefCell::default(),
             changing: RefCell::default(),
+            copy: RefCell::default(),
             is_healed: Cell::new(false),
             level: Cell::new(level),
             wanted: Cell::new(level::LEVEL),
@@ -263,6 +268,9 @@ impl Cluster {
             if plan.disks_rot && !plan.reconfigures {
                 self.damage_any();
             }
+            if plan.operator_slips {
+                self.slip(plan)?;
+            }
             if plan.releases {
                 self.change_releases();
             }
@@ -293,6 +301,8 @@ impl Cluster {
         age::check_rest(self)?;
         if plan.ends_forced {
             self.force_any_survivor(plan)?;
+        } else if plan.ends_in_amnesia && !plan.releases && plan.shortage.is_none() {
+            self.forget_in_any_way()?;
         }
         Ok(())
     }
@@ -412,6 +422,8 @@ impl Cluster {
         loop {
             if self.has_stopped() {
                 self.heal_damaged();
+                self.undo_slips();
+                self.end_diverged();
                 self.end_failed();
                 self.start_replaced();
                 self.end_removed();
@@ -443,7 +455,9 @@ impl Cluster {
     /// Whether any node stopped or failed to start and needs handling.
     fn has_stopped(&self) -> bool {
         self.net.members.iter().any(|member| {
-            let has_ended = member.has_failed.get() || member.has_found_quorum.get();
+            let has_ended = member.has_failed.get()
+                || member.has_found_quorum.get()
+                || member.slip.is_refused.get();
             member.is_outdated.get() || has_ended || member.has_stopped()
         })
     }
@@ -459,6 +473,17 @@ impl Cluster {
 
     /// Checks the leaders, voters, terms and logs, and records the levels that the cluster had.
     fn observe_nodes(&self) {
+        for (from, to) in self
+            .members()
+            .flat_map(|a| self.members().map(move |b| (a.id, b.id)))
+        {
+            if from != to {
+                self.net.meet_if_connected(from, to);
+            }
+        }
+        if self.net.may_fork.get() {
+            return;
+        }
         self.book.reach_if(
             self.members().filter(|it| it.leads()).count() > 1,
             Rare::TwoLeaders,

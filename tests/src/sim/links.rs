@@ -98,9 +98,12 @@ impl Paths for Links {
 impl Peers<PeerMessage> for Links {
     fn send(&self, to: MemberId, message: PeerMessage) {
         let net = &self.net;
-        net.book
-            .check(net.votes.borrow_mut().sent(self.from, to, &message));
-        if !net.is_framed.get() {
+        if !net.may_fork.get() {
+            (net.book).check(net.votes.borrow_mut().sent(self.from, to, &message));
+        }
+        if matches!(message, PeerMessage::Standing(_)) {
+            net.announce(self.from, to);
+        } else if !net.is_framed.get() {
             net.send(self.from, self.core, to, message);
         } else if !net.blocks(self.from, to, &message)
             && let Some(path) = self.path(to, message.is_urgent())

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use engine::env::MemoryDisk;
 use engine::error::Error;
-use engine::ids::MemberId;
+use engine::group::types::LogId;
+use engine::ids::{MemberId, ShardId};
 use engine::node::cores::message::PeerMessage;
 use server::api::Api;
 use server::grpc::context::Node;
@@ -17,6 +18,9 @@ use server::peer::link::CallServer;
 
 use crate::sim::clock::{SimClock, SimTime};
 use crate::sim::node::SimCore;
+
+/// The path and the contents of each file.
+pub type Files = Vec<(String, Vec<u8>)>;
 
 /// The most cores that a member has.
 pub const CORES_MAX: usize = 3;
@@ -35,6 +39,20 @@ pub struct Server {
     pub clients: Rc<Node<Api, SimTime>>,
     pub forwarded: CallServer,
     pub paths: Rc<dyn Paths>,
+}
+
+/// The state of an operator's slip with a member's files.
+#[derive(Default)]
+pub struct Slip {
+    /// The files before the slip, which the operator puts back if the member refuses to start.
+    pub undo: RefCell<Option<Files>>,
+    pub is_refused: Cell<bool>,
+    /// The entries that the member had when it stopped, which a start must find.
+    pub owed: RefCell<Vec<(ShardId, Option<LogId>)>>,
+    /// Its peers have all known a later state of the store, so it must not serve.
+    pub went_back: Cell<bool>,
+    /// The store that the member had before it was last wiped.
+    pub former: RefCell<Files>,
 }
 
 pub struct Member {
@@ -72,6 +90,10 @@ pub struct Member {
     pub needs_power_cycle: Cell<bool>,
     /// The current life; 0 if not running.
     pub life: Cell<u64>,
+    /// The last life that has run.
+    pub last_life: Cell<u64>,
+    /// What an operator has done to its files, and can undo.
+    pub slip: Slip,
     pub cores: RefCell<Option<Rc<Vec<SimCore>>>>,
     /// The server around each of those cores.
     pub servers: RefCell<Vec<Rc<Server>>>,
@@ -106,6 +128,8 @@ impl Member {
             has_failed: Cell::default(),
             needs_power_cycle: Cell::default(),
             life: Cell::default(),
+            last_life: Cell::default(),
+            slip: Slip::default(),
             memory_bytes: Cell::default(),
             volume_bytes: Cell::default(),
             unfit_at: Cell::default(),

@@ -19,6 +19,7 @@ use crate::sim::executor;
 use crate::sim::invariants::votes::Votes;
 use crate::sim::member::Member;
 use crate::sim::node::SimCore;
+use crate::sim::tasks::{sleep, spawn};
 
 /// The life of tasks outside any node: clients and the network.
 pub const OUTSIDE: u64 = 0;
@@ -87,6 +88,10 @@ pub struct Network {
     pub bytes_per_s: Cell<Option<u64>>,
     /// When each link will have sent what is queued for it, in nanoseconds.
     pub busy_until: RefCell<BTreeMap<(MemberId, MemberId), u64>>,
+    /// The lives that have a sender's current standing, after the sender's life.
+    met: RefCell<BTreeSet<(u64, u64)>>,
+    /// Members may have forgotten acknowledged writes unnoticed, so Raft's invariants do not hold.
+    pub may_fork: Cell<bool>,
     pub votes: RefCell<Votes>,
     /// Receives violations of `votes`.
     pub book: Recorder,
@@ -130,6 +135,8 @@ impl Network {
             drops: RefCell::default(),
             last: RefCell::default(),
             busy_until: RefCell::default(),
+            met: RefCell::default(),
+            may_fork: Cell::default(),
             votes: RefCell::default(),
         })
     }
@@ -294,8 +301,55 @@ impl Network {
         if !known.peers.contains_key(&from) {
             return self.introduce(from, &cores[0]);
         }
+        if !self.meet(from, cores[0].about().member) {
+            return;
+        }
         let message = peer_wire::decode(bytes).expect("what was encoded is read back");
         cores[at % cores.len()].receive_peer(from, message);
+    }
+
+    /// Gives `to` the standing of `from` unless it has that, as a connection does before any other
+    /// message. Returns whether it has one of the sender's last process.
+    pub fn meet(&self, from: MemberId, to: MemberId) -> bool {
+        let Some((sender, receiver)) = self.member(from).zip(self.member(to)) else {
+            return false;
+        };
+        let lives = (sender.last_life.get(), receiver.last_life.get());
+        if self.met.borrow().contains(&lives) {
+            return true;
+        }
+        let Some((theirs, own)) = self.running(from).zip(self.running(to)) else {
+            return false;
+        };
+        self.met.borrow_mut().insert(lives);
+        let standing = PeerMessage::Standing(theirs[0].context().meetings().standing().into());
+        let standing = peer_wire::decode(peer_wire::encode(&standing).concat().into());
+        own[0].receive_peer(from, standing.expect("what was encoded is read back"));
+        true
+    }
+
+    /// Has `to` get the standing of `from` if the two are connected, even without any message.
+    pub fn meet_if_connected(&self, from: MemberId, to: MemberId) {
+        let knows = |own, other| {
+            let cores = self.running(own);
+            cores.is_some_and(|it| it[0].context().members().peers.contains_key(&other))
+        };
+        if !self.cut.borrow().contains(&(from, to)) && knows(to, from) && knows(from, to) {
+            self.meet(from, to);
+        }
+    }
+
+    /// Sends the new standing of `from`. It is never lost, because a new connection repeats it.
+    pub fn announce(self: &Rc<Self>, from: MemberId, to: MemberId) {
+        let (net, delay) = (self.clone(), self.delay(from, to));
+        drop(spawn(async move {
+            sleep(delay).await;
+            if let Some((sender, receiver)) = net.member(from).zip(net.member(to)) {
+                let lives = (sender.last_life.get(), receiver.last_life.get());
+                net.met.borrow_mut().remove(&lives);
+                net.meet_if_connected(from, to);
+            }
+        }));
     }
 
     /// Passes on the membership that a stranger sends when it is refused.

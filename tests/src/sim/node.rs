@@ -11,7 +11,7 @@ use engine::env::{Mail, MemoryDisk, NoPeers, Peers};
 use engine::format::identity::Identity;
 use engine::group::Timing;
 use engine::group::types::Peer;
-use engine::ids::CoreId;
+use engine::ids::{CoreId, StoreId};
 use engine::node::cores::message::{Message, PeerMessage};
 use engine::node::cores::shared::Shared;
 use engine::node::frontend::Core;
@@ -113,7 +113,8 @@ async fn deliver(bags: Queues, from: usize, to: usize, core: SimCore) {
 
 pub fn options(shape: &Shape) -> NodeOptions {
     NodeOptions {
-        identity: Identity::new(7, 9),
+        identity: Identity::new(7, 9).with_store(StoreId(1)),
+        wal_dir: None,
         peer: Peer {
             level: engine::level::LEVEL,
             ..Peer::default()

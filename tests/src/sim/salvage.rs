@@ -12,12 +12,10 @@ use engine::node::salvage::{Preference, Report, Salvage, salvage};
 use engine::node::startup::BootError;
 use testkit::random::Random;
 
+pub use crate::sim::member::Files;
 use crate::sim::model::Model;
 use crate::sim::run::shape;
 use crate::sim::world::{End, Service, World};
-
-/// The path and the contents of each file.
-pub type Files = Vec<(String, Vec<u8>)>;
 
 pub type Keys = BTreeMap<Bytes, KeyValue>;
 
@@ -137,6 +135,7 @@ fn hit(files: &mut Files, random: &mut Random) -> String {
         "pages/",
         "checkpoint/",
         "SUPER",
+        "WITNESS",
     ]);
     let used = |bytes: &[u8]| Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at] != 0));
     let is_target =

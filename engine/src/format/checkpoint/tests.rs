@@ -46,6 +46,7 @@ fn manifest() -> Manifest {
             lane: 1,
         }],
         meta: b"leases".to_vec(),
+        store: Default::default(),
     }
 }
 

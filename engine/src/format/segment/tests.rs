@@ -3,12 +3,13 @@
 use testkit::random::Random;
 
 use super::{Found, HEADER_BYTES, Header, Identity};
-use crate::ids::{ClusterId, LaneId, MemberId};
+use crate::ids::{ClusterId, LaneId, MemberId, StoreId};
 
 const HEADER: Header = Header {
     identity: Identity {
         cluster: ClusterId(0x1112),
         member: MemberId(0x1314),
+        store: StoreId(0),
     },
     lane: LaneId(5),
     number: 6,

@@ -19,6 +19,8 @@ fn block() -> Superblock {
         shard_hash: "xx".into(),
         shard_hash_version: 1,
         created_by: "0.1.0".into(),
+        store: StoreId(0),
+        has_witness: false,
     }
 }
 
@@ -28,11 +30,25 @@ fn hex(bytes: &[u8]) -> String {
 
 #[test]
 fn superblock_v1_golden_bytes() {
-    let payload = KIND.decode(NAME, &block().encode()).unwrap();
+    let payload = UNWITNESSED_KIND.decode(NAME, &block().encode()).unwrap();
     let image = FORMER_KIND.encode(&payload);
     let used = image.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     assert_eq!(hex(&image[..used]), GOLDEN);
     assert_eq!(Superblock::decode(NAME, &image).unwrap(), block());
+}
+
+#[test]
+fn only_a_witness_keeps_the_previous_release_out() {
+    for has_witness in [false, true] {
+        let block = Superblock {
+            store: StoreId(7),
+            has_witness,
+            ..block()
+        };
+        assert_eq!(Superblock::decode(NAME, &block.encode()).unwrap(), block);
+        let by_previous = UNWITNESSED_KIND.decode(NAME, &block.encode());
+        assert_eq!(by_previous.is_err(), has_witness);
+    }
 }
 
 #[test]
@@ -58,11 +74,11 @@ fn bit_flips_and_truncation_are_detected() {
 #[test]
 fn newer_superblock_version_is_reported() {
     let mut image = block().encode();
-    put(&mut image, 8, 3u16.to_le_bytes());
+    put(&mut image, 8, 4u16.to_le_bytes());
     let crc = crc32c::crc32c(&image[..28]);
     put(&mut image, 28, crc.to_le_bytes());
     let found = Superblock::decode(NAME, &image).unwrap_err();
-    let expected = "SUPERBLOCK: written by a newer version, format 3; this build reads up to 2";
+    let expected = "SUPERBLOCK: written by a newer version, format 4; this build reads up to 3";
     assert_eq!(found.to_string(), expected);
 }
 

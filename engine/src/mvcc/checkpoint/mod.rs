@@ -119,7 +119,7 @@ pub async fn load_manifest(
         return Ok(None);
     };
     let manifest = Manifest::decode(&path, &image)?;
-    Identity::new(manifest.cluster, manifest.member).check(&identity, &path)?;
+    manifest.identity().check(&identity, &path)?;
     Ok(Some(manifest))
 }
 

@@ -57,8 +57,8 @@ async fn section_at(
 ) -> Option<Section> {
     let exactly = async |at, len| file.read(at, len).await.ok().filter(|it| it.len() == len);
     let bytes = exactly(start, INDEX_HEAD_BYTES).await?;
-    let head =
-        IndexHead::decode(&bytes).filter(|it| (it.identity, it.shard) == (identity, shard))?;
+    let is_own = |it: &IndexHead| it.shard == shard && it.identity.check(&identity, "").is_ok();
+    let head = IndexHead::decode(&bytes).filter(is_own)?;
     let (mut at, mut checksum) = (start + INDEX_HEAD_BYTES as u64, u32_at(&bytes, 60));
     loop {
         let chunk = ChunkHead::read(&exactly(at, CHUNK_HEAD_BYTES).await?).ok()?;

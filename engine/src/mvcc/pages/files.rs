@@ -12,6 +12,7 @@ use super::{Damage, Inner, PageFile, PageOptions, Pages, Referenced, weight};
 use crate::env::{Disk, DiskFile, OpenMode, none_if_missing};
 use crate::format::checkpoint::FileImage;
 use crate::format::fault::{Fault, IoContext, join};
+use crate::format::page::{HEAD_BYTES, PageHead};
 use crate::ids::ShardId;
 use crate::limits::BLOCK_BYTES;
 use crate::mvcc::page_cache::PageCache;
@@ -28,7 +29,7 @@ impl Pages {
     /// `checkpoint::load_manifest`).
     ///
     /// The directory must exist durably (see `superblock::create`). Fails if a listed file is
-    /// missing or shorter than recorded.
+    /// missing, shorter than recorded or another store's.
     pub async fn open(
         disk: Disk,
         options: PageOptions,
@@ -37,7 +38,7 @@ impl Pages {
     ) -> Result<Self, PageError> {
         let (mut known, mut tails) = (BTreeMap::new(), Vec::new());
         for image in files {
-            let tail = check_file(&disk, &options.dir, image).await?;
+            let tail = check_file(&disk, &options, image).await?;
             if tail > 0 || files.last() == Some(image) {
                 tails.push((tail, image.number, image.blocks));
             }
@@ -230,14 +231,19 @@ fn number(name: &str) -> Option<u32> {
 }
 
 /// Returns the bytes that follow the sealed ones.
-async fn check_file(disk: &Disk, dir: &str, image: &FileImage) -> Result<u64, Fault> {
-    let path = join(dir, &name(image.number));
+async fn check_file(disk: &Disk, options: &PageOptions, image: &FileImage) -> Result<u64, Fault> {
+    let path = join(&options.dir, &name(image.number));
     let opened = none_if_missing(disk.open(&path, OpenMode::READ).await);
     let Some(file) = opened.io_context("open", &path)? else {
         return Err(Fault::corrupt(&path, 0, "the file is missing"));
     };
     let len = file.len().await.io_context("get the file size", &path)?;
     let sealed = u64::from(image.blocks) * BLOCK_BYTES as u64;
+    // A first page that is damaged or unreadable is repaired later, like any other.
+    let head = file.read(0, HEAD_BYTES).await.unwrap_or_default();
+    if let Some(owner) = PageHead::owner(&head) {
+        owner.check(&options.identity, &path)?;
+    }
     if len < sealed {
         let what = format!("the file ends before its {sealed} sealed bytes");
         return Err(Fault::corrupt(&path, len, what));

@@ -72,11 +72,12 @@ impl LocalMember {
         let shards = participant.shards.clone();
         let shard = shards.get(shards.ids().next()?)?.clone();
         let context = shard.context.clone();
+        let run = context.witness.draft().process;
         Some(Self {
             state: context.metas.as_ref()?.state.clone(),
             group: shard.group.clone(),
             disk: shard.disk.clone(),
-            run: context.entropy.next_u64(),
+            run,
             context,
             shards,
             participant,

@@ -37,6 +37,15 @@ pub const SPLIT_ADVICE: &str = "\
 pub const REJOIN_ADVICE: &str = "to rejoin them, move its data aside and start with \
     --initial-cluster-state existing";
 
+/// A peer has known a later state of this store.
+pub const WENT_BACK: &str = "WENT_BACK";
+
+/// What the operator is told about [`WENT_BACK`].
+pub const WENT_BACK_ADVICE: &str = "\
+    this member's data is older than a peer has known it, as after a rollback of its volume, so it \
+    may lack acknowledged writes; it rejoins by itself if the other members are a quorum; if they \
+    cannot be, start the member with the newest data with --force-new-cluster";
+
 /// This member was restored alone, so members of its former cluster may still call it.
 pub const RESTORED: &str = "RESTORED";
 
@@ -103,6 +112,7 @@ pub(crate) async fn unmark(disk: &Disk, name: &str) -> Result<(), Fault> {
 /// The disk failed.
 pub(crate) async fn unmark_forced(disk: &Disk) -> Result<(), Fault> {
     unmark(disk, JOINING).await?;
+    unmark(disk, WENT_BACK).await?;
     unmark(disk, SPLIT).await
 }
 

@@ -5,6 +5,7 @@
 //! - `checkpoints` writes checkpoints and copies them between members; `install` adopts a copy
 //! - `compaction` carries out compactions, and `auto_compaction` asks for them
 //! - `hash_checks` compares the members' data, and `full_members` tracks who lacks memory
+//! - `witnessing` writes the witness, and stops a member that went back
 //!
 //! Each of them sees this member through `local_member`.
 
@@ -21,3 +22,4 @@ pub(crate) mod membership;
 pub(crate) mod reign;
 pub(crate) mod scrubber;
 pub(crate) mod services;
+pub(crate) mod witnessing;

@@ -9,14 +9,12 @@ use std::time::Duration;
 use crate::env::activity::Activity;
 use crate::env::task::{sleep, spawn_as};
 use crate::error::Error;
-use crate::format::superblock::{self, Superblock};
 use crate::ids::LaneId;
 use crate::node::cluster::checkpoints::Checkpoints;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cores::context::counts;
 use crate::node::shard::lane::writer::LaneWriter;
 use crate::node::shard::upkeep::verify;
-use crate::request::route;
 
 /// A shorter pause between passes is raised to this.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -63,7 +61,9 @@ impl Scrubber {
         let (context, rate) = (&self.local.context, self.rate);
         // Until then the member can make no checkpoint.
         if context.status.is_ready() {
-            self.scrub_superblock().await;
+            if let Some((damage, is_replaced)) = context.witness.scrub(&self.local.disk).await {
+                self.local.report_damaged_file(&damage, is_replaced);
+            }
             if let Err(damage) = self.checkpoints.verify_manifest().await {
                 self.local
                     .report_damaged_file(&damage, self.checkpoints.make().await.is_ok());
@@ -78,24 +78,6 @@ impl Scrubber {
             (shard.call(async move |it| verify::scrub(&it, rate, None).await)).await?;
         }
         Ok(())
-    }
-
-    async fn scrub_superblock(&self) {
-        let damage = match superblock::load(&self.local.disk).await {
-            Ok(Some(_)) => return,
-            Ok(None) => format!("{}: the file is missing", superblock::NAME),
-            Err(fault) => fault.to_string(),
-        };
-        let block = Superblock {
-            cluster: self.local.about.cluster,
-            member: self.local.about.member.0,
-            shards: self.local.context.shards,
-            shard_hash: route::HASH_NAME.to_owned(),
-            shard_hash_version: 1,
-            created_by: String::new(),
-        };
-        let replaced = superblock::create(&self.local.disk, &block, &[]).await;
-        self.local.report_damaged_file(&damage, replaced.is_ok());
     }
 
     async fn scrub_lane(&self, lane: LaneId) -> Result<(), Error> {

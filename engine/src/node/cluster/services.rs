@@ -26,6 +26,7 @@ use crate::node::cluster::local_member::LocalMember;
 use crate::node::cluster::membership::Roster;
 use crate::node::cluster::membership::joining::Joining;
 use crate::node::cluster::scrubber::Scrubber;
+use crate::node::cluster::witnessing::Witnessing;
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::context::remote::Remote;
 use crate::node::cores::message::peer_requests::PeerRequests;
@@ -45,6 +46,7 @@ pub(crate) struct Services {
     fetcher: Rc<Fetcher>,
     hash_checks: Rc<HashChecks>,
     full_members: FullMembers,
+    witnessing: Rc<Witnessing>,
 }
 
 impl Services {
@@ -61,10 +63,11 @@ impl Services {
         let compactions = Rc::new(Compactions::new(&local));
         let leadership = Rc::new(Leadership::new(&local, &roster, &compactions));
         let checkpoints = Rc::new(Checkpoints::new(&local, checkpoints));
+        let witnessing = Rc::new(Witnessing::new(&local));
         Self {
             full_members: FullMembers::new(&local, &leadership),
             sender: Rc::new(Sender::new(&local, &checkpoints)),
-            joining: Rc::new(Joining::new(&local, &roster)),
+            joining: Rc::new(Joining::new(&local, &roster, &witnessing)),
             epochs: Rc::new(Epochs::new(&local, &leadership)),
             fetcher: Rc::new(Fetcher::new(&local, &checkpoints, &requests, fetched)),
             hash_checks: Rc::new(HashChecks::new(&local, &requests)),
@@ -74,6 +77,7 @@ impl Services {
             leadership,
             compactions,
             checkpoints,
+            witnessing,
         }
     }
 
@@ -85,6 +89,7 @@ impl Services {
     /// Spawns the node-wide tasks, which run until the node stops.
     pub fn run(&self) {
         spawn(self.leadership.clone().run());
+        self.witnessing.run();
         spawn(self.joining.clone().run());
         let leadership = self.leadership.clone();
         self.roster.run(async move |change| {
@@ -142,6 +147,7 @@ impl Services {
         context.alarms.publish(&local.state.borrow().alarms);
         context.status.set_ready();
         context.metas.iter().for_each(|it| it.log_active_alarms());
+        self.witnessing.write_before_serving().await?;
         self.checkpoints.prepare_for_clients().await;
         self.hash_checks.check_before_serving().await
     }
@@ -231,6 +237,8 @@ impl Services {
             }
             NodeEvent::MemoryFull => self.full_members.report(),
             NodeEvent::Outrun(member) => self.full_members.on_outrun(member),
+            NodeEvent::Drafted(urgency) => self.witnessing.on_drafted(urgency),
+            NodeEvent::Diverged(member) => self.witnessing.on_diverged(member),
             NodeEvent::Abdicate => {
                 self.leadership.reign().inspect(|it| it.transfer.abdicate());
             }
@@ -247,6 +255,7 @@ impl Services {
                 reign().for_each(|reign| reign.admissions.admit(from, run));
             }
             PeerMessage::Admission { run, barriers } => self.joining.on_admission(run, barriers),
+            PeerMessage::WentBack { process } => self.witnessing.on_went_back(from, process),
             PeerMessage::LacksMemory => self.full_members.on_report(from),
             PeerMessage::AskMembers => self.roster.send_members(from),
             PeerMessage::Member(peer) => {
@@ -275,7 +284,10 @@ impl Services {
                 self.sender.end(from, token, outcome);
             }
             PeerMessage::Digest(token, message) => self.hash_checks.receive(from, token, message),
-            PeerMessage::NeedsCheckpoint | PeerMessage::Log(..) | PeerMessage::Repair(..) => {}
+            PeerMessage::NeedsCheckpoint
+            | PeerMessage::Log(..)
+            | PeerMessage::Repair(..)
+            | PeerMessage::Standing(_) => {}
         }
     }
 

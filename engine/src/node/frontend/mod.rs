@@ -82,6 +82,7 @@ pub struct Core {
     pub leader: Leader,
     context: Rc<CoreContext>,
     about: About,
+    disk: Disk,
     shards: Rc<Shards>,
     /// `None` if the core writes no lane.
     log: Option<Rc<LaneWriter>>,
@@ -113,11 +114,12 @@ impl Core {
             maintenance: Maintenance::new(&shards),
             log,
             bypass,
-            cluster: Cluster::new(context.clone(), disk, services.clone()),
+            cluster: Cluster::new(context.clone(), disk.clone(), services.clone()),
             leader: Leader::new(&shards),
             accounts: AccountRequests::new(&shards),
             context,
             about: parts.about,
+            disk,
             shards,
             services,
             participant: parts.participant,
@@ -150,7 +152,8 @@ impl Core {
         }
     }
 
-    /// Stops this core: fails all pending, queued and parked requests, and closes the log.
+    /// Stops this core: fails all pending, queued and parked requests, closes the log, and has
+    /// the witness record its end.
     pub async fn stop(&self) {
         self.context.stop(&Error::Stopped);
         self.services.iter().for_each(|it| it.stop());
@@ -160,6 +163,12 @@ impl Core {
         }
         if let Some(bypass) = &self.bypass {
             within(CLOSE_MAX, bypass.idle()).await;
+        }
+        self.log.iter().for_each(|log| log.note_end());
+        self.owned().for_each(|shard| shard.note_committed());
+        self.context.note_settled();
+        if let Some(Err(error)) = within(CLOSE_MAX, self.context.witness.write(&self.disk)).await {
+            tracing::warn!(%error, "cannot record the end of the log");
         }
     }
 
@@ -298,6 +307,7 @@ impl Core {
             is_log_waiting = self.log.as_ref().is_some_and(|log| log.poll());
             self.bypass.iter().for_each(|it| it.close_former());
             self.owned().for_each(|shard| shard.retry_upkeep());
+            self.owned().for_each(|shard| shard.note_committed());
             self.services.iter().for_each(|it| it.poll_memory());
             self.free_memory();
             let needs_checkpoint = self
@@ -356,6 +366,13 @@ impl Core {
 
     /// Handles a peer message, forwarding it to the responsible core if necessary.
     pub fn receive_peer(self: &Rc<Self>, from: MemberId, message: PeerMessage) {
+        let meetings = self.context.meetings();
+        match (&message, self.context.acquaintances.refusal(from)) {
+            (PeerMessage::Standing(theirs), _) => return meetings.meet(from, theirs),
+            // Two members may refuse each other.
+            (PeerMessage::WentBack { .. }, _) | (_, None) => {}
+            (_, Some(refusal)) => return meetings.refuse(from, refusal),
+        }
         let id = message.shard();
         if id.0 >= self.context.shards {
             return;

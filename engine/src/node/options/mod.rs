@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::format::identity::Identity;
 use crate::group::Timing;
 use crate::group::types::{Members, Peer};
-use crate::ids::MemberId;
+use crate::ids::{MemberId, StoreId};
 use crate::limits::{CORE_REQUEST_BYTES_MIN, CORE_REQUESTS_MAX, NODE_REQUEST_BYTES};
 use crate::node::options::layout::Layout;
 use crate::wal::LaneOptions;
@@ -21,8 +21,11 @@ pub const WAL_DIR: &str = "wal";
 /// Startup configuration of a node.
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
-    /// Cluster and member ids for a new data directory.
+    /// The IDs for a new data directory. The store's, a random number, is also for an older store
+    /// that has none.
     pub identity: Identity,
+    /// `--wal-dir`, which the witness records.
+    pub wal_dir: Option<String>,
     /// This member's name, URLs and level.
     pub peer: Peer,
     /// The other initial members of a new cluster.
@@ -106,12 +109,20 @@ pub struct About {
     pub cluster: u64,
     /// This member's id.
     pub member: MemberId,
+    pub store: StoreId,
     /// This member's name and URLs.
     pub peer: Peer,
     /// As [`NodeOptions::joins_existing`].
     pub joins_existing: bool,
     /// As [`NodeOptions::is_reduced`].
     pub is_reduced: bool,
+}
+
+impl About {
+    /// The owner that this member's files name.
+    pub fn identity(&self) -> Identity {
+        Identity::new(self.cluster, self.member.0).with_store(self.store)
+    }
 }
 
 /// Limits and tuning parameters passed to every core.
@@ -245,7 +256,8 @@ impl LoadMax {
 #[cfg(test)]
 pub(crate) fn for_tests() -> NodeOptions {
     NodeOptions {
-        identity: Identity::new(1, 2),
+        identity: Identity::new(1, 2).with_store(StoreId(3)),
+        wal_dir: None,
         peer: Peer::default(),
         others: Default::default(),
         learners: Default::default(),

@@ -1,4 +1,4 @@
-//! What is sound of the superblock, the manifest and the index files.
+//! What is sound of the superblock, the witness, the manifest and the index files.
 
 use bytes::Bytes;
 
@@ -9,6 +9,7 @@ use crate::format::fault::{Fault, IoContext};
 use crate::format::identity::Identity;
 use crate::format::manifest::{Manifest, ShardImage};
 use crate::format::superblock::{self, Superblock};
+use crate::format::witness::Witness;
 use crate::ids::ShardId;
 use crate::limits::SHARDS_MAX;
 use crate::mvcc::checkpoint::{self, manifest_path};
@@ -19,6 +20,7 @@ use crate::wal;
 pub(super) struct Checkpoint {
     pub identity: Identity,
     pub manifest: Option<Manifest>,
+    pub witness: Option<Witness>,
     /// For each shard, the sound sections at the start of its index file. There may be none.
     pub indexes: Vec<ShardImage>,
     /// One line for each file that is damaged or missing.
@@ -32,9 +34,8 @@ impl Checkpoint {
         let superblock = decode(disk, superblock::NAME, Superblock::decode, &mut damage).await?;
         let path = manifest_path();
         let mut manifest = decode(disk, &path, Manifest::decode, &mut damage).await?;
-        let named = |it: &Manifest| Identity::new(it.cluster, it.member);
         let mut identity = superblock.as_ref().map(Superblock::identity);
-        identity = identity.or(manifest.as_ref().map(named));
+        identity = identity.or(manifest.as_ref().map(Manifest::identity));
         if identity.is_none() {
             identity = wal::owner(disk, WAL_DIR).await;
         }
@@ -52,14 +53,27 @@ impl Checkpoint {
         };
         if let Some(Err(foreign)) = manifest
             .as_ref()
-            .map(|it| named(it).check(&identity, &path))
+            .map(|it| it.identity().check(&identity, &path))
         {
             damage.push(foreign.to_string());
             manifest = None;
         }
+        // Without a superblock, a witness counts if it is there.
+        let has_witness = superblock.as_ref().map(|it| it.has_witness);
+        let witness = match Witness::load(disk, identity).await {
+            _ if has_witness == Some(false) => None,
+            Ok(witness) => Some(witness),
+            Err(fault) if fault.is_damage() => {
+                damage.extend(has_witness.map(|_| fault.to_string()));
+                None
+            }
+            Err(fault) => return Err(fault),
+        };
+        let had_checkpoint = witness.as_ref().is_some_and(|it| it.checkpoint.is_some());
         let mut found = Self {
             identity,
             manifest,
+            witness,
             indexes: Vec::new(),
             damage,
         };
@@ -69,7 +83,7 @@ impl Checkpoint {
         if superblock.is_none() {
             found.note_missing(superblock::NAME);
         }
-        if checkpoint::any_file(disk).await?.is_some() {
+        if had_checkpoint || checkpoint::any_file(disk).await?.is_some() {
             found.expect_manifest();
         }
         Ok(Some(found))

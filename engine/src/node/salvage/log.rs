@@ -1,6 +1,7 @@
 //! The sound entries of each group's log, with the holes that damage has left among them. Only
 //! their places are kept in memory, and their batches are read again for each pass.
 
+use std::cmp::Reverse;
 use std::ops::Range;
 
 use super::checkpoint::Checkpoint;
@@ -13,7 +14,7 @@ use crate::ids::LaneId;
 use crate::limits::{SHARDS_MAX, WAL_FILL_BYTES};
 use crate::node::options::WAL_DIR;
 use crate::node::startup::{BootError, covered};
-use crate::wal::{FrameLocation, FrameReader, Gap, Lsn, Recovered, Remains, WalError};
+use crate::wal::{FrameLocation, FrameReader, Gap, Lsn, Recovered, Remains};
 
 pub(super) struct Log {
     reader: FrameReader,
@@ -70,19 +71,19 @@ impl Log {
             log.join(manifest, group);
         }
         let is_missing = remains.images.is_empty();
-        let is_foreign = |it: &&Gap| {
-            matches!(
-                it.cause,
-                WalError::OtherCluster { .. } | WalError::OtherMember { .. }
-            )
-        };
+        let is_foreign = |it: &&Gap| it.cause.is_foreign();
         if let (true, Some(foreign)) = (is_missing, remains.gaps.iter().find(is_foreign)) {
             // The wrong directory was named, and the right one may have the whole log.
             return Err(foreign.cause.clone().into());
         }
         let ends = manifest.map(|it| &it.lanes[..]);
         if !is_missing {
-            remains.check_ends(WAL_DIR, ends.unwrap_or_default());
+            // The witness's end of a lane is the later one, unless a checkpoint has just ended.
+            let mut recorded = ends.unwrap_or_default().to_vec();
+            recorded.extend(checkpoint.witness.iter().flat_map(|it| &it.lanes));
+            recorded.sort_unstable_by_key(|end| (end.lane, Reverse(end.lsn)));
+            recorded.dedup_by_key(|end| end.lane);
+            remains.check_ends(WAL_DIR, &recorded);
         }
         // As at a start: a group logs its vote again before earlier segments are released.
         if groups.iter().any(|it| !it.has_vote) {

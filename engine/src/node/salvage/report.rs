@@ -31,6 +31,8 @@ pub struct Report {
     pub may_lack_later_changes: bool,
     /// No log was found, perhaps because it is in another directory.
     pub is_log_missing: bool,
+    /// The member's last `--wal-dir`, or that it had none, if a witness tells.
+    pub wal_dir: Option<Option<String>>,
     /// Keys that existed, of which no value is sound.
     pub missing_keys: Listed<Bytes>,
     /// Keys that are known to have an older value.
@@ -50,7 +52,7 @@ pub enum Authentication {
     Off,
     /// It is off in the result, and a lost change may have enabled it.
     Unknown,
-    /// It was on, but is off in the result, because the user root is lost.
+    /// It was on, but is off in the state, because the user root or a later change is lost.
     Lost,
 }
 
@@ -69,7 +71,13 @@ pub(super) fn conclude(
 
     let is_proven = revisions.proven().is_some_and(|it| it >= revision);
     let may_lack_accounts = !replayed.is_unbroken || !is_proven && !replayed.is_latest;
-    let left_out = revision + 1..=found.newest_seen;
+    let witness = sources.checkpoint.witness.as_ref();
+    let witnessed = witness.filter(|_| sources.log.has_loss());
+    let newest = (found.newest_seen).max(witnessed.map_or(0, |it| it.timeline.settled));
+    let left_out = revision + 1..=newest;
+    let authentication = authentication(&replayed);
+    // A store that has lost all its writes, or its users, is not whole in any useful sense.
+    let is_void = (revision == 1 && newest > 1) || authentication == Authentication::Lost;
     let count = |it: &RangeInclusive<i64>| (it.end() - it.start() + 1).max(0);
     let unsound: i64 = revisions
         .incomplete(left_out.clone())
@@ -81,19 +89,20 @@ pub(super) fn conclude(
     let report = Report {
         identity: sources.checkpoint.identity,
         revision,
-        is_whole: is_proven && !may_lack_accounts && found.has_all_values(),
+        is_whole: is_proven && !may_lack_accounts && found.has_all_values() && !is_void,
         keys: found.records.len() as u64,
         damage: damage(sources, found),
         lost_revisions,
         revisions_behind_gap: count(&left_out) - unsound,
         may_lack_later_changes: sources.log.has_loss(),
         is_log_missing: sources.log.is_missing,
+        wal_dir: witness.map(|it| it.wal_dir.clone()),
         missing_keys: found.missing.clone(),
         outdated_keys: found.outdated.clone(),
         has_unknown_changes: revisions.unbroken().is_none_or(|it| it < revision),
         regranted_leases: leases.len() - known,
         may_lack_accounts,
-        authentication: authentication(&replayed),
+        authentication,
     };
     let last = sources.log.groups[0]
         .entries

@@ -18,7 +18,7 @@ pub(super) struct Replayed {
     pub is_unbroken: bool,
     /// No later change is lost or left out.
     pub is_latest: bool,
-    /// Whether authentication was on, by the last sound sign of it in the log or the checkpoint.
+    /// Whether authentication was on, by the last sound sign of it in any file.
     was_enabled: bool,
 }
 
@@ -52,6 +52,11 @@ impl Replayed {
             }
         });
         visited.await?;
+        // The witness may have seen a later sign than the log, or the one that a lost manifest had.
+        if !replayed.is_unbroken || log.is_cut_short(0) {
+            let witness = sources.checkpoint.witness.as_ref();
+            replayed.was_enabled |= witness.is_some_and(|it| it.has_authentication);
+        }
         metas.sort_by_key(|(after, _)| *after);
         metas.into_iter().for_each(|(_, meta)| replayed.apply(meta));
         Ok(replayed)

@@ -40,13 +40,15 @@ use crate::env::activity::Activity;
 use crate::env::task::{sleep, spawn, spawn_as};
 use crate::error::Error;
 use crate::format::identity::Identity;
+use crate::group::codec::stored;
 use crate::group::{Group, GroupError, Owner, Stall, Start};
 use crate::ids::ShardId;
+use crate::level::WITNESSES;
 use crate::memory::ShardShare;
 use crate::mvcc::PageId;
 use crate::mvcc::pages::Pinned;
 use crate::node::cores::context::CoreContext;
-use crate::node::cores::message::{NodeEvent, Reply, Responder, ShardRequest};
+use crate::node::cores::message::{NodeEvent, Reply, Responder, ShardRequest, Urgency};
 use crate::node::options::Limits;
 use crate::node::shard::applier::Applier;
 use crate::node::shard::base::Base;
@@ -329,11 +331,37 @@ impl Shard {
         self.group.is_at_rest() && !self.is_blocked()
     }
 
+    /// Adds the last committed entry that is durable here to the witness's draft. Log 0's also says
+    /// whether the cluster's level allows a witness.
+    pub(crate) fn note_committed(&self) {
+        let context = &self.context;
+        // A store that has had no leader may still change its shard count.
+        let Some(last) = self.group.last_secured().filter(|last| last.term > 0) else {
+            return;
+        };
+        if context.witness.note_committed(self.id, stored(last)) {
+            context.drafted(Urgency::Usual);
+        }
+        if self.id == ShardId(0)
+            && let Some((level, lowest)) = self.group.levels_from(last)
+        {
+            let is_wanted = &mut context.witness.draft().is_wanted;
+            // A restart forgets that a downgrade has committed, and must not undo it.
+            let level = if *is_wanted { level } else { lowest };
+            *is_wanted = level.min(context.level) >= WITNESSES;
+        }
+    }
+
     /// Called every heartbeat interval unless at rest, with a stall that affects all shards of the
     /// core.
     pub(crate) fn tick(&self, of_core: Option<Stall>) {
         let group = &self.group;
         group.tick(self.context.other_leader());
+        for (member, last) in group.followers().matched() {
+            last.inspect(|last| {
+                (self.context.acquaintances).note_acknowledged(member, self.id, *last)
+            });
+        }
         let is_deposed = self
             .lead
             .term()

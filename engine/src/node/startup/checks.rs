@@ -3,9 +3,11 @@
 use std::io::ErrorKind;
 
 use crate::env::Disk;
-use crate::format::superblock;
+use crate::format::{superblock, witness};
 use crate::mvcc::{checkpoint, pages};
-use crate::node::cluster::markers::{INITIALIZING, RESTORING, SPLIT, is_marked};
+use crate::node::cluster::markers::{
+    INITIALIZING, RESTORING, SPLIT, WENT_BACK, WENT_BACK_ADVICE, is_marked,
+};
 use crate::node::options::WAL_DIR;
 use crate::node::startup::BootError;
 use crate::wal;
@@ -36,6 +38,17 @@ pub(crate) async fn check_no_split(disk: &Disk) -> Result<(), BootError> {
     }
 }
 
+/// Checks that no peer has known a later state of this store.
+///
+/// # Errors
+/// The [`WENT_BACK`] marker exists, or the disk failed.
+pub(crate) async fn check_not_went_back(disk: &Disk) -> Result<(), BootError> {
+    match is_marked(disk, WENT_BACK).await? {
+        true => Err(BootError::Broken(WENT_BACK_ADVICE.to_owned())),
+        false => Ok(()),
+    }
+}
+
 /// Checks that a directory without a superblock is new or only partly initialized.
 ///
 /// # Errors
@@ -50,6 +63,9 @@ pub(crate) async fn check_is_new(disk: &Disk) -> Result<(), BootError> {
             None => pages::any_file(disk).await?,
         },
     };
+    let found = found.or(is_marked(disk, witness::NAME)
+        .await?
+        .then(|| witness::NAME.to_owned()));
     let Some(found) = found.or(part(disk, in_the_making).await) else {
         return Ok(());
     };

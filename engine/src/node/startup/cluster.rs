@@ -121,7 +121,7 @@ impl Cluster {
         let of_checkpoint = manifest.map(|_| self.first.level());
         self.level = levels
             .chain(of_checkpoint)
-            .fold(self.membership.logged.level(), u16::max);
+            .fold(self.membership.logged.level().max(self.level), u16::max);
         let (needed, has) = (self.level, options.level());
         match needed > has {
             true => Err(BootError::Outdated(Error::outdated(needed, has))),

@@ -1,7 +1,7 @@
 //! The startup sequence:
 //!
-//! 1. [`read_node`] reads the superblock, manifest and all lanes on one core. [`NodeImage::split`]
-//!    distributes them to the cores.
+//! 1. [`read_node`] reads the superblock, witness, manifest and all lanes on one core.
+//!    [`NodeImage::split`] distributes them to the cores.
 //! 2. `prepare::prepare` runs on every core. It opens the lane, loads the shards' indexes and opens
 //!    their groups.
 //! 3. `Core::run` runs on every core once all are prepared. Core 0 then takes part in elections,
@@ -10,11 +10,13 @@
 
 mod checks;
 mod cluster;
+mod log;
 pub mod prepare;
 pub mod restore;
 mod stored_index;
 pub mod unused;
 pub mod upgrade;
+mod witnessed;
 
 use std::sync::Arc;
 
@@ -23,14 +25,15 @@ use thiserror::Error as ThisError;
 
 use crate::env::Disk;
 use crate::error::Error;
-use crate::format::effects;
 use crate::format::fault::{Fault, join};
 use crate::format::manifest::Manifest;
 use crate::format::superblock::{self, Superblock};
-use crate::group::codec::{self, position};
+use crate::format::witness::Witness;
+use crate::group::codec::position;
 use crate::group::recovered::GroupLog;
 use crate::group::types::LogId;
 use crate::ids::{CoreId, GroupId, LaneId, MemberId, ShardId};
+use crate::level;
 use crate::mvcc::{checkpoint, pages};
 use crate::node::cluster::{install, markers};
 pub use crate::node::cores::context::CoreEnv;
@@ -38,8 +41,9 @@ pub use crate::node::options::NodeOptions;
 use crate::node::options::WAL_DIR;
 use crate::node::resources::space::capacity::DiskCapacity;
 use crate::node::startup::cluster::Cluster;
+use crate::node::startup::witnessed::Witnessed;
 use crate::request::route;
-use crate::wal::{self, FrameHead, LaneImage, LaneTail};
+use crate::wal::{self, LaneImage, LaneTail};
 
 /// Why a node did not start.
 #[derive(Clone, Debug, ThisError, PartialEq, Eq)]
@@ -47,6 +51,9 @@ pub enum BootError {
     /// See [`markers::SPLIT`].
     #[error("{}", markers::SPLIT_ADVICE)]
     Split,
+    /// The log is not where the settings say. The text has the remedy.
+    #[error("{0}")]
+    WalDir(String),
     /// A failure in the data directory outside the log.
     #[error("{0}")]
     Fault(#[from] Fault),
@@ -100,6 +107,7 @@ pub struct NodeImage {
     pub superblock: Superblock,
     /// The current checkpoint, if any.
     pub manifest: Option<Arc<Manifest>>,
+    witness: Option<Witness>,
     logs: Vec<GroupLog>,
     cluster: Cluster,
     tails: Vec<LaneTail>,
@@ -114,6 +122,8 @@ pub struct CoreImage {
     pub superblock: Superblock,
     /// The current checkpoint, if any.
     pub manifest: Option<Arc<Manifest>>,
+    /// For core 0 only.
+    pub(crate) witnessed: Option<Witnessed>,
     pub(crate) logs: Vec<(ShardId, GroupLog)>,
     pub(crate) cluster: Cluster,
     pub(crate) tail: Option<LaneTail>,
@@ -138,8 +148,9 @@ async fn recover_node(disk: &Disk, options: &NodeOptions) -> Result<NodeImage, B
     checks::check_no_restore(disk).await?;
     if !options.is_reduced {
         checks::check_no_split(disk).await?;
+        checks::check_not_went_back(disk).await?;
     }
-    let superblock = match superblock::load(disk).await? {
+    let mut superblock = match superblock::load(disk).await? {
         Some(found) => check_superblock(found, options)?,
         None => {
             checks::check_is_new(disk).await?;
@@ -148,29 +159,19 @@ async fn recover_node(disk: &Disk, options: &NodeOptions) -> Result<NodeImage, B
     };
     markers::unmark(disk, markers::INITIALIZING).await?;
     let identity = superblock.identity();
+    let mut witness = witnessed::load(disk, &superblock).await?;
     upgrade::upgrade(disk, &superblock, &options.peer).await?;
     let fetched = install::adopt::adopt(disk, &superblock).await?;
     let manifest = checkpoint::load_manifest(disk, identity)
         .await?
         .map(Arc::new);
-    check_wal_is_there(disk).await?;
-    let mut keep = kept_bytes(manifest.clone(), options.limits.replay_bytes);
-    let images = wal::recover_keeping(disk, WAL_DIR, identity, &mut keep).await?;
-    if let (Some(manifest), true) = (&manifest, images.is_empty()) {
-        // Every start creates a segment before it can write a checkpoint.
-        let what = format!(
-            "{WAL_DIR}: the log is empty, but checkpoint {} exists; check that \
-             --wal-dir has not changed",
-            manifest.generation
-        );
-        return Err(BootError::Broken(what));
-    }
+    let records = (manifest.as_ref(), witness.as_ref());
+    let images = log::recover(disk, identity, records, options).await?;
     let ends = manifest.as_deref().map(|manifest| &manifest.lanes[..]);
-    wal::check_ends(WAL_DIR, &images, ends.unwrap_or_default())?;
     let begins = wal::check_begins(WAL_DIR, &images, ends);
     let era = wal::era_after(&images);
     let mut logs = empty_logs(superblock.shards, manifest.as_deref(), options);
-    let tails = images.iter().map(|image| image.tail.clone()).collect();
+    let tails = Vec::from_iter(images.iter().map(|image| image.tail.clone()));
     gather(images, &mut logs)?;
     join_checkpoint(&mut logs, manifest.as_deref())?;
     // Log written after a checkpoint is released only once every group has logged its vote again.
@@ -178,14 +179,20 @@ async fn recover_node(disk: &Disk, options: &NodeOptions) -> Result<NodeImage, B
         begins?;
     }
     check_checkpoint(disk, manifest.as_deref(), &logs).await?;
-    checkpoint::remove_others(disk, manifest.as_ref().map_or(&[], |it| &it.shards)).await?;
     let mut cluster = Cluster::recover(disk, &logs, manifest.as_deref(), options).await?;
+    if let Some(witness) = &witness {
+        witnessed::check(witness, manifest.as_deref(), &mut logs, cluster.is_joining)?;
+        cluster.level = level::WITNESSES;
+    }
+    checkpoint::remove_others(disk, manifest.as_ref().map_or(&[], |it| &it.shards)).await?;
     cluster.fetched = fetched;
     cluster.check_level(&logs, manifest.as_deref(), options)?;
     let is_from_term_0 = |log: &GroupLog| log.last().is_none_or(|last| last.term == 0);
     let is_restored = manifest.is_some() && logs.iter().all(is_from_term_0);
-    if options.is_reduced && (is_restored || !cluster.is_joining) {
-        superblock::raise(disk).await?;
+    let is_forced = options.is_reduced && (is_restored || !cluster.is_joining);
+    witnessed::secure(disk, &superblock, witness.as_mut(), is_forced).await?;
+    witnessed::name_store(disk, &mut superblock, &tails, options.identity.store).await?;
+    if is_forced {
         cluster.reduce_to(MemberId(superblock.member), &logs[0], options.reduced_term);
         // There are no peers left to query. The marker stays until the new membership is in the
         // log.
@@ -198,28 +205,12 @@ async fn recover_node(disk: &Disk, options: &NodeOptions) -> Result<NodeImage, B
         superblock,
         cluster,
         manifest,
+        witness,
         logs,
         tails,
         era,
         capacity,
     })
-}
-
-/// Keeps the batches that will be replayed while they have `room`, and the header of any other.
-fn kept_bytes(
-    manifest: Option<Arc<Manifest>>,
-    mut room: u64,
-) -> impl FnMut(&FrameHead, usize) -> usize {
-    move |head, len| {
-        let is_covered = head.index < LogId::len(covered(manifest.as_deref(), head.group.0.into()));
-        if !is_covered {
-            room = room.saturating_sub(len as u64);
-        }
-        match head.kind == codec::NORMAL && (is_covered || room == 0) {
-            true => effects::HEADER_BYTES,
-            false => len,
-        }
-    }
 }
 
 /// Creates an empty log for each group. In a multi-member cluster the logs retain entries from
@@ -235,19 +226,6 @@ fn empty_logs(shards: u16, manifest: Option<&Manifest>, options: &NodeOptions) -
         }
     }
     logs
-}
-
-/// The log directory is created before the superblock, so its absence means the log was lost.
-async fn check_wal_is_there(disk: &Disk) -> Result<(), BootError> {
-    match disk.list(WAL_DIR).await {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            Err(BootError::Broken(format!(
-                "{WAL_DIR}: the log's directory is missing; check that --wal-dir has not changed"
-            )))
-        }
-        // Recovery reports any other error.
-        _ => Ok(()),
-    }
 }
 
 fn check_superblock(found: Superblock, options: &NodeOptions) -> Result<Superblock, BootError> {
@@ -276,6 +254,8 @@ async fn create(disk: &Disk, options: &NodeOptions) -> Result<Superblock, BootEr
         shard_hash: route::HASH_NAME.to_owned(),
         shard_hash_version: 1,
         created_by: options.created_by.clone(),
+        store: options.identity.store,
+        has_witness: false,
     };
     markers::mark(disk, markers::INITIALIZING).await?;
     if !options.others.is_empty() {
@@ -411,6 +391,7 @@ impl NodeImage {
                 core: CoreId(core),
                 superblock: self.superblock.clone(),
                 manifest: self.manifest.clone(),
+                witnessed: None,
                 logs: Vec::new(),
                 cluster: self.cluster.clone(),
                 tail: None,
@@ -419,6 +400,7 @@ impl NodeImage {
                 capacity: self.capacity,
             })
             .collect();
+        images[0].witnessed = Some(Witnessed::new(self.witness, &self.logs));
         for (shard, log) in self.logs.into_iter().enumerate() {
             let shard = ShardId(shard as u16);
             images[layout.owner(shard).0 as usize]

@@ -61,6 +61,7 @@ async fn open_core(
         core,
         superblock,
         manifest,
+        witnessed,
         logs,
         cluster,
         tail,
@@ -83,6 +84,10 @@ async fn open_core(
         None => bypass(&outside, layout.lane(ShardId(core.0)), options),
     };
     let manifest = manifest.as_deref();
+    if let Some(witnessed) = witnessed {
+        let (files, process) = ((&superblock, manifest), outside.entropy.next_u64());
+        witnessed.open(&outside.shared, files, &cluster, options, process);
+    }
     let context = context(core, &superblock, manifest, &cluster, &outside, options)?;
     let context = Rc::new(context);
 
@@ -127,6 +132,7 @@ fn about(superblock: &Superblock, cluster: &Cluster, options: &NodeOptions) -> A
     About {
         cluster: superblock.cluster,
         member: MemberId(superblock.member),
+        store: superblock.store,
         peer: Peer {
             level: options.level(),
             ..options.peer.clone()

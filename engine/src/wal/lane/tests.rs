@@ -14,7 +14,7 @@ use super::super::{
 use crate::env::OpenMode;
 use crate::env::memory::{MemoryDisk, OpKind};
 use crate::error::Class;
-use crate::ids::{ClusterId, GroupId, LaneId, MemberId};
+use crate::ids::{ClusterId, GroupId, LaneId, MemberId, StoreId};
 use crate::wal::FrameReader;
 
 mod bypass;
@@ -23,6 +23,7 @@ mod full_disk;
 pub(in super::super) const ME: Identity = Identity {
     cluster: ClusterId(0xc1),
     member: MemberId(0xa1),
+    store: StoreId(0),
 };
 pub(in super::super) const LANE: LaneId = LaneId(3);
 

@@ -7,15 +7,21 @@ use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use clap::Parser;
+use engine::auth::{ROOT, User};
 use engine::error::Error;
 use engine::format::superblock;
 use engine::mvcc::{checkpoint, pages};
+use engine::node::frontend::dump::NodeSnapshot;
 use engine::node::options::WAL_DIR;
-use engine::node::salvage::{Preference, Salvage, salvage};
+use engine::node::salvage::{Authentication, Preference, Report, Salvage, salvage};
 use engine::node::startup::BootError;
+use rand::distr::{Alphanumeric, SampleString};
 use runtime::disk::{DirectDisk, used_bytes};
+use server::auth::Passwords;
+use server::config::auth::COST_DEFAULT;
 use server::fatal::boot::boot_exit;
 use server::fatal::{Exit, lock};
 use server::snapshot::export::{Export, KeysSize};
@@ -34,6 +40,8 @@ pub const WORD: &str = "salvage";
 const WINDOW_PARTS: u64 = 16;
 const WINDOW_BYTES_MAX: u64 = 256 << 20;
 
+const PASSWORD_CHARS: usize = 24;
+
 /// Save a snapshot of what is sound in a damaged member's directory.
 ///
 /// The member must be stopped, and its directory is only read. The exit code is 0 if the snapshot
@@ -50,6 +58,9 @@ pub struct Cli {
     /// That member's directory for the write-ahead log, if separate.
     #[arg(long)]
     wal_dir: Option<PathBuf>,
+    /// Confirm that the member's write-ahead log is lost, and not just in another directory.
+    #[arg(long)]
+    wal_is_gone: bool,
     /// Also take the changes that follow a gap in the log, instead of the whole state before it.
     #[arg(long)]
     newest: bool,
@@ -82,8 +93,15 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
         true => Preference::Newest,
         false => Preference::Whole,
     };
-    let (found, state) = remote::block_on(async {
-        let salvaged = read(&store, wal, preference).await?;
+    let (found, state, password) = remote::block_on(async {
+        let mut salvaged = read(&store, wal, preference).await?;
+        if !cli.wal_is_gone {
+            check_has_wal(&salvaged.report, wal)?;
+        }
+        let password = match salvaged.report.authentication {
+            Authentication::Lost => Some(reset_root(&mut salvaged.state).await),
+            _ => None,
+        };
         write(&salvaged, &output)
             .await
             .map_err(|failure| match failure {
@@ -91,14 +109,58 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
                 Failure::Engine(error) => Exit::of_engine(dir, error),
                 Failure::Output(error) => Exit::of_io(&cli.file.display().to_string(), &error),
             })?;
-        Ok::<_, Exit>((salvaged.report, salvaged.state))
+        Ok::<_, Exit>((salvaged.report, salvaged.state, password))
     })?;
     output.keep()?;
-    print(&report::render(&cli.file, &found, &state, cli.write_out));
+    print(&report::render(
+        &cli.file,
+        &found,
+        &state,
+        password.as_deref(),
+        cli.write_out,
+    ));
     match found.is_whole {
         true => Ok(()),
         false => Err(Exit::PartialSalvage(cli.file.display().to_string())),
     }
+}
+
+/// Refuses a result that may lack writes only because `--wal-dir` is not `given`, or is wrong.
+fn check_has_wal(report: &Report, given: Option<&Path>) -> Result<(), Exit> {
+    let remedy = match (&report.wal_dir, given) {
+        (Some(Some(dir)), None) if report.may_lack_later_changes => {
+            format!("the member last ran with --wal-dir {dir}, so add that flag")
+        }
+        _ if !report.is_log_missing => return Ok(()),
+        (Some(None), None) => return Ok(()),
+        (Some(None), Some(_)) => "the member last ran without --wal-dir".to_owned(),
+        _ => "give the member's --wal-dir, and check that its volume is mounted".to_owned(),
+    };
+    Err(Exit::BadConfig(format!(
+        "the member's WAL was not found, and the snapshot would lack the latest writes; {remedy}; \
+         if the WAL is lost, add --wal-is-gone"
+    )))
+}
+
+/// Turns authentication back on in `state`, with a new user root. Returns that user's password.
+async fn reset_root(state: &mut NodeSnapshot) -> String {
+    let password = Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_CHARS);
+    let passwords = Passwords::new(COST_DEFAULT).inline();
+    let hash = passwords.hash(password.clone(), COST_DEFAULT).await;
+    let root = User {
+        password: hash
+            .ok()
+            .flatten()
+            .expect("a short password is hashed at once"),
+        has_no_password: false,
+        roles: vec![ROOT.to_owned()],
+    };
+    let accounts = Arc::make_mut(&mut state.accounts);
+    accounts.users.insert(ROOT.to_owned(), root.into());
+    accounts.roles.entry(ROOT.to_owned()).or_default();
+    accounts.is_enabled = true;
+    accounts.revision += 1;
+    password
 }
 
 /// The directory that has the store's files. Early versions kept them at the top level.

@@ -23,14 +23,21 @@ pub(super) enum Form {
     Json,
 }
 
-pub(super) fn render(file: &Path, report: &Report, state: &NodeSnapshot, form: Form) -> String {
+/// `password` is that of a new user root, if the salvage had to make one.
+pub(super) fn render(
+    file: &Path,
+    report: &Report,
+    state: &NodeSnapshot,
+    password: Option<&str>,
+    form: Form,
+) -> String {
     match form {
-        Form::Simple => text(file, report, state),
-        Form::Json => format!("{}\n", object(file, report, state)),
+        Form::Simple => text(file, report, state, password),
+        Form::Json => format!("{}\n", object(file, report, state, password)),
     }
 }
 
-fn object(file: &Path, report: &Report, state: &NodeSnapshot) -> Value {
+fn object(file: &Path, report: &Report, state: &NodeSnapshot, password: Option<&str>) -> Value {
     let keys = |keys: &Listed<Bytes>| {
         let first = keys.first.iter().map(|key| BASE64_STANDARD.encode(key));
         json!({ "count": keys.count, "keys": Vec::from_iter(first) })
@@ -45,11 +52,11 @@ fn object(file: &Path, report: &Report, state: &NodeSnapshot) -> Value {
         "users": state.accounts.users.len(),
         "roles": state.accounts.roles.len(),
         "authentication": match report.authentication {
-            Authentication::On => "on",
+            Authentication::On | Authentication::Lost => "on",
             Authentication::Off => "off",
             Authentication::Unknown => "unknown",
-            Authentication::Lost => "lost",
         },
+        "rootPassword": password,
         "damage": report.damage.first,
         "lostRevisions": Vec::from_iter(report.lost_revisions.iter().map(run)),
         "revisionsBehindGap": report.revisions_behind_gap,
@@ -64,7 +71,7 @@ fn object(file: &Path, report: &Report, state: &NodeSnapshot) -> Value {
     })
 }
 
-fn text(file: &Path, report: &Report, state: &NodeSnapshot) -> String {
+fn text(file: &Path, report: &Report, state: &NodeSnapshot, password: Option<&str>) -> String {
     let (file, revision) = (file.display(), report.revision);
     let kind = if report.is_whole { "whole" } else { "PARTIAL" };
     let (accounts, leases) = (&state.accounts, state.leases.len());
@@ -80,6 +87,7 @@ fn text(file: &Path, report: &Report, state: &NodeSnapshot) -> String {
     }
     lines.extend(losses(report));
     lines.push(authentication(report.authentication).to_owned());
+    lines.extend(password.map(|it| format!("The new password of root is {it}")));
     lines.push(format!(
         "To use the file, move the member's files aside, and restore with a bumped revision. Add \
          the member's --name, --wal-dir, --initial-cluster and --initial-advertise-peer-urls, if \
@@ -87,13 +95,6 @@ fn text(file: &Path, report: &Report, state: &NodeSnapshot) -> String {
          stoa snapshot restore {} --data-dir DIR --bump-revision 1000000000 --mark-compacted",
         shell_word(&file.to_string())
     ));
-    if report.is_log_missing {
-        lines.push(
-            "WARNING: no WAL was found, so all changes since the last checkpoint are left out. If \
-             the member has a --wal-dir, salvage again with that flag before you restore."
-                .to_owned(),
-        );
-    }
     lines.join("\n") + "\n"
 }
 
@@ -152,8 +153,7 @@ fn authentication(state: Authentication) -> &'static str {
              on. If it was on, keep clients away until you have added the users and enabled it."
         }
         Authentication::Lost => {
-            "WARNING: authentication was on, but is OFF in the snapshot, because users are lost. \
-             Keep clients away until you have added them and run `etcdctl auth enable`."
+            "Authentication stays on, but users are lost. Log in as root, and add them again."
         }
     }
 }

@@ -67,7 +67,7 @@ pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
         .map_err(failed)?;
     remote::block_on(async {
         let disk = DirectDisk::open(scratch.path()).await.map_err(failed)?;
-        let core = start(disk.with_copy_on_write().shared()).await;
+        let core = start(disk.with_copy_on_write().shared(), wal).await;
         let core = core.map_err(|error| boot_exit(&error))?;
         let written = write(&core, &output).await;
         core.stop().await;
@@ -132,8 +132,8 @@ impl Clock for StoppedClock {
     }
 }
 
-async fn start(disk: Disk) -> Result<Rc<Core>, BootError> {
-    let options = options();
+async fn start(disk: Disk, wal: Option<&Path>) -> Result<Rc<Core>, BootError> {
+    let options = options(wal);
     let image = startup::read_node(&disk, &options).await?;
     let (outbox, mut inbox) = Mailboxes::new(1).remove(0).open();
     let outside = CoreEnv {
@@ -157,9 +157,10 @@ async fn start(disk: Disk) -> Result<Rc<Core>, BootError> {
     Ok(core)
 }
 
-fn options() -> NodeOptions {
+fn options(wal: Option<&Path>) -> NodeOptions {
     NodeOptions {
         identity: Identity::new(0, 0),
+        wal_dir: wal.map(store_dir::wal_name),
         peer: Peer {
             name: "default".to_owned(),
             level: version::RELEASE.level,

@@ -112,7 +112,7 @@ fn newer_release_with_common_protocol_is_accepted() {
     run(async {
         let (_, both) = hello(&targets, 7, 1000).await;
         let (kind, welcome) = greet(upgraded(&targets[0]).await, &both).await;
-        assert_eq!((kind, &welcome[10..12]), (ANSWER, &[7, 0][..]));
+        assert_eq!((kind, &welcome[10..12]), (ANSWER, &[8, 0][..]));
         let (_, later) = hello(&targets, 999, 1000).await;
         let (kind, why) = greet(upgraded(&targets[0]).await, &later).await;
         assert_eq!(kind, REFUSAL);

@@ -8,7 +8,7 @@ use engine::env::MemoryDisk;
 use engine::error::Error;
 use engine::format::superblock;
 use engine::ids::MemberId;
-use engine::node::cluster::markers::JOINING;
+use engine::node::cluster::markers::{JOINING, WENT_BACK_ADVICE};
 use server::fatal::UNAVAILABLE_AFTER;
 
 use super::Cluster;
@@ -25,18 +25,12 @@ impl Cluster {
     /// Damages a random member, running or not, unless the sound ones would be no majority.
     pub(super) fn damage_any(&self) {
         let member = self.any_member();
-        let unsound = Vec::from_iter(
-            self.members()
-                .filter(|it| it.id != member.id && !is_sound(it)),
-        );
-        if 2 * (unsound.len() + 1) >= self.members().count()
-            || !has_store(member)
-            || is_joining(member)
-        {
+        if !self.can_heal(member) {
             return;
         }
         self.book.reach_if(
-            unsound.iter().any(|it| it.is_wiped.get()),
+            self.members()
+                .any(|it| it.id != member.id && it.is_wiped.get()),
             Rare::DamagedBesideHealing,
         );
         self.book
@@ -56,6 +50,14 @@ impl Cluster {
         }
     }
 
+    /// Whether `member` has a whole store, and the sound members are a majority without it.
+    pub(super) fn can_heal(&self, member: &Member) -> bool {
+        let unsound = self
+            .members()
+            .filter(|it| it.id == member.id || !is_sound(it));
+        2 * unsound.count() < self.members().count() && has_store(member) && !is_joining(member)
+    }
+
     /// Pages are left alone: a read finds that damage, and peers repair it.
     fn flip_bit(&self, member: &Member) {
         let (disk, mut fate) = (member.disk.borrow().clone(), self.fate.borrow_mut());
@@ -69,7 +71,7 @@ impl Cluster {
         disk.flip_bit(path, fate.pick(&used) as u64, fate.below(8) as u8);
     }
 
-    /// Segments are left alone: no start can tell that the last one is gone, if no spare follows.
+    /// Segments are left to the slips: after a crash, the witness may lack the last one.
     fn remove_file(&self, member: &Member) {
         let disk = member.disk.borrow().clone();
         let mut files = disk.sizes();
@@ -84,8 +86,10 @@ impl Cluster {
     /// those that have found a quorum.
     pub(super) fn heal_damaged(&self) {
         for member in self.members().filter(|it| it.is_rotten.get()) {
-            let is_own =
-                |it: &Error| matches!(it, Error::Damaged(what) if what.starts_with("wal/"));
+            let is_own = |it: &Error| match it {
+                Error::Damaged(what) => what.starts_with("wal/") || what.contains(WENT_BACK_ADVICE),
+                _ => false,
+            };
             if member.stopped().iter().any(is_own) {
                 self.end(member, false);
                 self.start(member);
@@ -93,6 +97,8 @@ impl Cluster {
                 self.end(member, false);
                 member.joins.set(false);
                 self.book.reach_if(true, Rare::Healed);
+                self.book
+                    .reach_if(member.slip.went_back.get(), Rare::WentBack);
                 let empty = MemoryDisk::new(self.fate.borrow_mut().bits());
                 self.start_on(member, empty);
             }

@@ -6,11 +6,11 @@ use engine::env::MemoryDisk;
 use engine::error::Error;
 use engine::format::identity::Identity;
 use engine::group::types::{Peer, majority};
-use engine::ids::{MemberId, ShardId};
+use engine::ids::{MemberId, ShardId, StoreId};
 use engine::node::startup::BootError;
 
 use super::settings::delay_syncs;
-use super::{Cluster, ClusterPlan, healing, logged_members};
+use super::{Cluster, ClusterPlan, healing, logged_members, slips};
 use crate::sim::boot::boot;
 use crate::sim::links;
 use crate::sim::member::Member;
@@ -31,7 +31,7 @@ impl Cluster {
         let (id, net) = (member.id, self.net.clone());
         let mut options = node::options(&self.shape);
         (options.cores, options.lanes) = member.executors.get();
-        options.identity = Identity::new(7, id.0);
+        options.identity = Identity::new(7, id.0).with_store(StoreId(life as u32));
         let all = member.named.borrow().clone();
         let all = all.unwrap_or_else(|| self.members().map(|other| other.id).collect());
         let others = all.into_iter().filter(|other| *other != id);
@@ -62,6 +62,9 @@ impl Cluster {
             let member = net.member(id).expect("it is a member");
             let cores = match started {
                 Ok(cores) => cores,
+                Err(_) if member.slip.undo.borrow().is_some() => {
+                    return member.slip.is_refused.set(true);
+                }
                 // The operator makes room and starts it again.
                 Err(error)
                     if ["space", "memory"]
@@ -82,7 +85,13 @@ impl Cluster {
                     return book.check(Err(format!("node {id} did not start: {error}")));
                 }
             };
+            book.check(slips::check_start(member, &cores));
             match cores[0].cluster.catch_up().await {
+                Ok(()) if member.slip.went_back.get() => {
+                    book.check(Err(format!(
+                        "node {id} serves on an older copy of its files"
+                    )));
+                }
                 Ok(()) => {
                     member.serves.set(true);
                     member.is_wiped.set(false);
@@ -167,7 +176,13 @@ impl Cluster {
         member.is_wiped.set(true);
         member.is_rotten.set(false);
         member.named.take();
-        *member.disk.borrow_mut() = empty;
+        member.slip.went_back.set(false);
+        member.slip.undo.take();
+        member.slip.owed.take();
+        member
+            .slip
+            .former
+            .replace(member.disk.replace(empty).contents());
         self.summary.borrow_mut().wiped += 1;
         self.start(member);
     }
@@ -257,7 +272,7 @@ pub(super) fn named(id: MemberId) -> Peer {
 }
 
 /// Whether a member is running and has all the data that the others rely on.
-fn is_whole(member: &Member) -> bool {
+pub(super) fn is_whole(member: &Member) -> bool {
     let cores = member.cores.borrow();
     let is_whole = |cores: &Rc<Vec<SimCore>>| cores[0].context().status.is_recovered();
     !member.is_wiped.get() && !member.is_rotten.get() && cores.as_ref().is_some_and(is_whole)

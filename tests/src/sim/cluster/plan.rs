@@ -71,6 +71,8 @@ pub struct ClusterPlan {
     /// Damage the files of any minority, which has to heal itself. Ignored if the membership
     /// changes: the damage may surface after the cluster has become too small to repair it.
     pub disks_rot: bool,
+    /// Put back, delete, shorten and swap the files of stopped members.
+    pub operator_slips: bool,
     /// Run the scrubber and the hash checks, which must find no difference.
     pub checks: bool,
     /// Round trips or syncs are long, and the election timeout matches them.
@@ -101,6 +103,8 @@ pub struct ClusterPlan {
     pub trial: Option<Trial>,
     /// Finally kill all members, and force one to form a new cluster.
     pub ends_forced: bool,
+    /// Or else have all but one of the members that acknowledged some writes forget them.
+    pub ends_in_amnesia: bool,
 }
 
 impl ClusterPlan {
@@ -163,6 +167,8 @@ impl ClusterPlan {
             has_small_limits: random.one_in(if ends_forced { 2 } else { 4 }),
             parts_hang: random.one_in(6),
             has_flood: random.one_in(6),
+            operator_slips: random.one_in(3),
+            ends_in_amnesia: random.one_in(4),
             trial,
             ends_forced,
         }

@@ -51,6 +51,8 @@ pub struct ClusterSummary {
     /// Disks that were filled, and files that were damaged.
     pub filled: u64,
     pub flipped: u64,
+    /// Operators' slips with a member's files.
+    pub slips: u64,
     /// Revisions dropped as void, counted on each node that had them.
     pub voids: u64,
     pub multi_part: u64,
@@ -80,6 +82,7 @@ pub fn summarize(runs: &[ClusterSummary]) -> String {
         ("disks failed", |run| run.failed),
         ("disks filled", |run| run.filled),
         ("files damaged", |run| run.flipped),
+        ("slips", |run| run.slips),
         ("pauses", |run| run.pauses),
         ("hangs", |run| run.hangs),
         ("hangs outlasted", |run| run.outlasted),

@@ -61,6 +61,8 @@ impl Store {
                 shards: 1,
                 shard_hash: "none".into(),
                 shard_hash_version: 1,
+                store: Default::default(),
+                has_witness: false,
                 created_by: "test".into(),
             };
             superblock::create(&disk, &block, &["pages/0", "checkpoint"])

@@ -330,7 +330,7 @@ impl Fetcher {
         // delays members that copy from this one, but those are at earlier revisions and this one
         // waits only for a later one, so no two wait for each other.
         let mut state = self.checkpoints.state.lock().await;
-        let owner = Identity::new(self.local.about.cluster, self.local.about.member.0);
+        let owner = self.local.about.identity();
         let merged = match load_manifest(&self.local.disk, owner).await? {
             Some(own) if own.settled >= theirs.settled => {
                 adopt::remove_parts(&self.local.disk, self.local.context.shards, |_| false).await?;
@@ -381,7 +381,7 @@ impl Fetcher {
         }
         self.fetch_page_files(source, files).await?;
         adopt::remove_parts(&self.local.disk, shards, |path| named.contains(path)).await?;
-        manifest.member = self.local.about.member.0;
+        (manifest.member, manifest.store) = (source.owner.member.0, source.owner.store);
         // These positions refer to the peer's log.
         manifest.lanes.clear();
         Ok(())

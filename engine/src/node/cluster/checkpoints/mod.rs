@@ -22,7 +22,6 @@ use crate::env::turn;
 use crate::error::{Class, Error};
 use crate::format::document;
 use crate::format::fault::Fault;
-use crate::format::identity::Identity;
 use crate::format::manifest::{LogEnd, Manifest, ShardImage};
 use crate::ids::{LaneId, ShardId};
 use crate::limits::CHECKPOINT_WAL_BYTES;
@@ -33,6 +32,7 @@ use crate::node::cluster::install::HELD;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cores::context::counts;
 use crate::node::cores::context::full_disk::record_space_check;
+use crate::node::cores::message::Urgency;
 use crate::node::options::WAL_DIR;
 use crate::node::resources::space::reserve::Reserve;
 use crate::node::resources::space::shortage::SpaceShortage;
@@ -250,7 +250,7 @@ impl Checkpoints {
                 .cloned()
         };
         let Some(image) = current().await else { return };
-        let identity = Identity::new(self.local.about.cluster, self.local.about.member.0);
+        let identity = self.local.about.identity();
         let pause = async |bytes| sleep(Duration::from_nanos(bytes * 1_000_000_000 / rate)).await;
         if let Err(error) =
             checkpoint::verify(&self.local.disk, identity, shard, &image, pause).await
@@ -328,6 +328,7 @@ impl Checkpoints {
             groups: parts.into_iter().map(|part| part.group).collect(),
             lanes: lanes.into_values().collect(),
             meta,
+            store: self.local.about.store,
         };
         if let Err(error) = checkpoint::commit(&self.local.disk, &manifest).await {
             if error.class() != Class::Fatal {
@@ -340,6 +341,9 @@ impl Checkpoints {
         state.in_force = Some(generation);
         (state.shards, state.allows_deltas) = (manifest.shards.into(), true);
         state.meta_bytes = manifest.meta.len() as u64;
+        self.local.context.witness.draft().witness.checkpoint = Some(settled);
+        self.local.context.drafted(Urgency::Usual);
+        let needed = needed.max(self.local.context.witness.level().await);
         let level = needed.max(self.local.context.members().level());
         if self.local.context.data_level.end_checkpoint(level) {
             tracing::info!("the previous release can open the data directory");
@@ -381,7 +385,10 @@ impl Checkpoints {
             .await
             .into_iter()
             .collect::<Result<(), _>>()?;
-        if oldest.values().all(Option::is_some) {
+        if oldest.values().all(Option::is_some) && !foreign.is_empty() {
+            (self.local.context.witness)
+                .forget_lanes(&self.local.disk, foreign)
+                .await?;
             for lane in foreign.drain(..) {
                 wal::remove_lane(&self.local.disk, WAL_DIR, lane).await?;
             }

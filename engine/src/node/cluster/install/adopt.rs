@@ -9,7 +9,7 @@ use crate::format::document;
 use crate::format::fault::{Fault, IoContext, join};
 use crate::format::identity::Identity;
 use crate::format::manifest::Manifest;
-use crate::format::superblock::{self, Superblock};
+use crate::format::superblock::Superblock;
 use crate::ids::ShardId;
 use crate::mvcc::checkpoint::CheckpointError;
 use crate::mvcc::{checkpoint, pages};
@@ -141,8 +141,7 @@ async fn install(disk: &Disk, superblock: &Superblock) -> Result<Option<Fetched>
         return Ok(load_progress(disk, superblock.shards).await?);
     };
     let mut manifest = Manifest::decode(&path, &image)?;
-    Identity::new(manifest.cluster, manifest.member).check(&identity, &path)?;
-    superblock::raise(disk).await?;
+    manifest.identity().check(&identity, &path)?;
     let former = checkpoint::load_manifest(disk, identity).await?;
     // The local log is kept, so its recorded minimum end positions still apply.
     manifest.lanes = former.map(|former| former.lanes).unwrap_or_default();

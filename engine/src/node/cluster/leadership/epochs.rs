@@ -11,7 +11,7 @@ use crate::ids::{Epoch, ShardId};
 use crate::node::cluster::leadership::Leadership;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cores::context::counts;
-use crate::node::cores::message::ShardWait;
+use crate::node::cores::message::{ShardWait, Urgency};
 use crate::node::execution::shards::Shards;
 
 /// What each shard last reported that it waits for.
@@ -99,6 +99,10 @@ impl Epochs {
             .await?;
         assert_eq!(order.last(), settled, "nothing commits between epochs");
         order.set_epoch(epoch);
+        let leads = context.status.reign().map(Epoch::of_term) == Some(epoch);
+        let leader = leads.then_some(self.local.run);
+        (context.witness.draft().witness.timeline).begin(epoch, settled, leader);
+        context.drafted(Urgency::AtOnce);
 
         shards
             .cores()

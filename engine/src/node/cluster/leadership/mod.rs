@@ -18,7 +18,6 @@ use self::timer::{ElectionTimer, Seen};
 use crate::env::raft_runtime::Instant;
 use crate::env::task::{spawn, within};
 use crate::error::Error;
-use crate::format::superblock;
 use crate::ids::{Epoch, MemberId};
 use crate::node::cluster::compaction::Compactions;
 use crate::node::cluster::local_member::LocalMember;
@@ -41,8 +40,6 @@ pub(crate) struct Leadership {
     takeovers: Cell<(Epoch, u32)>,
     /// When its leader was last heard from before the election timer ran out, if it has.
     silent_since: Cell<Option<Option<Instant>>>,
-    /// The data directory is known to have the current format.
-    is_format_raised: Cell<bool>,
 }
 
 impl Leadership {
@@ -63,7 +60,6 @@ impl Leadership {
             led_until: Cell::new(None),
             takeovers: Cell::default(),
             silent_since: Cell::new(None),
-            is_format_raised: Cell::new(false),
         }
     }
 
@@ -251,9 +247,6 @@ impl Leadership {
         } else if previous.is_some() {
             tracing::info!(term, leader = id, leader_name, "lost leader");
         }
-        if leader.is_some() && !self.is_format_raised.replace(true) {
-            spawn(self.clone().raise_format());
-        }
         local.notify_leader_change();
     }
 
@@ -265,21 +258,6 @@ impl Leadership {
         let reign = Reign::begin(&self.local, term, &self.parts, failed, self.last_led_at());
         let former = self.reign.replace(Some(reign));
         assert!(former.is_none(), "a reign ends before the next begins");
-    }
-
-    /// Keeps older builds out of the data directory. Until a member has had a leader, it can go
-    /// back to the build that it ran before.
-    async fn raise_format(self: Rc<Self>) {
-        match superblock::raise(&self.local.disk).await {
-            Ok(false) => {}
-            Ok(true) => tracing::info!(
-                "upgraded the data directory's format; builds of format 2 cannot open it"
-            ),
-            Err(error) => {
-                tracing::warn!(%error, "cannot record the data directory's format");
-                self.is_format_raised.set(false);
-            }
-        }
     }
 
     fn election_reason(&self, term: u64) -> String {

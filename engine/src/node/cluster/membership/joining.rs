@@ -21,14 +21,16 @@ use futures::future::try_join_all;
 use crate::env::raft_runtime::Instant;
 use crate::env::signal::Signal;
 use crate::env::task::{sleep, within};
-use crate::error::Error;
+use crate::error::{Class, Error};
 use crate::format::fault::Fault;
 use crate::group::types::LogId;
 use crate::ids::MemberId;
 use crate::node::cluster::local_member::LocalMember;
 use crate::node::cluster::markers;
 use crate::node::cluster::membership::Roster;
+use crate::node::cluster::witnessing::Witnessing;
 use crate::node::cores::message::{JoinReply, PeerMessage};
+use crate::node::cores::shared::acquaintances::reach_of;
 
 /// Interval between queries to the peers.
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -36,6 +38,7 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 pub(crate) struct Joining {
     local: Rc<LocalMember>,
     roster: Rc<Roster>,
+    witnessing: Rc<Witnessing>,
     /// The peers' replies to this member's query.
     replies: RefCell<BTreeMap<MemberId, JoinReply>>,
     /// The entries that this member needs before it votes, once the leader has named them.
@@ -44,10 +47,11 @@ pub(crate) struct Joining {
 }
 
 impl Joining {
-    pub fn new(local: &Rc<LocalMember>, roster: &Rc<Roster>) -> Self {
+    pub fn new(local: &Rc<LocalMember>, roster: &Rc<Roster>, witnessing: &Rc<Witnessing>) -> Self {
         Self {
             local: local.clone(),
             roster: roster.clone(),
+            witnessing: witnessing.clone(),
             replies: RefCell::default(),
             barriers: RefCell::default(),
             admitted: Signal::default(),
@@ -78,6 +82,8 @@ impl Joining {
             }
             tracing::info!("joining existing cluster; not voting until caught up");
             let barriers = self.ask_for_admission().await?;
+            let context = &self.local.context;
+            (context.acquaintances).set_reaches(barriers.iter().copied().map(reach_of).collect());
             let logs = self.local.shards.ids().zip(barriers);
             let rejoin = |(id, at)| {
                 self.local.shards.at(id).call(move |shard| async move {
@@ -86,11 +92,22 @@ impl Joining {
                 })
             };
             try_join_all(logs.map(rejoin)).await?;
+            // The peers may remember runs that this store lacks, so its record of them begins anew.
+            context.witness.draft().witness.runs = None;
+        }
+        // The witness has the marker's word too, in case somebody deletes the marker.
+        self.local.shard.note_committed();
+        self.local.context.witness.draft().is_whole = true;
+        if let Err(fault) = self.witnessing.write().await
+            && (fault.class() == Class::Fatal || self.local.context.witness.level().await > 0)
+        {
+            return Err(fault.into_fatal());
         }
         // Remove the marker before voting: from then on the cluster relies on this member's data.
         let unmarked = markers::unmark(&self.local.disk, markers::JOINING).await;
         unmarked.map_err(Fault::into_fatal)?;
         self.roster.set_recovered();
+        self.witnessing.announce();
         Ok(())
     }
 

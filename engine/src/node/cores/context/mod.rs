@@ -6,6 +6,7 @@ pub mod counts;
 mod fitness;
 pub(crate) mod full_disk;
 pub(crate) mod mailbox;
+mod meetings;
 mod member_view;
 pub(crate) mod metas;
 pub mod remote;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::fitness::Fitness;
+use self::meetings::Meetings;
 use self::member_view::MemberView;
 use self::settler::Settler;
 use crate::auth::Guard;
@@ -38,7 +40,9 @@ use crate::node::cores::context::metas::Metas;
 use crate::node::cores::context::remote::Remotes;
 use crate::node::cores::context::state::NodeState;
 use crate::node::cores::context::watching::Watching;
-use crate::node::cores::message::{MakeCheckpoint, Message, NodeEvent, PeerMessage, Target};
+use crate::node::cores::message::{
+    MakeCheckpoint, Message, NodeEvent, PeerMessage, Target, Urgency,
+};
 use crate::node::cores::shared::Shared;
 use crate::node::options::LoadMax;
 use crate::node::options::layout::Layout;
@@ -192,6 +196,30 @@ impl CoreContext {
     pub(crate) fn set_members(&self, members: Arc<Members>) {
         self.data_level.raise(members.level());
         self.member_view.set(members);
+    }
+
+    pub fn meetings(&self) -> Meetings<'_> {
+        Meetings(self)
+    }
+
+    /// Has core 0 write the witness, whose draft has changed.
+    pub(crate) fn drafted(&self, urgency: Urgency) {
+        if self.witness.make_due() || urgency == Urgency::AtOnce {
+            self.mailbox.report(NodeEvent::Drafted(urgency));
+        }
+    }
+
+    /// Adds the settled revision, and whether it needs a login, to the witness's draft.
+    pub(crate) fn note_settled(&self) {
+        // In this order, the revision is not of a later epoch.
+        let (settled, epoch) = (self.order.settled(), self.order.epoch());
+        let is_enabled = self.auth.accounts().is_enabled;
+        let witness = &mut self.witness.draft().witness;
+        witness.timeline.settle(epoch, settled);
+        // Until then the accounts may be those of an old checkpoint.
+        if self.status.is_ready() {
+            witness.has_authentication = is_enabled;
+        }
     }
 
     /// The context of each core, this one included.

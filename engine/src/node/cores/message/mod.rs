@@ -204,6 +204,18 @@ pub enum NodeEvent {
     Outrun(MemberId),
     /// This member has reached its quota, or its disk is full.
     NoSpace,
+    /// The draft of the witness has changed.
+    Drafted(Urgency),
+    /// A member has a history that is not this one's.
+    Diverged(MemberId),
+}
+
+/// How soon a change has to be in the witness.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Urgency {
+    /// Within about a second.
+    Usual,
+    AtOnce,
 }
 
 /// What a shard's next entry waits for.

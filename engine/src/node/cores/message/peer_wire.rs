@@ -21,12 +21,15 @@
 //! | 47 | digest | token u64; see `peer_wire/checks.rs` |
 //! | 48 | repair | shard u16, token u64; see there |
 //! | 49 | lacks memory | |
+//! | 50 | standing | since protocol 8; see `format/standing.rs` |
+//! | 51 | went back | since protocol 8; process u64 |
 
 mod checks;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{CheckpointFile, JoinReply, PeerMessage};
+use crate::format::standing::Standing;
 use crate::group::codec;
 use crate::group::raft::NOBODY;
 use crate::group::types::{LogId, Members};
@@ -52,6 +55,8 @@ const CHECKPOINT_SENT: u8 = 46;
 const DIGEST: u8 = 47;
 const REPAIR: u8 = 48;
 const LACKS_MEMORY: u8 = 49;
+const STANDING: u8 = 50;
+const WENT_BACK: u8 = 51;
 
 /// Encodes a message as a list of buffers.
 pub fn encode(message: &PeerMessage) -> wire::Buffers {
@@ -89,6 +94,11 @@ pub fn encode(message: &PeerMessage) -> wire::Buffers {
         PeerMessage::CheckpointBusy => out.open.put_u8(CHECKPOINT_BUSY),
         PeerMessage::CheckpointSent { token } => out.put_head(CHECKPOINT_SENT, &[*token]),
         PeerMessage::LacksMemory => out.open.put_u8(LACKS_MEMORY),
+        PeerMessage::Standing(standing) => {
+            out.open.put_u8(STANDING);
+            out.open.put_slice(&standing.encode());
+        }
+        PeerMessage::WentBack { process } => out.put_head(WENT_BACK, &[*process]),
         PeerMessage::AskMembers => out.open.put_u8(ASK_MEMBERS),
         PeerMessage::AskBegun => out.open.put_u8(ASK_BEGUN),
         PeerMessage::Begun(reply) => {
@@ -142,6 +152,11 @@ fn read_shard(from: &mut Bytes) -> Option<ShardId> {
     from.try_get_u16_le().ok().map(ShardId)
 }
 
+/// Whether an encoded message is a [`PeerMessage::Standing`].
+pub fn is_standing(message: &[u8]) -> bool {
+    message.first() == Some(&STANDING)
+}
+
 /// Decodes a message. Returns `None` if it is malformed.
 pub fn decode(mut from: Bytes) -> Option<PeerMessage> {
     let from = &mut from;
@@ -171,6 +186,10 @@ pub fn decode(mut from: Bytes) -> Option<PeerMessage> {
         CHECKPOINT_BUSY => PeerMessage::CheckpointBusy,
         CHECKPOINT_SENT => PeerMessage::CheckpointSent { token: word(from)? },
         LACKS_MEMORY => PeerMessage::LacksMemory,
+        STANDING => PeerMessage::Standing(Box::new(Standing::decode(&std::mem::take(from))?)),
+        WENT_BACK => PeerMessage::WentBack {
+            process: word(from)?,
+        },
         ASK_MEMBERS => PeerMessage::AskMembers,
         ASK_BEGUN => PeerMessage::AskBegun,
         BEGUN => {

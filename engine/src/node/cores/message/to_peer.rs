@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::checks::{DigestMessage, RepairMessage};
 use crate::format::manifest::ShardImage;
+use crate::format::standing::Standing;
 use crate::group::message::{Head, LogMessage};
 use crate::group::types::{LogId, Members, Peer};
 use crate::ids::ShardId;
@@ -35,6 +36,10 @@ pub enum PeerMessage {
     Members(Box<Members>),
     /// Requests the membership because the sender is not hearing from a leader.
     AskMembers,
+    /// What the sender is. Handled on whichever core receives it.
+    Standing(Box<Standing>),
+    /// The sender has known a later state of the receiver's store than `process` runs on.
+    WentBack { process: u64 },
     /// The sender's index is at its memory limit.
     LacksMemory,
     /// Requests the leader's settled revision. The leader confirms its leadership before replying.
@@ -137,6 +142,7 @@ impl PeerMessage {
         match self {
             Self::Log(_, message) => message.is_urgent(),
             Self::ReadRevision { .. } | Self::Revision { .. } => true,
+            Self::Standing(_) | Self::WentBack { .. } => true,
             _ => false,
         }
     }

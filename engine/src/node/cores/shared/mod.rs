@@ -2,6 +2,7 @@
 //! cache lines of its own; of those that requests use, only `watchers`, `auth`, `deadlines`,
 //! `distances` and `writes` take locks.
 
+pub mod acquaintances;
 pub mod alarms;
 pub mod data_level;
 pub mod distances;
@@ -11,16 +12,19 @@ pub(crate) mod rounds;
 pub mod status;
 pub mod vitals;
 pub mod watchers;
+pub mod witness;
 pub mod writes;
 
 use std::sync::Arc;
 
+use self::acquaintances::Acquaintances;
 use self::alarms::ActiveAlarms;
 use self::data_level::DataLevel;
 use self::distances::Distances;
 use self::status::MemberStatus;
 use self::vitals::Vitals;
 use self::watchers::Watchers;
+use self::witness::SharedWitness;
 use crate::auth::SharedAuth;
 use crate::group::Lockstep;
 use crate::lease::Deadlines;
@@ -52,6 +56,8 @@ pub struct Shared {
     pub directories: Arc<Directories>,
     pub log_extents: Arc<Extents>,
     pub lockstep: Arc<Lockstep>,
+    pub witness: Arc<SharedWitness>,
+    pub acquaintances: Arc<Acquaintances>,
 }
 
 impl Shared {
@@ -80,6 +86,8 @@ impl Shared {
             deadlines: Arc::default(),
             writes: Arc::new(SharedWrites::new(cores)),
             directories: Arc::default(),
+            witness: Arc::default(),
+            acquaintances: Arc::default(),
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::ids::LaneId;
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::context::full_disk::record_space_check;
 use crate::node::cores::context::remote::Remote;
-use crate::node::cores::message::Target;
+use crate::node::cores::message::{Target, Urgency};
 use crate::node::options::Limits;
 use crate::node::resources::space::log::{LogSpace, Stage};
 use crate::node::resources::space::shortage::SpaceShortage;
@@ -117,6 +117,13 @@ impl LaneWriter {
         Remote::new(&context.mailbox, core, Target::LaneWriter)
     }
 
+    /// Adds the lane's durable end to the witness's draft.
+    pub fn note_end(&self) {
+        if self.context.witness.note_lane(self.lane.end()) {
+            self.context.drafted(Urgency::Usual);
+        }
+    }
+
     pub fn survey(&self) -> LaneSurvey {
         LaneSurvey {
             end: self.lane.end(),
@@ -214,6 +221,7 @@ impl LaneWriter {
     /// Returns whether the disk has space, but has completed no write since the last call.
     pub fn poll(&self) -> bool {
         self.publish_size();
+        self.note_end();
         let (lane, is_starved) = (&self.lane, self.lane.is_starved());
         record_space_check(
             &self.context,

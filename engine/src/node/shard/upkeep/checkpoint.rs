@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::error::{Class, Error};
 use crate::format::checkpoint::{INDEX_VERSION, IndexHead};
-use crate::format::manifest::{GroupImage, LogEnd, LogPosition, ShardImage};
+use crate::format::manifest::{GroupImage, LogEnd, ShardImage};
 use crate::group::types::{LogId, Members};
 use crate::group::{Group, codec};
 use crate::ids::Epoch;
@@ -106,13 +106,8 @@ impl Checkpointer {
         let written = self.write_index(write).await;
         self.reclaimer.set_saving(false);
         let shard = written?;
-        let position = |at: LogId| LogPosition {
-            term: at.term,
-            node: 0,
-            index: at.index,
-        };
         let group = GroupImage {
-            last: last.map(position),
+            last: last.map(codec::stored),
             membership: members.as_deref().map(encode).unwrap_or_default(),
         };
         let level = members.map_or(0, |members| members.level);

@@ -24,6 +24,8 @@ fn superblock() -> Superblock {
         shards: SHARDS,
         shard_hash: HASH_NAME.to_owned(),
         shard_hash_version: 1,
+        store: Default::default(),
+        has_witness: false,
         created_by: "test".to_owned(),
     }
 }

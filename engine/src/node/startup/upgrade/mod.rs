@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::replay::Replayed;
 use super::restore::{Part, RestorePut, RestoreRecord, begin_log};
-use super::{BootError, check_checkpoint, check_wal_is_there, stored_index};
+use super::{BootError, check_checkpoint, stored_index};
 use crate::auth::Accounts;
 use crate::env::{Disk, OpenMode};
 use crate::format::checkpoint::{INDEX_VERSION, IndexHead};
@@ -69,7 +69,7 @@ pub async fn upgrade(disk: &Disk, superblock: &Superblock, own: &Peer) -> Result
             manifest
         }
     };
-    check_wal_is_there(disk).await?;
+    super::log::check_is_there(disk).await?;
     log::remove(disk, superblock.identity()).await?;
     checkpoint::remove_others(disk, &manifest.shards).await?;
     let covered = manifest.groups.iter().map(|it| it.last.unwrap_or_default());
@@ -138,6 +138,7 @@ async fn write_checkpoint(
         membership: codec::put_members(&Members::first(peers, &BTreeSet::new())).into(),
     };
     let mut manifest = Manifest {
+        store: superblock.store,
         cluster: superblock.cluster,
         member: superblock.member,
         generation: old.map_or(0, |old| old.generation) + 1,

@@ -1,55 +1,112 @@
 //! Operator mistakes that the engine has to handle. Two processes for one member are told apart by
 //! the server's peer connections, so `tests/cases/cluster/mistakes.rs` tests that.
 
-use engine::env::{DirectBuf, OpenMode};
+use engine::format::witness;
 
 use super::*;
+use crate::sim::cluster::amnesia::Amnesia;
+use crate::sim::cluster::plan::frequent_checks;
+use crate::sim::coverage::Coverage;
 
-/// Copies the tree under `dir` between two disks that nobody else uses.
-async fn copy_tree(from: &MemoryDisk, to: &MemoryDisk, dir: &str) {
-    for name in from.list(dir).await.unwrap() {
-        let path = format!("{dir}/{name}").trim_start_matches('/').to_owned();
-        let Ok(file) = from.open(&path, OpenMode::READ).await else {
-            to.make_dir(&path).await.unwrap();
-            Box::pin(copy_tree(from, to, &path)).await;
-            continue;
-        };
-        let len = file.len().await.unwrap() as usize;
-        let copy = to.open(&path, OpenMode::CREATE).await.unwrap();
-        if len > 0 {
-            let (bytes, mut buf) = (file.read(0, len).await.unwrap(), DirectBuf::zeroed(len));
-            buf.as_mut().copy_from_slice(&bytes);
-            copy.write(0, buf).await.unwrap();
-        }
-        copy.sync().await.unwrap();
+/// A cluster of this release, whose members all have a witness.
+fn witnessed(nodes: u64, seed: u64) -> Cluster {
+    let cluster = scripted(nodes, seed, |_| ());
+    (cluster.members()).for_each(|it| it.level.set(level::LEVEL));
+    cluster.started::<1>();
+    cluster
+}
+
+fn has_reached(cluster: &Cluster, state: Rare) -> bool {
+    let coverage: Coverage = cluster.book.coverage();
+    coverage.with_state(state) == coverage
+}
+
+/// The copy is of a running member, and its witness has had no time to record the last put.
+#[test]
+fn follower_that_lacks_what_it_acknowledged_rejoins() {
+    for seed in 0..4 {
+        let cluster = witnessed(3, seed);
+        let [_, follower] = cluster.elected();
+        let copy = follower.disk.borrow().contents();
+        let put = cluster.begin_put(1, 0).unwrap();
+        cluster.pass(Duration::from_millis(250)).unwrap();
+        assert!(put.take().flatten().is_some());
+        cluster.crash(follower, true);
+        follower.is_rotten.set(true);
+        follower.slip.went_back.set(true);
+        cluster.start_with(follower, &copy);
+        cluster.wait(20);
+        assert!(follower.serves.get() && has_reached(&cluster, Rare::WentBack));
+        cluster.audit(seed).unwrap();
     }
-    to.sync_dir(dir).await.unwrap();
 }
 
 #[test]
-fn rolled_back_follower_catches_up() {
-    scenario(3, |cluster| {
-        let [leader, follower, other] = cluster.started();
-        assert!(cluster.put(0).is_some());
-        cluster.crash(follower, false);
-        let (disk, copy) = (follower.disk.borrow().clone(), MemoryDisk::new(0));
-        disk.set_immediate(true);
-        copy.run(copy_tree(&disk, &copy, "")).unwrap();
-        disk.set_immediate(false);
-        cluster.start(follower);
+fn peer_that_knew_a_later_run_keeps_a_copy_from_voting() {
+    for (nodes, seed) in [(3, 0), (3, 1), (5, 2)] {
+        let cluster = witnessed(nodes, seed);
+        cluster
+            .forget(Amnesia::Known, Duration::from_secs(20))
+            .unwrap();
+        assert_eq!(cluster.summary.borrow().wiped, nodes / 2);
+    }
+}
+
+#[test]
+fn last_holder_stops_and_keeps_its_files() {
+    for amnesia in [Amnesia::Unknown, Amnesia::Refounded] {
+        for seed in 0..6 {
+            let cluster = witnessed(3, seed);
+            cluster.forget(amnesia, Duration::from_secs(20)).unwrap();
+            assert!(
+                has_reached(&cluster, Rare::HolderStopped),
+                "{amnesia:?} {seed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn lone_member_misses_any_file_after_a_clean_stop() {
+    let cluster = witnessed(1, 0);
+    let [member] = cluster.elected();
+    assert!(cluster.put(0).is_some() && cluster.put(1).is_some());
+    for part in ["wal/", "wal/lane-00000/", witness::NAME] {
+        assert!(cluster.stop_cleanly(member).unwrap());
+        let mut files = member.disk.borrow().contents();
+        member.slip.undo.replace(Some(files.clone()));
+        files.retain(|it| !it.0.starts_with(part));
+        let slips = cluster.summary.borrow().slips;
+        cluster.start_with(member, &files);
         cluster.wait(5);
-        assert!(cluster.put(0).is_some() && cluster.put(1).is_some());
-        cluster.crash(follower, true);
-        follower.disk.replace(copy);
-        cluster.start(follower);
-        cluster.wait(5);
-        // It has to be the quorum's second member, and then the only source of these puts.
-        cluster.crash(other, true);
-        assert!(cluster.put(0).is_some());
-        cluster.crash(leader, true);
-        cluster.start(other);
-        cluster.elected::<1>();
-    });
+        assert_eq!(
+            cluster.summary.borrow().slips,
+            slips + 2,
+            "{part} was not missed"
+        );
+    }
+    cluster.audit(0).unwrap();
+}
+
+#[test]
+fn files_that_are_deleted_under_a_running_member_are_made_anew() {
+    for part in ["wal/lane-00000/00000000000000000001.seg", witness::NAME] {
+        run_script(
+            1,
+            0,
+            |_| (),
+            |cluster| {
+                cluster.checks.set(frequent_checks());
+                let [member] = cluster.started();
+                assert!(cluster.put(0).is_some());
+                let disk = member.disk.borrow().clone();
+                disk.run(disk.remove(part)).unwrap().unwrap();
+                cluster.wait(10);
+                cluster.restart(member);
+                assert!(member.serves.get(), "{part}");
+            },
+        );
+    }
 }
 
 #[test]

@@ -86,6 +86,7 @@ fn samples() -> Vec<PeerMessage> {
     all.extend([
         PeerMessage::AskMembers,
         PeerMessage::LacksMemory,
+        PeerMessage::WentBack { process: 7 },
         PeerMessage::AskAdmission { run: 4 },
         PeerMessage::Admission {
             run: 4,
