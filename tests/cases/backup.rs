@@ -321,7 +321,7 @@ fn kept_backup_gives_the_cluster_id_that_its_release_gave() {
 #[test]
 fn kept_backups_are_restored_and_continued() {
     for name in [
-        "format1", "a4a6e5cd", "0.2.0", "7d54fb7b", "18bbda9a", "7b7b9d8c",
+        "format1", "a4a6e5cd", "0.2.0", "7d54fb7b", "18bbda9a", "7b7b9d8c", "b04de6ee",
     ] {
         let mut source = Target::prepare(Kind::Stoa(2), &[]).unwrap();
         let mut backup = Backup::prepare(source.endpoint());

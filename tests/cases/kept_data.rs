@@ -18,13 +18,15 @@ mod interrupted;
 mod refused;
 
 /// The archives of one member that have an `expected.json`.
-const SINGLE: [&str; 18] = [
+const SINGLE: [&str; 20] = [
     "18bbda9a-deltas",
     "18bbda9a-torn",
     "7b7b9d8c-deltas",
     "7b7b9d8c-torn",
     "7d54fb7b-deltas",
     "7d54fb7b-torn",
+    "b04de6ee-deltas",
+    "b04de6ee-torn",
     "format1-restored",
     "format1-stopped",
     "format1-torn",
@@ -39,10 +41,11 @@ const SINGLE: [&str; 18] = [
     "format4-deltas",
 ];
 
-const CLUSTERS: [&str; 6] = [
+const CLUSTERS: [&str; 7] = [
     "18bbda9a-cluster",
     "7b7b9d8c-cluster",
     "7d54fb7b-cluster",
+    "b04de6ee-cluster",
     "format2-cluster",
     "format3-cluster",
     "format4-cluster",
@@ -114,6 +117,12 @@ fn stores_of_0_3_open() {
 #[test]
 fn stores_of_0_4_open() {
     let names = SINGLE.iter().filter(|name| name.starts_with("7b7b9d8c"));
+    names.for_each(|name| opens_whole(name));
+}
+
+#[test]
+fn stores_of_0_5_open() {
+    let names = SINGLE.iter().filter(|name| name.starts_with("b04de6ee"));
     names.for_each(|name| opens_whole(name));
 }
 
