@@ -8,6 +8,7 @@ mod floods;
 mod forwarded;
 mod keys;
 mod precedence;
+mod streams;
 
 use std::path::Path;
 use std::time::{Duration, Instant};

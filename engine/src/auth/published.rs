@@ -15,6 +15,8 @@ use crate::limits::TOKENS_MAX;
 pub struct SharedAuth {
     /// Starts at 1 and is incremented on every change.
     version: AtomicU64,
+    /// The last version that needs no further revision behind it: see [`SharedAuth::is_ordered`].
+    ordered: AtomicU64,
     accounts: Mutex<Arc<Accounts>>,
     sessions: Mutex<Sessions>,
     logins: AtomicU64,
@@ -25,6 +27,7 @@ impl Default for SharedAuth {
     fn default() -> Self {
         Self {
             version: AtomicU64::new(1),
+            ordered: AtomicU64::new(1),
             accounts: Mutex::default(),
             sessions: Mutex::default(),
             logins: AtomicU64::new(0),
@@ -52,8 +55,23 @@ impl SharedAuth {
 
     /// Makes `accounts` current on all cores.
     pub fn publish(&self, accounts: Arc<Accounts>) {
+        if !accounts.is_enabled {
+            // Anybody may read any revision.
+            self.set_ordered(self.version() + 1);
+        }
         *lock(&self.accounts) = accounts;
         self.version.fetch_add(1, SeqCst);
+    }
+
+    /// Whether no member can show the next revision before it has the accounts of `version`. The
+    /// logs reach a follower independently, so after a change one revision needs a part in log 0.
+    pub(crate) fn is_ordered(&self, version: u64) -> bool {
+        version <= self.ordered.load(SeqCst)
+    }
+
+    /// Notes that a write which was authorized at `version` has taken such a revision.
+    pub(crate) fn set_ordered(&self, version: u64) {
+        self.ordered.fetch_max(version, SeqCst);
     }
 
     /// How long a token stays valid after its last use.

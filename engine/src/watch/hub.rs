@@ -287,7 +287,7 @@ impl Hub {
     }
 
     /// Lets the blocked watchers of a stream catch up, if it has room again.
-    fn unblock(&mut self, slot: u32) {
+    pub(super) fn unblock(&mut self, slot: u32) {
         let queued = self.stream(slot).queued_bytes();
         if queued == 0 || queued <= self.stream_room() / 2 {
             for watcher in std::mem::take(&mut self.streams[slot as usize].blocked) {

@@ -34,6 +34,7 @@ mod recent;
 mod response;
 mod router;
 mod stream;
+mod withdraw;
 
 use crate::limits;
 

@@ -102,7 +102,8 @@ pub enum Kind {
         /// The compaction revision if compaction cancelled the watcher; otherwise 0.
         compact_revision: i64,
     },
-    /// `canceled`: the last response of a watcher whose history cannot be read.
+    /// `canceled`: the last response of a watcher whose history cannot be read, or whose caller
+    /// may no longer read its keys.
     Failed { reason: Arc<str> },
     /// Events. A revision is never split across responses except by fragmentation.
     Events {

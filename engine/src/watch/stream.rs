@@ -169,6 +169,24 @@ impl Stream {
         bytes
     }
 
+    /// Shows `keeps` all responses in order, and drops those that it rejects. Returns the bytes and
+    /// the number of events that were dropped.
+    pub(super) fn retain(&mut self, mut keeps: impl FnMut(&Response) -> bool) -> (usize, usize) {
+        let (mut bytes, mut events) = (0, 0);
+        let mut keeps = |response: &Response| {
+            let is_kept = keeps(response);
+            if !is_kept {
+                bytes += response.wire_bytes();
+                events += response.event_count();
+            }
+            is_kept
+        };
+        self.queue.retain(&mut keeps);
+        self.held.retain(|_, response| keeps(response));
+        self.queued_bytes -= bytes;
+        (bytes, events)
+    }
+
     /// Whether [`Stream::pop`] has a response.
     pub(super) fn has_output(&self) -> bool {
         !self.queue.is_empty()

@@ -9,6 +9,7 @@ mod model;
 mod progress;
 mod ranges;
 mod slow;
+mod withdraw;
 mod world;
 
 use bytes::Bytes;

@@ -9,6 +9,7 @@ use prost::Message;
 use proto::etcdserverpb as pb;
 
 use super::Api;
+use super::standing::Standing;
 use super::store::Store;
 use crate::grpc::{Code, Credentials, Metadata, Method, Reply, Status};
 
@@ -53,6 +54,16 @@ impl Client {
     /// The credentials are no longer valid.
     pub async fn store(&self) -> Result<Store, Error> {
         self.api.store(&self.meta).await
+    }
+
+    /// Notes this client as the caller of a long call.
+    pub fn standing(&self) -> Standing {
+        Standing::begin(&self.api, &self.meta)
+    }
+
+    /// See [`Standing::store`].
+    pub fn store_by(&self, standing: &Standing) -> Result<Store, Error> {
+        standing.store(&self.api, &self.meta)
     }
 
     /// # Errors

@@ -1,8 +1,10 @@
 //! Election: elections run by the server, for clients without an election library.
 
 use std::convert::Infallible;
+use std::rc::Rc;
 
 use bytes::Bytes;
+use engine::error::Error;
 use engine::event::KeyValue;
 use engine::keys::KeyRange;
 use proto::mvccpb;
@@ -10,9 +12,11 @@ use proto::v3electionpb as pb;
 
 use super::client::unknown;
 use super::queue::{self, Changes, QueueKey};
+use super::standing::Standing;
 use super::store::Store;
 use super::waiter::{Goal, Waiter, Won};
 use super::{Api, decode};
+use crate::Core;
 use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status};
 
 impl Api {
@@ -100,11 +104,17 @@ impl Api {
         meta: &Metadata,
     ) -> Result<Infallible, Status> {
         let owner = outbound.connection();
-        let store = self.store(meta).await.map_err(unknown)?;
+        self.store(meta).await.map_err(unknown)?;
+        let (standing, queue) = (Standing::begin(self, meta), queue::all(name));
+        let store = || standing.store(self, meta);
+        let send = async |revision, leader| {
+            store()?.check_read_locally(&queue)?;
+            Ok::<_, Status>(outbound.send(self.leads(revision, leader)).await?)
+        };
         loop {
-            let (revision, leader) = elected(&store, owner, name).await?;
+            let (revision, leader) = elected(&self.core, store, owner, name).await?;
             let range = KeyRange::One(leader.key.clone());
-            outbound.send(self.leads(revision, leader)).await?;
+            send(revision, leader).await?;
             let opened = Changes::open(&self.core, owner, range, revision + 1).await;
             let mut changes = opened.map_err(unknown)?;
             'led: while let Some((revision, events)) = changes.next().await.map_err(unknown)? {
@@ -112,8 +122,7 @@ impl Api {
                     if event.delete {
                         break 'led;
                     }
-                    let leader = pair(event.kv);
-                    outbound.send(self.leads(revision, leader)).await?;
+                    send(revision, pair(event.kv)).await?;
                 }
             }
         }
@@ -139,16 +148,17 @@ fn place(leader: Option<pb::LeaderKey>) -> Result<QueueKey, Status> {
 
 /// Returns the election's leader and a revision at which it led, waiting for one if necessary.
 async fn elected(
-    store: &Store,
+    core: &Rc<Core>,
+    store: impl Fn() -> Result<Store, Error>,
     owner: u64,
     name: &[u8],
 ) -> Result<(i64, mvccpb::KeyValue), Status> {
     loop {
-        let (revision, leader) = first(store, name).await?;
+        let (revision, leader) = first(&store()?, name).await?;
         if let Some(leader) = leader {
             return Ok((revision, leader));
         }
-        let opened = Changes::open(store.core(), owner, queue::all(name), revision + 1).await;
+        let opened = Changes::open(core, owner, queue::all(name), revision + 1).await;
         let mut changes = opened.map_err(unknown)?;
         while let Some((_, events)) = changes.next().await.map_err(unknown)? {
             if let Some(event) = events.into_iter().find(|event| !event.delete) {

@@ -11,6 +11,7 @@ use engine::request::budget::Admitted;
 use engine::request::{Order, RangeReply, RangeRequest, SortTarget, check};
 use proto::etcdserverpb as pb;
 
+use super::standing::Standing;
 use super::{Api, classify, convert, decode};
 use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status, wire};
 
@@ -122,7 +123,7 @@ impl Api {
         check_streamed(&request)?;
         let (mut list, mut keys, mut parts) = (store.stream(&request).await?, FIRST_PART_KEYS, 0);
         self.recheck_token(&store, meta)?;
-        let mut restarts = 0;
+        let (standing, mut restarts) = (Standing::begin(self, meta), 0);
         loop {
             // Only the first part is read as a short request.
             let activity = if parts == 0 {
@@ -137,12 +138,12 @@ impl Api {
                         if parts == 0 && request.revision <= 0 && restarts < RETRIES_MAX =>
                     {
                         restarts += 1;
-                        list = store.stream(&request).await?;
+                        list = standing.store(self, meta)?.stream(&request).await?;
                         continue;
                     }
                     read => read?,
                 };
-            store.check_read_locally(&request.range)?;
+            (standing.store(self, meta)?).check_read_locally(&request.range)?;
             let bytes = part.kvs_bytes();
             let part = wire::range_part(is_last.then(|| self.header(part.revision)), part);
             turn::enter(activity, || outbound.send_now(part))?;

@@ -26,6 +26,7 @@ mod queue;
 mod queue_watch;
 mod relay;
 pub mod removal;
+mod standing;
 mod store;
 mod usage;
 pub mod waiter;

@@ -61,12 +61,7 @@ impl Api {
                 Err(_) => Box::pin(self.late_caller(meta)).await?,
             },
         };
-        let core = self.core.clone();
-        Ok(Store {
-            core,
-            caller,
-            version,
-        })
+        Ok(Store::new(self.core.clone(), caller, version))
     }
 
     /// Call it after a read from `store`, for which this member may have caught up with a change of
@@ -85,12 +80,15 @@ impl Api {
 }
 
 impl Store {
-    /// Returns the underlying core, which does no permission checks.
-    pub fn core(&self) -> &Rc<Core> {
-        &self.core
+    pub fn new(core: Rc<Core>, caller: Option<Caller>, version: u64) -> Self {
+        Self {
+            core,
+            caller,
+            version,
+        }
     }
 
-    fn permit(&self) -> Permit {
+    pub fn permit(&self) -> Permit {
         let guard = &self.core.context().guard;
         guard
             .permit_if_auth_disabled()

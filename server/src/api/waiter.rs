@@ -30,6 +30,7 @@ use proto::etcdserverpb::response_op::Response;
 use super::client::{Client, unknown};
 use super::queue::{self, QueueKey};
 use super::queue_watch::Turn;
+use super::standing::Standing;
 use crate::grpc::{Code, Status};
 
 /// Maximum attempts to delete a queue key across leader changes.
@@ -87,6 +88,7 @@ struct Joined {
     /// The key's value, if another call had created it.
     found: Option<Bytes>,
     revision: i64,
+    standing: Standing,
 }
 
 impl Waiter {
@@ -146,6 +148,7 @@ impl Waiter {
         // etcd's library reads the queue as the caller, so require the same permission.
         let store = self.client.store().await?;
         store.check_watch(&queue::all(&self.name)).await?;
+        let standing = self.client.standing();
         let key = queue::key(&self.name, lease);
         let value = match &self.goal {
             Goal::Lock => Bytes::new(),
@@ -175,6 +178,7 @@ impl Waiter {
             },
             found: found.map(|kv| kv.value),
             revision,
+            standing,
         })
     }
 
@@ -223,7 +227,10 @@ impl Waiter {
         let place = &joined.place;
         let is_creator = joined.found.is_none();
         let get = RangeRequest::all(KeyRange::One(place.key.clone()));
-        let reply = self.client.store().await?.range(&get).await?;
+        let store = || self.client.store_by(&joined.standing);
+        let reply = store()?.range(&get).await?;
+        // The read may have caught up with a change of the accounts.
+        store()?.check_read_locally(&queue::all(&self.name))?;
         let kv = match queue::pairs(&reply)?.pop() {
             Some(kv) if kv.create_revision == place.created => kv,
             None if is_creator => {

@@ -8,15 +8,18 @@ use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use engine::auth::PermissionKind::Read;
 use engine::env::activity::Activity;
 use engine::env::turn;
-use engine::error::Error;
+use engine::error::{AuthError, Error};
+use engine::keys::KeyRange;
 use engine::limits::STEP_BYTES;
 use engine::node::frontend::watches::WatchStream;
 use engine::watch::{CreateRequest, Kind, Response};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
 
+use super::standing::Standing;
 use super::{Api, convert, decode};
 use crate::grpc::{Inbound, Metadata, Outbound, Status, wire};
 
@@ -44,6 +47,9 @@ struct Permitted<'a> {
     stream: WatchStream,
     /// A denial first catches up with the leader, but only once in a burst of requests.
     has_denied: Cell<bool>,
+    standing: Standing,
+    /// The version of the users and roles that all watchers and queued events were checked by.
+    checked: Cell<u64>,
 }
 
 impl Permitted<'_> {
@@ -51,11 +57,34 @@ impl Permitted<'_> {
     async fn check(&self, request: &CreateRequest) -> Result<(), Error> {
         let store = self.api.store(self.meta).await?;
         if self.has_denied.get() {
-            return store.check_read_locally(&request.range);
+            store.check_read_locally(&request.range)?;
+        } else {
+            let checked = store.check_watch(&request.range).await;
+            self.has_denied.set(checked.is_err());
+            checked?;
         }
-        let checked = store.check_watch(&request.range).await;
-        self.has_denied.set(checked.is_err());
-        checked
+        self.standing.store(self.api, self.meta).map(drop)
+    }
+
+    /// Takes from the stream what a change of users or roles has forbidden. A member applies such a
+    /// change before any later revision settles, so whatever is queued on return may be sent.
+    fn follow_accounts(&self) {
+        let published = self.api.core.context().guard.published();
+        // A withdrawal queues further events, which may follow yet another change.
+        while let version = published.version()
+            && self.checked.replace(version) != version
+        {
+            let store = self.standing.store(self.api, self.meta);
+            let permit = store.and_then(|it| it.check_authenticated().map(|()| it.permit()));
+            match permit {
+                Ok(permit) if permit.check_admin().is_ok() => {}
+                Ok(permit) => {
+                    let may_read = |range: &KeyRange| permit.check(Read, range).is_ok();
+                    (self.stream).withdraw(may_read, &reason(AuthError::Denied.into()));
+                }
+                Err(refusal) => self.stream.withdraw(|_| false, &reason(refusal)),
+            }
+        }
     }
 }
 
@@ -68,10 +97,7 @@ impl Feed for Permitted<'_> {
             let Error::Auth(_) = refusal else {
                 return Err(refusal);
             };
-            let Status { code, message, .. } = refusal.into();
-            // Formatted like a grpc-go error.
-            let reason = format!("rpc error: code = {} desc = {message}", code.label());
-            self.stream.refuse(reason);
+            self.stream.refuse(reason(refusal));
             return Ok(());
         }
         self.stream.create(request).await
@@ -91,7 +117,12 @@ impl Feed for Permitted<'_> {
 
     async fn next(&self) -> Vec<Response> {
         let bytes_max = || self.outbound.message_bytes_max();
-        self.stream.next_within(bytes_max).await
+        let mut responses = pin!(self.stream.next_within(bytes_max));
+        poll_fn(|cx| {
+            self.follow_accounts();
+            responses.as_mut().poll(cx)
+        })
+        .await
     }
 
     async fn prepare(&self, response: &Response) {
@@ -129,6 +160,8 @@ impl Api {
             outbound: &outbound,
             stream: self.core.watches.open(outbound.connection()),
             has_denied: Cell::new(false),
+            standing: Standing::default(),
+            checked: Cell::new(self.core.context().guard.published().version()),
         };
         let send = |response: &Response| {
             let header = self.header(response.header_revision);
@@ -136,6 +169,12 @@ impl Api {
         };
         carry(&feed, inbound, &outbound, send).await
     }
+}
+
+/// The `cancel_reason` for a `refusal`, formatted like a grpc-go error.
+fn reason(refusal: Error) -> String {
+    let Status { code, message, .. } = refusal.into();
+    format!("rpc error: code = {} desc = {message}", code.label())
 }
 
 /// What encoding and sending a `large` response counts as.

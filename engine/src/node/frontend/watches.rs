@@ -9,6 +9,7 @@ use futures::future::join_all;
 use crate::env::task::{next_period, yield_now};
 use crate::error::Error;
 use crate::event::Event;
+use crate::keys::KeyRange;
 use crate::limits::HELD_PAGES_BYTES;
 use crate::mvcc::pages::HeldPages;
 use crate::node::cores::context::{CoreContext, counts};
@@ -221,6 +222,13 @@ impl WatchStream {
             .context
             .watching
             .with(|hub| hub.cancel(self.id, watch_id, settled));
+        self.note_held();
+    }
+
+    /// See [`Hub::withdraw`].
+    pub fn withdraw(&self, may_read: impl Fn(&KeyRange) -> bool, reason: &str) {
+        let withdraw = |hub: &mut Hub| hub.withdraw(self.id, may_read, &reason.into());
+        self.watches.context.watching.with(withdraw);
         self.note_held();
     }
 

@@ -121,9 +121,30 @@ impl Writes {
     /// The errors of etcd; see [`Error`].
     pub async fn put(&self, request: &PutRequest) -> Result<PutReply, Error> {
         self.check_put(request).await?;
+        if self.follows_accounts(request.stamp) {
+            return Box::pin(self.put_as_txn(request)).await;
+        }
         let shard = shard_of(&request.key, self.context.shards);
         let _waiting = Wait::Commit.begin();
         self.shards.ask(shard, request.clone()).await
+    }
+
+    async fn put_as_txn(&self, request: &PutRequest) -> Result<PutReply, Error> {
+        let plan = TxnPlan {
+            bytes: check::put_cost(request) as usize,
+            ..TxnPlan::of_ops([FlatOp::Put(request.clone())], self.context.shards)
+        };
+        let mut reply = self.change(&Arc::new(plan), request.stamp, true).await?;
+        match reply.responses.pop() {
+            Some(OpReply::Put(reply)) => Ok(reply),
+            other => Err(Error::Internal(format!("a put ended in {other:?}"))),
+        }
+    }
+
+    /// Whether a write with `stamp` may be the first after a change of the accounts, which the
+    /// other members have to apply before they show the write (protocol.md, rule 8).
+    fn follows_accounts(&self, stamp: u64) -> bool {
+        !self.context.auth.is_ordered(stamp) && !self.context.is_alone()
     }
 
     /// Whether this core has the shard of `key`.
@@ -245,7 +266,9 @@ impl Writes {
             Deletes::Plan
         };
         for _ in 0..WRITE_ATTEMPTS_MAX {
-            let shards: ShardList = match was_stale || deletes == Deletes::Skip {
+            let follows_accounts = self.follows_accounts(stamp);
+            let shards: ShardList = match was_stale || deletes == Deletes::Skip || follows_accounts
+            {
                 true => self.shards.ids().collect(),
                 false => self.shards.of_txn(plan),
             };
@@ -257,6 +280,7 @@ impl Writes {
                 yields,
                 defers_values: shards.len() > 1,
                 deletes,
+                follows_accounts,
             };
             let txn = RunTxn {
                 plan: plan.clone(),
@@ -333,6 +357,7 @@ async fn attempt(own: &Participant, txn: RunTxn) -> Result<Written, Error> {
         .first()
         .map_or(context.core, |it| shards.owner(*it));
     let takes_one_turn = txn.limits.deletes != Deletes::Skip
+        && !txn.limits.follows_accounts
         && txn.shards.iter().all(|it| shards.owner(*it) == core);
     if takes_one_turn && core != context.core {
         return context.mailbox.ask_core(core, txn).await;

@@ -255,6 +255,15 @@ impl Applier {
             // What it has staged cannot be sealed until other shards have caught up.
             (Some(first), _) if is_over && first > order.settled() + 1 => first - 1,
             (_, Some(last)) if !order.is_near(last) => last - order.window() + 1,
+            // No revision behind a change of the accounts may settle before that is applied.
+            (Some(_), _)
+                if self.data.id == ShardId(0)
+                    && let Some(after) =
+                        context.metas.as_ref().and_then(|it| it.accounts_revision())
+                    && after > order.settled() =>
+            {
+                after
+            }
             _ => return true,
         };
         let epoch = self.lead.epoch();

@@ -96,6 +96,8 @@ pub struct WriteLimits {
     /// Several shards take part, so none knows which of its pairs a limited range returns.
     pub defers_values: bool,
     pub deletes: Deletes,
+    /// Its revision gets a part in log 0, behind a change of the accounts.
+    pub follows_accounts: bool,
 }
 
 /// What the shards do with [`Work::separable_deletes`].

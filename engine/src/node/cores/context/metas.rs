@@ -59,6 +59,13 @@ impl Metas {
         self.queue.borrow().front().map(|it| it.after)
     }
 
+    /// The revision that the last queued change of the accounts, or login, waits for.
+    pub(crate) fn accounts_revision(&self) -> Option<i64> {
+        let queue = self.queue.borrow();
+        let last = queue.iter().rfind(|it| matches!(it.meta, Meta::Auth(_)));
+        last.map(|it| it.after)
+    }
+
     pub(super) fn clear(&self) {
         self.queue.borrow_mut().clear();
     }

@@ -135,6 +135,14 @@ impl Prepared {
             .min();
         let revision = match first_change {
             None => checked_last(context, txn),
+            Some(_) if txn.limits.follows_accounts => {
+                assert_eq!(txn.shards.len(), usize::from(context.shards));
+                let mut parts = Parts::of(context, &mut self.plans, self.large)?;
+                parts.include_log_0(context);
+                let revision = parts.send(context);
+                context.auth.set_ordered(txn.stamp);
+                Some(revision)
+            }
             Some(_) if !may_have_stale_shards(context, txn) => {
                 Some(Parts::of(context, &mut self.plans, self.large)?.send(context))
             }
