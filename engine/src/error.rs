@@ -114,6 +114,8 @@ pub enum Error {
     NoLeader,
     #[error("this member has fallen behind because {0}: ask another member")]
     Behind(Obstacle),
+    #[error("this member's data is under a CORRUPT alarm: ask another member")]
+    OwnDataCorrupt,
     /// The leader changed. A write may or may not have taken effect.
     #[error("etcdserver: leader changed")]
     LeaderChanged,
@@ -239,7 +241,7 @@ impl Error {
                 AuthError::StalePermit | AuthError::OldRevision | AuthError::InvalidToken,
             ) => Class::Retry,
             Self::Auth(_) => Class::Caller,
-            Self::Limit(_) | Self::Behind(_) => Class::Retry,
+            Self::Limit(_) | Self::Behind(_) | Self::OwnDataCorrupt => Class::Retry,
             Self::NoMemory
             | Self::NoMemoryForQuorum
             | Self::NoMemoryToDelete { .. }

@@ -1,5 +1,5 @@
 //! The standard gRPC Health service. As in etcd, it knows only the empty service name, which
-//! reports SERVING unless the member has fallen behind.
+//! reports SERVING unless the member has fallen behind, or is under its own CORRUPT alarm.
 
 use std::future::pending;
 

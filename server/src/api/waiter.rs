@@ -182,12 +182,17 @@ impl Waiter {
         })
     }
 
-    /// As [`Waiter::wait`], but keeps the key in its place while this member has fallen behind. The
+    /// As [`Waiter::wait`], but keeps the key in its place while this member is unfit. The
     /// call then also waits at the leader, with the same key.
     async fn wait_while_behind(&self, joined: &Joined) -> Result<Option<i64>, Status> {
         loop {
             match self.wait(joined).await {
-                Err(status) if matches!(status.error(), Some(Error::Behind(_))) => {
+                Err(status)
+                    if matches!(
+                        status.error(),
+                        Some(Error::Behind(_) | Error::OwnDataCorrupt)
+                    ) =>
+                {
                     self.client
                         .api
                         .core

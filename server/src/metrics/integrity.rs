@@ -55,7 +55,19 @@ impl IntegrityMetrics {
         cores.values().fold((0, 0), add)
     }
 
+    /// How many damaged files the scrubber has found.
+    pub fn damaged_files(&self) -> u64 {
+        let cores = self.cores.lock().unwrap_or_else(PoisonError::into_inner);
+        cores.values().map(|it| it.counts.damaged_files.get()).sum()
+    }
+
+    /// The damaged store that this member has set aside, while that is there.
+    pub fn store_set_aside(&self) -> Option<&PathBuf> {
+        self.aside.get().filter(|path| path.exists())
+    }
+
     pub(super) fn render(&self, page: &mut Page) {
+        let files = self.damaged_files();
         let cores = self.cores.lock().unwrap_or_else(PoisonError::into_inner);
         let sum = |of: fn(&OfCore) -> u64| cores.values().map(of).sum::<u64>();
         let help = "Pages known to be damaged and not repaired yet.";
@@ -63,11 +75,10 @@ impl IntegrityMetrics {
         let help = "Damaged pages found by the scrubber or by a read.";
         page.counter("stoa_damaged_pages_found_total", help, sum(|it| it.found));
         let help = "Damaged WAL segments, checkpoint files and superblocks found by the scrubber.";
-        let files = sum(|it| it.counts.damaged_files.get());
         page.counter("stoa_damaged_files_found_total", help, files);
         let help = "1 while the data directory holds a damaged store that this member has set \
                     aside to heal itself.";
-        let is_set_aside = self.aside.get().is_some_and(|path| path.exists());
+        let is_set_aside = self.store_set_aside().is_some();
         page.gauge("stoa_damaged_store_set_aside", help, u8::from(is_set_aside));
         let help = "Bytes of pages that the scrubber has read in search of damage.";
         let bytes = sum(|it| it.counts.scrubbed_bytes.get());

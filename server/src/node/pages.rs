@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::env::task::within;
 use engine::keys::KeyRange;
 use engine::request::RangeRequest;
 use futures::lock::Mutex;
@@ -134,7 +135,7 @@ impl Pages {
         Ok(())
     }
 
-    /// etcd's `/health`: alarms, then a leader, then a read.
+    /// etcd's `/health`: alarms, then a leader, then a read. Damaged pages come last.
     async fn health(&self, query: &str) -> Response {
         let has = |wanted: &str| query.split('&').any(|pair| pair == wanted);
         let serializable = has("serializable=true");
@@ -178,8 +179,19 @@ impl Pages {
             let cause = hang.map_or(String::new(), |hang| format!(": {hang}"));
             return Some(format!("RAFT NO LEADER{cause}"));
         }
-        let error = self.read(serializable).await.err()?;
-        Some(format!("RANGE ERROR:{error}"))
+        if let Err(error) = self.read(serializable).await {
+            return Some(format!("RANGE ERROR:{error}"));
+        }
+        // The serializable check serves as a liveness probe, and a restart repairs no page.
+        if serializable {
+            return None;
+        }
+        // A core that is slow to answer fails the read, once it counts as hung.
+        let patience = self.core.context().timing.heartbeat();
+        let damaged = within(patience, self.core.maintenance.damaged_pages()).await;
+        let published = || self.metrics.integrity.damaged_pages().1 as usize;
+        let damaged = damaged.and_then(Result::ok).unwrap_or_else(published);
+        (damaged > 0).then(|| format!("DAMAGED PAGES: {damaged} not repaired"))
     }
 
     async fn checks(&self, probe: &'static str, names: &[&'static str], query: &str) -> Response {

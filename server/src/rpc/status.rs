@@ -161,6 +161,7 @@ pub fn code(error: &Error) -> Code {
         | Error::Removed
         | Error::Unhealthy
         | Error::Behind(_)
+        | Error::OwnDataCorrupt
         | Error::Timeout => Code::Unavailable,
         Error::Auth(error) => auth_code(*error),
         Error::Io(_) | Error::Internal(_) | Error::Identity(_) | Error::Outdated(_) => {

@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 
-use testkit::client::{pb, run};
+use testkit::client::{Status, create, pb, run};
 use testkit::limit::Deadline;
 use testkit::page::{page, samples};
 use testkit::process::free_port;
@@ -11,7 +11,7 @@ use testkit::target::{Kind, Target};
 use testkit::wait;
 use tests::damage::{files, forge};
 
-use super::{answered, connect, put};
+use super::{UNAVAILABLE, answered, connect, put};
 
 const VALUE: &[u8] = b"the value that was put";
 const DATA_LOSS: u32 = 15;
@@ -137,6 +137,11 @@ fn a_single_node_reports_damage_until_the_versions_are_compacted() {
     assert!((9e5..budget).contains(&all["stoa_scrub_bytes_total"]));
     assert_eq!(all["stoa_core_page_cache_bytes"] as u64, 0);
     assert_eq!((damage(target), read(target)), ([1, 1], Err(DATA_LOSS)));
+    let probes = || {
+        let paths = ["/health", "/health?serializable=true", "/livez", "/readyz"];
+        paths.map(|path| page(target.addr(), path).unwrap().0)
+    };
+    assert_eq!(probes(), [503, 200, 200, 200]);
     run(async {
         let client = connect(target).await;
         for number in 0..12 {
@@ -146,6 +151,54 @@ fn a_single_node_reports_damage_until_the_versions_are_compacted() {
         client.compact_at(revision, true).await.unwrap();
     });
     wait::until(|| damage(target) == [1, 0]);
+    assert_eq!(probes(), [200; 4]);
+}
+
+/// Sets or clears the CORRUPT alarm of a member, through that member.
+async fn set_own_alarm(target: &Target, action: pb::alarm_request::AlarmAction) {
+    let request = pb::AlarmRequest {
+        action: action.into(),
+        member_id: target.status().await.unwrap().header.unwrap().member_id,
+        alarm: pb::AlarmType::Corrupt.into(),
+    };
+    answered(async || connect(target).await.alarm(&request).await).await;
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn a_member_under_its_own_alarm_refuses_reads_until_that_is_cleared() {
+    use pb::alarm_request::AlarmAction::{Activate, Deactivate};
+    for (count, hit) in [(1, 0), (3, 0), (3, 1)] {
+        let mut targets = filled(count, &[]);
+        make_leader(&targets, 0);
+        let is_refused =
+            |status: Status| status.code == UNAVAILABLE && status.message.contains("CORRUPT");
+        run(async {
+            let client = connect(&targets[hit]).await;
+            let (mut requests, mut events) = client.watch().await.unwrap();
+            requests.send(&create(Default::default())).unwrap();
+            events.next().await.unwrap();
+            set_own_alarm(&targets[hit], Activate).await;
+            assert!(client.get("key", "").await.is_err_and(is_refused));
+            assert!(client.get("a", "z").await.is_err_and(is_refused));
+            assert!(events.next().await.is_err_and(is_refused));
+            for other in targets.iter().filter(|it| it.addr() != targets[hit].addr()) {
+                answered(async || connect(other).await.get("key", "").await).await;
+            }
+        });
+        targets[hit].restart().unwrap();
+        // What the manual's remedy asks of the member.
+        assert_eq!(alarmed(&targets[hit]).len(), 1);
+        run(async {
+            let client = connect(&targets[hit]).await;
+            assert!(client.get("key", "").await.is_err_and(is_refused));
+            let members = pb::MemberListRequest { linearizable: true };
+            answered(async || client.member_list(&members).await).await;
+            client.hash_kv(&Default::default()).await.unwrap();
+            set_own_alarm(&targets[hit], Deactivate).await;
+            answered(async || client.get("key", "").await).await;
+        });
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use testkit::client::run;
-use testkit::page::samples;
+use testkit::page::{page, samples};
 use testkit::random::Random;
 use testkit::target::{Kind, Target};
 use tests::damage::{files, flip_bit, written_end};
@@ -62,6 +62,11 @@ fn damaged_leader_heals_once_and_counts_again() {
     assert_has(&targets[at], "k19");
     assert_eq!(names(aside(&targets[at])), before);
     assert_eq!(samples(targets[at].addr())[SET_ASIDE], 1.0);
+    let (_, html) = page(targets[at].addr(), "/stoa/").unwrap();
+    assert!(
+        html.contains("stoa.damaged") && !html.contains("No alarms"),
+        "{html}"
+    );
 
     targets[(at + 1) % 3].kill();
     write(&targets[at], "later");

@@ -144,7 +144,9 @@ impl Services {
             propagated = compacted;
         }
         self.roster.log_membership();
-        context.alarms.publish(&local.state.borrow().alarms);
+        context
+            .alarms
+            .publish(&local.state.borrow().alarms, context.member);
         context.status.set_ready();
         context.metas.iter().for_each(|it| it.log_active_alarms());
         self.witnessing.write_before_serving().await?;

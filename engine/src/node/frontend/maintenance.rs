@@ -70,6 +70,16 @@ impl Maintenance {
         }
     }
 
+    /// The number of pages that are known to be damaged, and are not repaired yet.
+    ///
+    /// # Errors
+    /// The node is stopping.
+    pub async fn damaged_pages(&self) -> Result<usize, Error> {
+        let shards = self.shards.every();
+        let each = shards.with(|shard| shard.store.borrow().pages.damage().pages().len());
+        Ok(each.await?.into_iter().sum())
+    }
+
     /// Returns this node's status.
     ///
     /// # Errors

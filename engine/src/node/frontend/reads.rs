@@ -104,6 +104,7 @@ impl Reads {
         self.context.check_running()?;
         counts::add(&self.context.counts.ranges, 1);
         let current = self.newest(request.serializable).await?;
+        self.check_readable(request.serializable)?;
         Ok(RangeStream::new(
             &self.shards,
             request,
@@ -168,6 +169,9 @@ impl Reads {
         for _ in 0..=RETRIES_MAX {
             self.context.check_running()?;
             let current = self.newest(request.serializable).await?;
+            if !is_probe(request) {
+                self.check_readable(request.serializable)?;
+            }
             let at = self.read_revision(request, current)?;
             let _allowance = self.allowance(request).await?;
             if let Some(Ok(it)) = self
@@ -206,6 +210,7 @@ impl Reads {
         read: impl AsyncFn(&Self, i64, &Grant) -> Result<Found<R>, Error> + 'static,
     ) -> Result<R, Error> {
         let (mut current, order) = (self.newest(is_serializable).await?, &self.context.order);
+        self.check_readable(is_serializable)?;
         let (read, mut demand) = (Rc::new(read), Demand::ALLOWANCE);
         for _ in 0..=RETRIES_MAX {
             let found;
@@ -243,6 +248,14 @@ impl Reads {
         Ok(at)
     }
 
+    /// Call it after [`Self::newest`], by which this member has learnt of its alarms.
+    fn check_readable(&self, is_serializable: bool) -> Result<(), Error> {
+        match is_serializable {
+            true => Ok(()),
+            false => self.context.alarms.check_readable(),
+        }
+    }
+
     /// The revision for a read of the latest state.
     async fn newest(&self, is_serializable: bool) -> Result<i64, Error> {
         // A sole member needs no leadership confirmation.
@@ -251,4 +264,11 @@ impl Reads {
             false => self.shards.confirmation.revision().await,
         }
     }
+}
+
+/// Whether `request` only asks for the revision, as `stoa backup` and `stoa snapshot save` do
+/// before they ask for the alarms. A member under its own alarm has to answer, or they would not
+/// learn that what they have copied from it may be wrong.
+fn is_probe(request: &RangeRequest) -> bool {
+    request.count_only && matches!(&request.range, KeyRange::One(key) if key[..] == [0])
 }

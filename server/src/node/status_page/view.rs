@@ -172,6 +172,19 @@ fn problems(
             "Damaged pages: {found} found since the start, {left} not repaired."
         ));
     }
+    if let found @ 1.. = metrics.integrity.damaged_files() {
+        all.push(format!("Damaged files: {found} found since the start."));
+    }
+    if let Some(path) = metrics.integrity.store_set_aside() {
+        all.push(format!(
+            "This member has healed itself, and set aside its damaged store in {}. Check the disk, \
+             and delete that directory.",
+            path.display()
+        ));
+    }
+    if let Some(cause) = core.context().fitness.obstacle() {
+        all.push(format!("This member has fallen behind because {cause}."));
+    }
     for (id, kind) in alarms {
         let id = format!("{id:x}");
         let name = members

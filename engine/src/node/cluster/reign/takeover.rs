@@ -52,7 +52,9 @@ pub(super) async fn open(
         let unmarked = markers::unmark_forced(&term.disk).await;
         unmarked.map_err(Fault::into_fatal)?;
     }
-    context.alarms.publish(&term.state.borrow().alarms);
+    context
+        .alarms
+        .publish(&term.state.borrow().alarms, context.member);
     term.publish_leases().await?;
     let compacted = term.state.borrow().compacted;
     if compacted > 0 {

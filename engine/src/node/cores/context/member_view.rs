@@ -7,7 +7,7 @@ use crate::ids::MemberId;
 use crate::node::cores::context::{Members, Signal};
 
 pub struct MemberView {
-    own: MemberId,
+    pub(super) own: MemberId,
     members: RefCell<Arc<Members>>,
     /// Derived from `members`, since every request asks.
     is_alone: Cell<bool>,

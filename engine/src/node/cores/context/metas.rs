@@ -114,7 +114,11 @@ impl Metas {
             }
             other => state.commit(other, self.clock.now_ns()),
         }
-        self.shared.alarms.publish(&state.alarms);
+        let (alarms, readable) = (&self.shared.alarms, self.shared.alarms.check_readable());
+        alarms.publish(&state.alarms, self.members.own);
+        if alarms.check_readable() != readable {
+            CoreContext::on_all_cores(&self.mailbox).notify(|core| core.fitness.note_alarm());
+        }
         if let Some(done) = done {
             let _ = done.send(());
         }
@@ -129,6 +133,7 @@ impl Metas {
             }
             ALARM_STANDBY => return tracing::info!("the migration is complete; accepting writes"),
             ALARM_NO_SPACE => ("NOSPACE", "puts and lease grants are refused"),
+            _ if member == self.members.own.0 => ("CORRUPT", "reads and writes are refused"),
             _ => ("CORRUPT", "writes are refused"),
         };
         let members = self.members.get();

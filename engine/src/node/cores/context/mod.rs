@@ -167,7 +167,7 @@ impl CoreContext {
             guard: Guard::new(shared.auth.clone()),
             member_view,
             leader_changed: Signal::default(),
-            fitness: Fitness::default(),
+            fitness: Fitness::new(shared.alarms.clone()),
             rewriting: Default::default(),
             refilling: Default::default(),
             other_caller: RefCell::new(Caller::UNLIMITED),

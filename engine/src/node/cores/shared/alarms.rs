@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
 
 use crate::error::Error;
+use crate::ids::MemberId;
 
 /// etcd's enum value for the NOSPACE alarm.
 pub const ALARM_NO_SPACE: u8 = 1;
@@ -20,6 +21,8 @@ pub const ALARM_STANDBY: u8 = 128;
 pub struct ActiveAlarms {
     no_space: AtomicBool,
     corrupt: AtomicBool,
+    /// A CORRUPT alarm names this member.
+    own_corrupt: AtomicBool,
     standby: AtomicBool,
 }
 
@@ -59,8 +62,19 @@ impl ActiveAlarms {
         }
     }
 
-    /// Publishes the kinds of `alarms`, which are `(member, kind)`.
-    pub(crate) fn publish(&self, alarms: &BTreeSet<(u64, u8)>) {
+    /// # Errors
+    /// A CORRUPT alarm names this member, so its data may be wrong.
+    pub fn check_readable(&self) -> Result<(), Error> {
+        match self.own_corrupt.load(SeqCst) {
+            true => Err(Error::OwnDataCorrupt),
+            false => Ok(()),
+        }
+    }
+
+    /// Publishes the kinds of `alarms`, which are `(member, kind)`, at the member `own`.
+    pub(crate) fn publish(&self, alarms: &BTreeSet<(u64, u8)>, own: MemberId) {
+        let is_named = alarms.contains(&(own.0, ALARM_CORRUPT));
+        self.own_corrupt.store(is_named, SeqCst);
         let has = |wanted| alarms.iter().any(|(_, kind)| *kind == wanted);
         self.no_space.store(has(ALARM_NO_SPACE), SeqCst);
         self.corrupt.store(has(ALARM_CORRUPT), SeqCst);

@@ -153,7 +153,7 @@ impl Confirmation {
     pub async fn reach(&self, position: Position) -> Result<(), Error> {
         self.context
             .fitness
-            .while_fit(pin!(self.wait_applied(position)))
+            .while_keeping_up(pin!(self.wait_applied(position)))
             .await?
     }
 
@@ -249,7 +249,12 @@ impl Confirmation {
             Err(Error::Timeout) => counts::add(&counts.read_indexes_slow, 1),
             Err(_) => counts::add(&counts.read_indexes_failed, 1),
         };
-        let look_up = async || self.context.fitness.while_fit(pin!(self.look_up())).await?;
+        let look_up = async || {
+            self.context
+                .fitness
+                .while_keeping_up(pin!(self.look_up()))
+                .await?
+        };
         let confirm = || self.in_time(look_up()).inspect(count);
         self.batches.serve(confirm, || self.has_leader()).await;
     }
