@@ -3,6 +3,7 @@
 
 mod doors;
 mod envelopes;
+mod web_pages;
 mod wire;
 
 use std::net::SocketAddr;
@@ -13,6 +14,9 @@ use testkit::target::{Kind, Target};
 use wire::Http;
 
 use crate::recorded::{assert_recorded, on_stoa_and_etcd};
+
+/// etcd's default, on which the headers in its recorded answers depend.
+const ANY_ORIGIN: &str = "--cors=*";
 
 const LIMIT: Duration = testkit::limit::WAIT_TIMEOUT;
 
@@ -249,7 +253,7 @@ fn lines(body: &str) -> Vec<Value> {
 
 /// Starts a server and runs `story` with its address and whether it is Stoa.
 fn ask<R>(kind: &Kind, story: impl Fn(SocketAddr, bool) -> R) -> R {
-    ask_with(kind, &[], story)
+    ask_with(kind, &[ANY_ORIGIN], story)
 }
 
 /// The same with flags.

@@ -167,12 +167,15 @@ pub struct Flags {
     #[arg(long, value_name = "URLS", default_value = "")]
     #[arg(help_heading = LISTENERS)]
     pub listen_metrics_urls: String,
-    /// Allowed CORS origins: * (all) or comma-separated URLs.
-    #[arg(long, value_parser = urls::parse_origins, value_name = "ORIGINS", default_value = "*")]
+    /// Sites whose web pages may send requests: * (all) or comma-separated URLs. Requests with any
+    /// other Origin header are refused.
+    #[arg(long, value_parser = urls::parse_origins, value_name = "ORIGINS", default_value = "")]
     #[arg(help_heading = LISTENERS)]
     pub cors: Origins,
-    /// Allowed Host headers of HTTP requests without TLS: * (all) or comma-separated host names.
-    #[arg(long, value_name = "HOSTS", value_delimiter = ',', default_value = "*")]
+    /// Allowed Host headers of HTTP requests without TLS: * (all) or comma-separated host names
+    /// [default: all, but a web page on this machine must use an address, localhost or a client
+    /// URL's host]
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     #[arg(help_heading = LISTENERS)]
     pub host_whitelist: Vec<String>,
     /// Serve the etcd API as JSON under /v3/.

@@ -104,8 +104,7 @@ fn defaults_match_etcd_except_data_dir() {
 #[test]
 fn cors_and_host_whitelist_parse_as_in_etcd() {
     let c = config("").flags;
-    let all = ["*".to_owned()];
-    assert_eq!((c.cors, c.host_whitelist), (all.to_vec(), all.to_vec()));
+    assert!(c.cors.is_empty() && c.host_whitelist.is_empty());
     let switched = config("--enable-grpc-gateway").flags;
     assert!(c.enable_grpc_gateway && switched.enable_grpc_gateway);
     let c =

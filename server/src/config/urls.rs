@@ -203,8 +203,10 @@ impl Url {
 
 /// Parses `--cors` as etcd does: `*`, or URLs with host and port.
 pub fn parse_origins(text: &str) -> Result<Vec<String>, String> {
-    if text == "*" {
-        return Ok(vec![text.to_owned()]);
+    match text {
+        "" => return Ok(Vec::new()),
+        "*" => return Ok(vec![text.to_owned()]),
+        _ => {}
     }
     let origin = |text: &str| {
         let text = text.trim();

@@ -1,12 +1,16 @@
-//! etcd's HTTP access control, configured per kind of listener: the host whitelist, which prevents
-//! DNS rebinding, and the allowed CORS origins.
+//! Keeps foreign web pages out of the HTTP listeners. A browser names the page in `Origin`, which
+//! must be the listener's own or be listed in `--cors`. A page can also point its own name at this
+//! machine (DNS rebinding), and only `Host` gives that away.
 
 use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
 
 use http::header::{HOST, ORIGIN};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
-use super::Response;
+use super::parse::Head;
+use super::{Response, STATUS_PAGE};
+use crate::grpc::context::Client;
 
 const ALL: &str = "*";
 
@@ -24,9 +28,12 @@ const CORS: [(HeaderName, &str); 2] = [
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {
+    /// `--cors`.
     origins: BTreeSet<String>,
-    /// Allowed host names. `None` allows all.
+    /// `--host-whitelist`. `None` if it is not given.
     hosts: Option<BTreeSet<String>>,
+    /// The hosts in this member's own URLs.
+    own_hosts: Vec<String>,
     pub has_gateway: bool,
     /// Whether OPTIONS is answered for every path.
     pub answers_options: bool,
@@ -34,22 +41,40 @@ pub struct Access {
 
 impl Access {
     pub fn new(origins: &[String], hosts: &[String], has_gateway: bool) -> Self {
-        let all = hosts.is_empty() || hosts.iter().any(|host| host == ALL);
+        // A browser leaves out its scheme's default port, which `--cors` requires.
+        let short = |origin: &String| {
+            let port = if origin.starts_with("https:") {
+                ":443"
+            } else {
+                ":80"
+            };
+            origin.strip_suffix(port).map(str::to_owned)
+        };
+        let shortened = origins.iter().filter_map(short);
         Self {
-            origins: origins.iter().cloned().collect(),
-            hosts: (!all).then(|| hosts.iter().cloned().collect()),
+            origins: origins.iter().cloned().chain(shortened).collect(),
+            hosts: (!hosts.is_empty()).then(|| hosts.iter().cloned().collect()),
+            own_hosts: Vec::new(),
             has_gateway,
             answers_options: true,
         }
     }
 
-    /// The rules of a metrics and health listener: no gateway, no CORS and any host name.
-    pub fn pages() -> Self {
+    /// Lets a browser on this machine use the `hosts` of this member's URLs.
+    #[must_use]
+    pub fn with_own_hosts<'a>(self, hosts: impl Iterator<Item = &'a str>) -> Self {
+        let own_hosts = hosts.map(str::to_owned).collect();
+        Self { own_hosts, ..self }
+    }
+
+    /// The rules of a metrics and health listener: no gateway, no CORS headers and no whitelist.
+    #[must_use]
+    pub fn for_pages(self) -> Self {
         Self {
-            origins: BTreeSet::new(),
             hosts: None,
             has_gateway: false,
             answers_options: false,
+            ..self
         }
     }
 
@@ -60,25 +85,56 @@ impl Access {
         is_hidden.then(Response::not_found)
     }
 
-    /// Returns an error response if the Host header is not on the whitelist.
-    pub fn refusal(&self, headers: &HeaderMap) -> Option<Response> {
-        let hosts = self.hosts.as_ref()?;
-        let named = headers.get(HOST).and_then(|host| host.to_str().ok());
-        let host = without_port(named.unwrap_or_default());
-        if hosts.contains(host) {
-            return None;
+    /// Returns an error response if the request's Host or Origin is not allowed.
+    pub fn refusal(&self, client: &Client, head: &Head) -> Option<Response> {
+        let header = |name| {
+            head.headers
+                .get(name)
+                .map(|it| it.to_str().unwrap_or_default())
+        };
+        let authority = header(HOST).unwrap_or_default();
+        let unlisted = header(ORIGIN).filter(|it| !lists(&self.origins, it));
+        if let Some(origin) = unlisted.filter(|it| !is_same_origin(it, authority, client)) {
+            let text = format!(
+                "Requests from the web page {origin:?} are not allowed. If you trust that site, \
+                 add it to --cors.\n"
+            );
+            return Some(Response::text(StatusCode::FORBIDDEN, text).nosniff());
         }
-        let text = format!(
-            "The Host header {host:?} is not allowed. If the name is correct, add it to \
-             --host-whitelist.\nThis check protects against DNS rebinding attacks \
-             (CVE-2018-5702).\n"
-        );
-        Some(Response::text(StatusCode::MISDIRECTED_REQUEST, text).nosniff())
+        // A page that reads from its own site sends no Origin. Of all that GET returns, only the
+        // status page has keys.
+        let is_of_page = unlisted.is_some() || head.path == STATUS_PAGE;
+        let is_local = |address: SocketAddr| address.ip().to_canonical().is_loopback();
+        let host = without_port(authority);
+        let is_allowed = match &self.hosts {
+            // The certificate prevents DNS rebinding.
+            _ if client.is_secured => true,
+            Some(hosts) => lists(hosts, host),
+            None => !is_of_page || !client.address.is_some_and(is_local) || self.is_own(host),
+        };
+        (!is_allowed).then(|| {
+            let text = format!(
+                "The Host header {host:?} is not allowed. If the name is correct, add it to \
+                 --host-whitelist.\nThis check protects against DNS rebinding attacks \
+                 (CVE-2018-5702).\n"
+            );
+            Response::text(StatusCode::MISDIRECTED_REQUEST, text).nosniff()
+        })
     }
 
-    /// Returns the CORS response headers, or none if the request's origin is not allowed.
+    /// Whether `host` is no name that a stranger's DNS server could point at this machine.
+    fn is_own(&self, host: &str) -> bool {
+        let last_label = host.rsplit('.').next().unwrap_or_default();
+        host.is_empty()
+            || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+            || last_label.eq_ignore_ascii_case("localhost")
+            || (self.own_hosts.iter()).any(|own| own.eq_ignore_ascii_case(host))
+    }
+
+    /// Returns the CORS response headers, or none if the request's origin is not listed.
     pub fn cors(&self, request: &HeaderMap) -> Vec<(HeaderName, HeaderValue)> {
         let origin = match self.origins.contains(ALL) {
+            _ if !self.answers_options => None,
             true => Some(HeaderValue::from_static(ALL)),
             false => request
                 .get(ORIGIN)
@@ -95,6 +151,22 @@ impl Access {
         headers.push((http::header::ACCESS_CONTROL_ALLOW_ORIGIN, origin));
         headers
     }
+}
+
+fn lists(list: &BTreeSet<String>, item: &str) -> bool {
+    list.contains(ALL) || list.contains(item)
+}
+
+/// Whether the page at `origin` asks its own site, whose host and port are `authority`. A proxy may
+/// have ended the page's TLS.
+fn is_same_origin(origin: &str, authority: &str, client: &Client) -> bool {
+    let plain = || {
+        origin
+            .strip_prefix("http://")
+            .filter(|_| !client.is_secured)
+    };
+    let site = origin.strip_prefix("https://").or_else(plain);
+    site.is_some_and(|site| site.eq_ignore_ascii_case(authority))
 }
 
 /// Strips the port and any IPv6 brackets. As in Go, a host without a port is left unchanged.

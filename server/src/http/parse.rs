@@ -50,12 +50,23 @@ pub struct Head {
     pub expects_continue: bool,
 }
 
+/// As [`take_any_head`], for a listener that no web page has any business with, such as the peer
+/// port. A request with an `Origin` is refused.
+pub fn take_head(buf: &mut BytesMut, searched: &mut usize) -> Result<Option<Head>, Refused> {
+    match take_any_head(buf, searched)? {
+        Some(head) if head.headers.contains_key(http::header::ORIGIN) => {
+            Err(StatusCode::FORBIDDEN.into())
+        }
+        head => Ok(head),
+    }
+}
+
 /// Parses and removes a request head from `buf`. Returns `None` if more bytes are needed. Errors
 /// are fatal to the connection.
 ///
 /// `searched` is the number of bytes that earlier calls have searched for the end of this head.
 /// Start it at 0 and keep it with `buf`, so that a large head is not rescanned after every read.
-pub fn take_head(buf: &mut BytesMut, searched: &mut usize) -> Result<Option<Head>, Refused> {
+pub fn take_any_head(buf: &mut BytesMut, searched: &mut usize) -> Result<Option<Head>, Refused> {
     let too_large = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
     let is_large = buf.len() > SMALL_HEAD_BYTES;
     // The first two bytes of the end marker may have arrived earlier.

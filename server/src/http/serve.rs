@@ -7,7 +7,7 @@ use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
 use http::header::LOCATION;
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderValue, Method, StatusCode};
 use runtime::seam::Time;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -112,8 +112,8 @@ async fn answer<S: Service, T: Time, H: Handler, IO: AsyncRead + AsyncWrite + Un
         Taken::Whole(body, rest) => (body, Some(rest), None),
         Taken::TooLarge { size, .. } => (Bytes::new(), None, Some(size)),
     };
-    let refusal = host_refusal(access, client, &head.headers);
-    // As in etcd, a Host rejection has no CORS headers. No other site may read the status page.
+    let refusal = access.refusal(client, &head);
+    // As in etcd, a refusal has no CORS headers. No other site may read the status page.
     let cors = match refusal {
         None if head.path != STATUS_PAGE => access.cors(&head.headers),
         _ => Vec::new(),
@@ -204,15 +204,6 @@ fn refusal(refused: Refused) -> Response {
     Response::text(status, format!("{} {reason}{why}", status.as_u16()))
 }
 
-/// Checks the host whitelist on plaintext connections. With TLS, the certificate prevents DNS
-/// rebinding.
-fn host_refusal(access: &Access, client: &Client, headers: &HeaderMap) -> Option<Response> {
-    match client.is_secured {
-        true => None,
-        false => access.refusal(headers),
-    }
-}
-
 /// The response to a rejected body: JSON for gateway requests, plain text otherwise.
 fn body_refusal(
     access: &Access,
@@ -224,7 +215,7 @@ fn body_refusal(
     let Some(head) = call else {
         return refusal(status.into());
     };
-    host_refusal(access, client, &head.headers).unwrap_or_else(|| {
+    access.refusal(client, &head).unwrap_or_else(|| {
         let mut response = gateway::refusal(status);
         response.headers.extend(access.cors(&head.headers));
         response
@@ -291,7 +282,7 @@ async fn next_request<IO: AsyncRead + AsyncWrite + Unpin>(
     let mut searched = 0;
     loop {
         if begun.is_none() {
-            match parse::take_head(buf, &mut searched) {
+            match parse::take_any_head(buf, &mut searched) {
                 Err(refused) => return Ok(Next::RefuseHead(refused)),
                 Ok(None) => {}
                 Ok(Some(head)) => {

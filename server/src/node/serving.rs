@@ -14,6 +14,7 @@ use super::memory;
 use super::pages::Pages;
 use crate::Core;
 use crate::api::Api;
+use crate::config::{Config, Url};
 use crate::fatal::{self, Exit};
 use crate::grpc::context::Node;
 use crate::http::access::Access;
@@ -71,7 +72,7 @@ impl Serving {
 
     pub fn open_to_monitoring(&self, common: &Common) {
         let idle = Silent::new(usize::MAX);
-        let (slots, access) = (&common.slots.pages, Access::pages());
+        let (slots, access) = (&common.slots.pages, access(&common.config).for_pages());
         self.open(
             common,
             &common.places.metrics,
@@ -82,13 +83,7 @@ impl Serving {
     }
 
     pub fn open_to_clients(&self, common: &Common) {
-        let flags = &common.config.flags;
-        let access = Access::new(
-            &flags.cors,
-            &flags.host_whitelist,
-            flags.enable_grpc_gateway,
-        );
-        let places = &common.places;
+        let (access, places) = (access(&common.config), &common.places);
         let traffic = match places.http.is_empty() {
             true => Traffic::All,
             false => Traffic::Calls,
@@ -123,6 +118,19 @@ impl Serving {
             listen(self.id, place, kind.flag, front);
         }
     }
+}
+
+fn access(config: &Config) -> Access {
+    let flags = &config.flags;
+    let own = (config.advertise_client_urls.iter())
+        .chain(&config.listen_client_urls)
+        .chain(&config.listen_http_urls);
+    Access::new(
+        &flags.cors,
+        &flags.host_whitelist,
+        flags.enable_grpc_gateway,
+    )
+    .with_own_hosts(own.map(Url::host))
 }
 
 fn listen(id: CoreId, addr: &Endpoint, flag: &'static str, front: Front<Api, LocalTime, Pages>) {
