@@ -45,6 +45,7 @@ mod refusals;
 mod regressions;
 mod restart;
 mod salvage;
+mod secrets;
 mod slow_client;
 mod snapshot;
 mod space;

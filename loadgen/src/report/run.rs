@@ -76,7 +76,7 @@ pub(super) fn without_secrets(arguments: impl Iterator<Item = OsString>) -> Vec<
         shown.push(match value {
             _ if !awaited.is_empty() => hidden(&awaited, &text),
             Some(value) if is_secret => format!("{name}={}", hidden(name, value)),
-            _ => without_userinfo(&text),
+            _ => ::client::without_userinfo(&text),
         });
         awaited = match is_secret && value.is_none() {
             true => name.to_owned(),
@@ -92,22 +92,4 @@ fn hidden(option: &str, value: &str) -> String {
         Some((name, _)) => format!("{name}:***"),
         None => "***".to_owned(),
     }
-}
-
-/// Redacts the `name:password` part of every URL in `text`.
-fn without_userinfo(text: &str) -> String {
-    let mut out = String::new();
-    let mut rest = text;
-    while let Some(at) = rest.find("://") {
-        let (head, tail) = rest.split_at(at + 3);
-        out.push_str(head);
-        let end = tail.find(['/', ',', '?', '#']).unwrap_or(tail.len());
-        let host = tail[..end].rfind('@').map_or(0, |at| at + 1);
-        if host > 0 {
-            out.push_str("***@");
-        }
-        out.push_str(&tail[host..end]);
-        rest = &tail[end..];
-    }
-    out + rest
 }

@@ -13,6 +13,7 @@ mod status;
 pub mod text;
 mod tls;
 mod transport;
+mod userinfo;
 
 pub use dial::{Dialler, Net, Socket};
 pub use endpoint::Endpoint;
@@ -21,3 +22,4 @@ pub use options::{DEFAULT_ENDPOINT, Options, read_password};
 pub use plural::plural;
 pub use status::Status;
 pub use transport::{Body, Keep, Pipeline, Transport, open};
+pub use userinfo::without_userinfo;

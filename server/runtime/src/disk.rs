@@ -14,7 +14,7 @@
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -219,7 +219,9 @@ fn copy_if_link(place: &Path) -> io::Result<()> {
         return Ok(());
     }
     let copy = place.with_added_extension("copy");
-    io::copy(&mut fs::File::open(place)?, &mut fs::File::create(&copy)?)?;
+    let mut options = fs::File::options();
+    options.write(true).create(true).truncate(true).mode(0o600);
+    io::copy(&mut fs::File::open(place)?, &mut options.open(&copy)?)?;
     fs::rename(copy, place)
 }
 

@@ -9,7 +9,7 @@ use super::kind::Kind;
 use super::known::{self, FEATURE_GATES, OBSOLETE_FLAGS};
 use super::number::parse_bool;
 use super::settings::{Setting, Settings};
-use super::{old, suspect};
+use super::{old, secrets, suspect};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Request {
@@ -48,6 +48,8 @@ pub fn read(
     let mut version = false;
     // The flag before the current argument, if it is a switch without a value.
     let mut bare_switch = None;
+    // The same if its value is secret, which the current argument may be the rest of.
+    let mut secret = None;
     let mut rest = args.iter();
     while let Some(arg) = rest.next() {
         if arg == "--" {
@@ -58,8 +60,12 @@ pub fn read(
             }
         }
         let Some((name, value)) = split(arg)? else {
-            return Err(not_a_flag(arg, bare_switch));
+            return Err(match secret {
+                Some(name) => format!("the value of --{name} is followed by a word; quote it"),
+                None => not_a_flag(arg, bare_switch),
+            });
         };
+        secret = secrets::is_secret(name).then_some(name);
         bare_switch = (value.is_none() && kind_of(name) == Some(Kind::Switch)).then_some(name);
         match name {
             "h" | "help" => return Ok(Request::Help),

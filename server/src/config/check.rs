@@ -236,6 +236,11 @@ fn client_tls(
             }
             Ok(None)
         }
+        (Some(tls), Some(_)) if tls.is_auto_with_checks() && tls.trusted_ca.is_none() => Err(
+            "--auto-tls makes no CA that could vouch for clients; give --trusted-ca-file, or \
+             remove --client-cert-auth, --client-crl-file and the allowed names"
+                .to_owned(),
+        ),
         (Some(tls), Some(_)) => {
             // A plain metrics URL gives no access to the store, and kubeadm always sets one.
             let plain = clients.iter().find(|url| !url.is_tls());
@@ -283,6 +288,12 @@ fn peer_tls(
             // Do not generate a self-signed certificate just for outgoing connections.
             Ok(found.filter(|tls| tls.own_years.is_none()))
         }
+        (Some(tls), Some(_)) if tls.is_auto_with_checks() => Err(
+            "members cannot verify the self-signed certificates of --peer-auto-tls; give \
+             --peer-cert-file and --peer-key-file, or remove --peer-client-cert-auth, \
+             --peer-trusted-ca-file, --peer-crl-file and the allowed names"
+                .to_owned(),
+        ),
         _ => Ok(found),
     }
 }

@@ -114,7 +114,12 @@ impl Reader<'_> {
                     ));
                 }
                 Key::Flag(flag, kind) => {
-                    let items = value::items(node, kind);
+                    let items = value::items(node, kind).map_err(|why| {
+                        match super::secrets::is_secret(&flag) {
+                            true => "write the value in quotes".to_owned(),
+                            false => why,
+                        }
+                    });
                     let found = Found {
                         key,
                         items: items.map_err(|why| format!("{origin}: {why}"))?,

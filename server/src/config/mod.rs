@@ -15,6 +15,7 @@ mod kind;
 pub mod known;
 pub mod number;
 mod old;
+pub mod secrets;
 mod settings;
 mod suspect;
 pub mod tls;
@@ -26,6 +27,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches, ValueEnum};
+use client::without_userinfo;
 use engine::group::Timing;
 use engine::group::types::Peer;
 use engine::ids::{ClusterId, MemberId};
@@ -141,11 +143,19 @@ pub enum AutoCompaction {
 }
 
 /// Parses the command line (without the program name) and the environment. An error is one line
-/// that names the flag or variable and how to fix it.
+/// that names the flag or variable and how to fix it. No error or note has a password.
 pub fn parse(
     args: &[String],
     env: impl Iterator<Item = (String, String)>,
 ) -> Result<Parsed, String> {
+    let mut parsed = read(args, env).map_err(|why| without_userinfo(&why))?;
+    if let Parsed::Run(config) = &mut parsed {
+        (config.notes.iter_mut()).for_each(|note| *note = without_userinfo(note));
+    }
+    Ok(parsed)
+}
+
+fn read(args: &[String], env: impl Iterator<Item = (String, String)>) -> Result<Parsed, String> {
     let mut settings = match argv::read(args, env)? {
         argv::Request::Help => {
             let page = Flags::command().render_long_help();

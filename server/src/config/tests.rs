@@ -394,6 +394,11 @@ fn tls_flags_are_validated() {
             .unwrap_err()
             .contains("mutually exclusive")
     );
+    assert!(error("--auto-tls --client-cert-auth").contains("give --trusted-ca-file"));
+    for check in ["client-cert-auth", "trusted-ca-file c", "cert-allowed-cn a"] {
+        let refusal = try_parse(&format!("{members} --peer-auto-tls --peer-{check}")).unwrap_err();
+        assert!(refusal.contains("cannot verify"), "{refusal}");
+    }
     let c = config(&format!("{members} --peer-auto-tls"));
     assert!(
         c.peer_tls

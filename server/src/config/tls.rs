@@ -189,6 +189,14 @@ pub struct TlsConfig {
     pub own_years: Option<u32>,
 }
 
+impl TlsConfig {
+    /// Whether the certificate is self-signed, while other flags say who may connect.
+    pub(super) fn is_auto_with_checks(&self) -> bool {
+        let has_checks = self.asks_for_cert || self.crl.is_some() || self.allowed != Allowed::All;
+        self.own_years.is_some() && has_checks
+    }
+}
+
 /// The path in a flag, or `None` if the flag is empty.
 pub(super) fn file(text: &str) -> Option<PathBuf> {
     (!text.is_empty()).then(|| PathBuf::from(text))

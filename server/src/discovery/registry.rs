@@ -116,8 +116,13 @@ impl<'a> Registration<'a> {
         Ok(caller)
     }
 
+    /// The message leaves out the token, with which anybody could join the new cluster.
     fn token_error(&self, why: &str) -> Failure {
-        Failure::Fatal(format!("--discovery-token={}: {why}", self.registry.token))
+        let why = why.replace(
+            &format!("{ROOT}/{}/", self.registry.token),
+            &format!("{ROOT}/TOKEN/"),
+        );
+        Failure::Fatal(format!("--discovery-token: {why}"))
     }
 
     fn size(&self, caller: &Caller) -> Result<usize, Failure> {

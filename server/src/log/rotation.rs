@@ -2,8 +2,9 @@
 //! `etcd-2026-12-22T12-52-33.123.log`. Runs on the writer thread.
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -13,6 +14,7 @@ use flate2::write::GzEncoder;
 
 use super::line;
 use crate::log::settings::Rotation;
+use crate::whole_file;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const COMPRESSED: &str = "gz";
@@ -24,9 +26,23 @@ fn bytes_max(rotation: Rotation) -> u64 {
     }
 }
 
+/// A log names keys and users, so only its owner may read it.
+const PRIVATE: u32 = 0o600;
+
 /// Opens or creates a file for appending.
 pub fn open(path: &Path) -> io::Result<File> {
-    File::options().create(true).append(true).open(path)
+    let mut options = File::options();
+    let file = options.create(true).append(true).mode(PRIVATE).open(path)?;
+    make_private(path);
+    Ok(file)
+}
+
+/// Closes a log file that anybody may read. One that its owner shares only with a group stays so.
+fn make_private(path: &Path) {
+    if fs::metadata(path).is_ok_and(|it| it.is_file() && it.mode() & 0o004 != 0) {
+        // The mode of another user's file is that user's choice.
+        let _ = fs::set_permissions(path, Permissions::from_mode(PRIVATE));
+    }
 }
 
 #[derive(Debug)]
@@ -42,6 +58,7 @@ impl RotatedFile {
     /// The file cannot be created or opened for writing.
     pub fn open(path: &Path, rotation: Rotation) -> io::Result<Self> {
         let file = open(path)?;
+        rotated(path).iter().for_each(|it| make_private(it));
         Ok(Self {
             path: path.to_owned(),
             bytes: file.metadata()?.len(),
@@ -84,7 +101,10 @@ impl RotatedFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,
         }
-        self.file = open(&self.path)?;
+        let next = open(&self.path)?;
+        // A file system without modes must not stop the rotation.
+        let _ = next.set_permissions(self.file.metadata()?.permissions());
+        self.file = next;
         self.bytes = 0;
         let (path, rotation) = (self.path.clone(), self.rotation);
         // Compression is too slow to run on the writer thread.
@@ -177,7 +197,9 @@ fn compress(rotated: &Path) -> io::Result<()> {
     let mut whole = File::open(rotated)?;
     // Write to a temporary name, so that the next run redoes an interrupted compression.
     let part = with(".part");
-    let mut packed = GzEncoder::new(File::create(&part)?, Compression::default());
+    let file = whole_file::create(&part)?;
+    let _ = file.set_permissions(whole.metadata()?.permissions());
+    let mut packed = GzEncoder::new(file, Compression::default());
     io::copy(&mut whole, &mut packed)?;
     packed.finish()?.sync_all()?;
     fs::rename(&part, with(".gz"))?;

@@ -2,13 +2,14 @@
 //! (`server/etcdserver/api/etcdhttp`). Each core has a handler that responds for the whole node.
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use engine::env::task::within;
 use engine::keys::KeyRange;
 use engine::request::RangeRequest;
+use futures::future::{Either, select};
 use futures::lock::Mutex;
 use http::{HeaderValue, Method, StatusCode};
 use runtime::listen::LocalTime;
@@ -21,7 +22,7 @@ use super::{publish, status_page};
 use crate::Core;
 use crate::api::Api;
 use crate::auth::Authenticator;
-use crate::config::version;
+use crate::config::{secrets, version};
 use crate::grpc::context::Node;
 use crate::http::{Handler, Request, Response, STATUS_PAGE, gzip};
 use crate::metrics::Metrics;
@@ -187,10 +188,11 @@ impl Pages {
             return None;
         }
         // A core that is slow to answer fails the read, once it counts as hung.
-        let patience = self.core.context().timing.heartbeat();
-        let damaged = within(patience, self.core.maintenance.damaged_pages()).await;
-        let published = || self.metrics.integrity.damaged_pages().1 as usize;
-        let damaged = damaged.and_then(Result::ok).unwrap_or_else(published);
+        let late = pin!(self.node.time.sleep(self.core.context().timing.heartbeat()));
+        let damaged = match select(pin!(self.core.maintenance.damaged_pages()), late).await {
+            Either::Left((Ok(damaged), _)) => damaged as u64,
+            _ => self.metrics.integrity.damaged_pages().1,
+        };
         (damaged > 0).then(|| format!("DAMAGED PAGES: {damaged} not repaired"))
     }
 
@@ -262,7 +264,7 @@ impl Pages {
         let member = self.core.about().member;
         let leads = status.leader == Some(member);
         let body = serde_json::json!({
-            "cmdline": arguments,
+            "cmdline": secrets::without_secrets(&arguments),
             "file_descriptor_limit": files.current,
             "stoa.settings": SETTINGS.get(),
             "raft.status": {

@@ -59,7 +59,7 @@ pub fn generate(cert: &Path, key: &Path, hosts: Vec<String>, years: u32) -> Resu
     let write = |path: &Path, text: &str| {
         let dir = path.parent().unwrap_or(Path::new("."));
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let written = std::fs::create_dir_all(dir);
+        let written = whole_file::create_dir(dir);
         let written = written.and_then(|()| whole_file::write(dir, &name, text));
         written.map_err(|error| format!("{}: {error}", path.display()))
     };

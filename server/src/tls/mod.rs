@@ -89,10 +89,9 @@ impl Tls {
         config: TlsConfig,
         hosts: impl FnOnce() -> Vec<String>,
     ) -> Result<Arc<Self>, String> {
-        let config = match config.own_years {
-            Some(years) => ensure_self_signed(config, years, hosts)?,
-            None => config,
-        };
+        if let Some(years) = config.own_years {
+            ensure_self_signed(&config, years, hosts)?;
+        }
         if !config.asks_for_cert && (config.allowed != Allowed::All || config.crl.is_some()) {
             tracing::warn!(
                 certificate = %config.cert.display(),
@@ -263,13 +262,12 @@ pub fn client_config(config: &TlsConfig) -> Result<Arc<ClientConfig>, String> {
     configs::client(config, &material, offer::provider(&config.offer)?)
 }
 
-/// Auto TLS: generates a certificate unless a usable one exists, and disables client verification,
-/// since a self-signed certificate proves no identity.
+/// Auto TLS: generates a certificate unless a usable one exists.
 fn ensure_self_signed(
-    config: TlsConfig,
+    config: &TlsConfig,
     years: u32,
     hosts: impl FnOnce() -> Vec<String>,
-) -> Result<TlsConfig, String> {
+) -> Result<(), String> {
     let (cert, key) = (&config.cert, &config.key);
     if let Err(why) = files::key_pair(cert, key) {
         if cert.exists() && key.exists() {
@@ -286,21 +284,7 @@ fn ensure_self_signed(
         certificate::generate(cert, key, hosts(), years)?;
         tracing::warn!(file = %cert.display(), years, "generated a self-signed certificate");
     }
-    if config.asks_for_cert {
-        tracing::warn!(
-            file = %cert.display(),
-            "auto-TLS disables certificate authentication, so anyone can connect; give a \
-             certificate and key file to enable it"
-        );
-    }
-    Ok(TlsConfig {
-        asks_for_cert: false,
-        names_users: false,
-        trusted_ca: None,
-        crl: None,
-        allowed: Allowed::All,
-        ..config
-    })
+    Ok(())
 }
 
 #[cfg(test)]

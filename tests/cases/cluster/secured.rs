@@ -95,8 +95,7 @@ fn peer_tls_rejects_untrusted_members() {
 #[ignore = "tests/run compat"]
 fn peer_auto_tls_forms_cluster() {
     for kind in Kind::Stoa(1).and_etcd() {
-        // As in etcd, members cannot verify each other's auto-generated certificates.
-        goes_on(&kind, &["--peer-auto-tls", "--peer-client-cert-auth"]);
+        goes_on(&kind, &["--peer-auto-tls"]);
     }
 }
 
