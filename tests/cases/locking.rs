@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use testkit::target::{Kind, Target};
 use tests::damage::files;
@@ -53,4 +54,39 @@ fn held_top_level_lock_blocks_startup() {
     assert_eq!(status.code(), Some(IN_USE), "{output}");
     assert_eq!(fs::read_dir(target.data_dir()).unwrap().count(), 1);
     assert!(target.data_dir().join("LOCK").is_file());
+}
+
+/// The server sees a mount table of its own, by which `volume` is on NFS. It stops at a later check
+/// if it gets past this one.
+#[test]
+#[ignore = "tests/run system"]
+fn nfs_without_shared_locks_is_refused() {
+    let mut target = Target::prepare(Kind::Stoa(1), &[]).unwrap();
+    let home = target.home().canonicalize().unwrap();
+    let (table, log) = (home.join("mountinfo"), home.join("log"));
+    fs::create_dir(&log).unwrap();
+    let wal_dir = format!("--wal-dir={}/new", log.display());
+    target.set_extra(&[
+        &wal_dir,
+        "--peer-cert-file=absent",
+        "--peer-key-file=absent",
+    ]);
+    for (volume, options, is_refused) in [
+        (&home, "local_lock=none", false),
+        (&home, "nolock,local_lock=all", true),
+        (&log, "local_lock=flock", true),
+    ] {
+        let line = format!("/ {} rw - nfs host:/ rw,{options}", volume.display());
+        fs::write(&table, format!("2 1 0:99 {line}\n")).unwrap();
+        let server = target.command();
+        let script = r#"mount --bind "$0" /proc/$$/mountinfo && exec "$@""#;
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", script]).arg(&table);
+        command.arg(server.get_program()).args(server.get_args());
+        let output = command.output().unwrap();
+        let text = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(10), "{text}");
+        let why = if is_refused { "another host" } else { "absent" };
+        assert!(text.contains(why), "{options}: {text}");
+    }
 }

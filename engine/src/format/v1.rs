@@ -11,6 +11,7 @@
 use super::checksum::crc;
 use super::frame::{Frame, FrameHead, HEAD_BYTES, SEGMENT_AT};
 use super::raw::{u16_at, u32_at, u64_at};
+use super::sector::SECTOR_BYTES;
 use super::segment::{HEADER_BYTES, Header};
 use crate::ids::GroupId;
 use crate::limits::BLOCK_BYTES;
@@ -58,6 +59,41 @@ impl<'a> Frames<'a> {
     pub fn has_remains(&self) -> bool {
         let mut starts = std::iter::once(self.at).chain(self.later_blocks());
         starts.any(|at| self.head(at).is_some())
+    }
+
+    /// Whether the next frame is invalid although all its sectors were written, which no torn write
+    /// leaves. A sector that was not written has zeros, unless the file `may_be_recycled`: then it
+    /// has any bytes, and only the sector of the frame's header is known to be new.
+    pub fn is_next_damaged(&self, may_be_recycled: bool) -> bool {
+        let starts = [self.at, self.at.next_multiple_of(BLOCK_BYTES)];
+        let Some(at) = starts.into_iter().find(|at| self.is_next_head(*at)) else {
+            return false;
+        };
+        let end = (at + HEAD_BYTES + u32_at(self.file, at + 16) as usize).min(self.file.len());
+        let sectors = at / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES);
+        let has_data = |from: usize| {
+            let rest = &self.file[from..];
+            let mut rest = rest.iter().take(SECTOR_BYTES - from % SECTOR_BYTES);
+            rest.any(|byte| *byte != 0)
+        };
+        // Zeros from any byte on count as the end of a write.
+        has_data(end - 1)
+            && match may_be_recycled {
+                true => sectors.len() == 1,
+                false => sectors.into_iter().all(|it| has_data(it * SECTOR_BYTES)),
+            }
+    }
+
+    /// Whether the header of the next frame is at `at`, with at most one of three fields damaged.
+    fn is_next_head(&self, at: usize) -> bool {
+        self.file.get(at..at + HEAD_BYTES).is_some_and(|head| {
+            let fields = [
+                u64_at(head, SEGMENT_AT) == self.number,
+                u64_at(head, 24) == self.lsn,
+                u32_at(head, 20) == self.chain,
+            ];
+            fields.into_iter().filter(|is_right| *is_right).count() >= 2
+        })
     }
 
     fn later_blocks(&self) -> impl Iterator<Item = usize> {
@@ -115,4 +151,39 @@ pub fn node_state(state: &[u8], accounts: &[u8]) -> Option<Vec<u8>> {
     let (before, leases) = state.split_at_checked(end)?;
     let len = (accounts.len() as u64).to_le_bytes();
     Some([before, &len, accounts, leases].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether an invalid frame of three sectors counts as damaged once `lost` holds `bytes`.
+    fn is_damaged(lost: Option<usize>, bytes: u8, may_be_recycled: bool) -> bool {
+        let mut file = vec![0; BLOCK_BYTES];
+        file[..3 * SECTOR_BYTES].fill(1);
+        let len = (3 * SECTOR_BYTES - HEAD_BYTES) as u32;
+        file[16..20].copy_from_slice(&len.to_le_bytes());
+        let (number, lsn, chain) = (u64_at(&file, SEGMENT_AT), u64_at(&file, 24), 0);
+        if let Some(sector) = lost {
+            file[sector * SECTOR_BYTES..][..SECTOR_BYTES].fill(bytes);
+        }
+        let frames = Frames {
+            file: &file,
+            number,
+            seed: 0,
+            lsn,
+            chain,
+            at: 0,
+        };
+        frames.is_next_damaged(may_be_recycled)
+    }
+
+    #[test]
+    fn a_frame_that_lacks_any_sector_is_torn_and_not_damaged() {
+        assert!(is_damaged(None, 0, false));
+        for sector in 0..3 {
+            assert!(!is_damaged(Some(sector), 0, false));
+            assert!(!is_damaged(Some(sector), 7, true));
+        }
+    }
 }

@@ -62,6 +62,7 @@ const STOP_GRACE: Duration = Duration::from_secs(15);
 pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     config.notes.iter().for_each(|it| tracing::warn!("{it}"));
     config.flags.runtime.check().map_err(Exit::BadConfig)?;
+    volume::check_locks_are_shared(&config)?;
     check_volume(&mut config, &signals)?;
     sizing::memory::share_with_store(&config.data_dir, config.wal_dir.as_deref());
     memory::tune_allocator(sizing::memory::usable());

@@ -1,10 +1,11 @@
 //! Startup checks of the data directory, run before anything is created in it. They catch an
-//! unmounted volume, which looks like a new directory.
+//! unmounted volume, which looks like a new directory, and one that two hosts could open at once.
 
 use std::path::Path;
 
 use engine::mvcc::checkpoint;
 use engine::node::cluster::markers::RESTORING;
+use tuning::device::Device;
 
 use crate::config::{ClusterState, Config};
 use crate::fatal::Exit;
@@ -19,6 +20,37 @@ pub(super) fn guard_if_filled(dir: &Path, wal: Option<&Path>) {
         .exists()
     {
         etcd::create_layout(dir, wal);
+    }
+}
+
+/// Refuses a network volume whose locks do not reach its server, and so keep no other host out.
+pub(super) fn check_locks_are_shared(config: &Config) -> Result<(), Exit> {
+    let store = store_dir::of(&config.data_dir);
+    for dir in [&config.data_dir, &store]
+        .into_iter()
+        .chain(&config.wal_dir)
+    {
+        // A directory that is missing will be created on the volume of its parent.
+        let Some(device) = dir.ancestors().find_map(|it| Device::behind(it).ok()) else {
+            continue;
+        };
+        let mut options = device.all_mount_options().flat_map(|it| it.split(','));
+        if let Some(option) = options.find(|it| keeps_locks_local(it)) {
+            return Err(Exit::BadConfig(format!(
+                "{} is on a network volume that is mounted with {option}, so another host could \
+                 open the same files and destroy them; mount it without that option",
+                dir.display()
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// NFS always lists `local_lock`. `nobrl` is SMB's word for `nolock`.
+fn keeps_locks_local(mount_option: &str) -> bool {
+    match mount_option.split_once('=') {
+        Some((name, value)) => name == "local_lock" && value != "none",
+        None => matches!(mount_option, "nolock" | "nobrl"),
     }
 }
 

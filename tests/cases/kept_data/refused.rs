@@ -82,6 +82,23 @@ fn a_damaged_store_of_format_1_is_refused_unchanged() {
     kept.check();
 }
 
+#[test]
+fn a_damaged_last_write_of_format_1_is_not_dropped() {
+    const LAST_FRAME: u64 = 520_192;
+    let mut kept = Kept::unpack("format1-stopped");
+    let target = &mut kept.members[0];
+    let name = format!("wal/lane-00000/{:020}.seg", 1);
+    let path = target.data_dir().join(&name);
+    // In its checksum, its number, its segment's number and its payload.
+    for offset in [12, 24, 48, 70] {
+        flip(&path, LAST_FRAME + offset);
+        is_refused(target, CORRUPTION, &name);
+        flip(&path, LAST_FRAME + offset);
+    }
+    target.restart().unwrap();
+    kept.check();
+}
+
 /// No checkpoint records the lane, and the other lane alone looks like a shorter history.
 #[test]
 fn a_store_of_format_1_that_lost_a_lane_is_refused() {

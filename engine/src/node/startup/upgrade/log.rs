@@ -179,6 +179,8 @@ impl Lane {
         }
         self.last_lsn = frames.lsn.saturating_sub(1);
         let offset = frames.at as u64;
+        // Only released segments are used again, and the first to go is number 1.
+        let may_be_recycled = self.first.is_none_or(|first| first.number > 1);
         let bad = |what: &str| Err(Fault::corrupt(path, offset, what));
         match next {
             Some(next) if frames.lsn != next.first_lsn => {
@@ -189,6 +191,9 @@ impl Lane {
             }
             None if frames.next_was_durable() => {
                 bad("the frame is damaged; a later one says it was durable")
+            }
+            None if frames.is_next_damaged(may_be_recycled) => {
+                bad("the frame is damaged; it is complete, so this is not a torn write")
             }
             None if frames.has_remains() => {
                 tracing::warn!(
