@@ -221,7 +221,23 @@ fn emptied_cluster_is_not_the_latest_state() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn end_of_a_timeline_outlives_a_restore_but_not_a_gap() {
+fn real_data_outlives_an_emptying_that_looks_like_a_gap() {
+    let mut source = server();
+    let real = put(&source, "key", "real");
+    let mut backup = Backup::of(&[&source], &[]);
+    backup.kill();
+    wipe(&mut source);
+    source.restart().unwrap();
+    put(&source, "other", "1");
+    compact(&source, put(&source, "other", "2").revision);
+    outlive_retention(&mut backup);
+    assert_eq!(state(&backup.restored("--timeline 1")), real);
+    assert!(said(backup.command("list")).unwrap().contains("\nkept: "));
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn end_of_a_timeline_outlives_a_restore() {
     let mut source = server();
     let mut backup = Backup::of(&[&source], &[]);
     backup.kill();
@@ -238,7 +254,7 @@ fn end_of_a_timeline_outlives_a_restore_but_not_a_gap() {
     said(backup.restore(&source, older)).unwrap();
     source.restart().unwrap();
     outlive_retention(&mut backup);
-    assert_eq!(backup.windows()[0], (2, 3, 4));
+    assert_eq!(backup.windows()[1], (2, 3, 4));
     assert_warns(&backup, "", "give --timeline 2");
     assert_eq!(state(&backup.restored("--timeline 2")), last);
 }

@@ -89,10 +89,13 @@ pub fn list(directory: &Directory, form: Form) -> Result<String, Error> {
         let snapshots = window.snapshots.iter();
         text.extend(snapshots.map(|it| format!("  {}\n", it.name())));
         text.extend(window.damage.iter().map(|it| format!("damaged: {it}\n")));
-        if replaced.get(&window.snapshots[0].timeline) == Some(&window.last_revision) {
+        let (timeline, next) = (window.snapshots[0].timeline, windows.get(at + 1));
+        if replaced.get(&timeline) == Some(&window.last_revision) {
             text += "replaced: the cluster went on with other data, so this end does not expire\n";
+        } else if next.is_some_and(|it| it.snapshots[0].timeline != timeline) {
+            text += "kept: the cluster may have lost this data, so this end does not expire\n";
         }
-        if let Some(next) = windows.get(at + 1) {
+        if let Some(next) = next {
             let (from, to) = (window.last_time, next.snapshots[0].time);
             text += &format!("gap: nothing between {from} and {to} can be restored\n");
         }

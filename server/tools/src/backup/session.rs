@@ -240,8 +240,13 @@ impl<'a> Session<'a> {
                 if taken.revision > self.at.revision {
                     return Ok(NextSnapshot::Taken(taken));
                 }
+                if self.at.is_unconfirmed {
+                    // In this timeline, the snapshot would let what came before it expire.
+                    let why = "the member can read its data again, and has to prove its history";
+                    return Err(self.remote.error(&Status::unavailable(why)).into());
+                }
                 let directory = Directory::read(&settings.dir)?;
-                (self.at.auth, self.at.is_unconfirmed) = (taken.auth, false);
+                self.at.auth = taken.auth;
                 self.at.snapshot = taken.keep(&directory, timeline)?;
                 self.needed = directory.needed_by(&self.at.snapshot);
                 self.schedule.saved();

@@ -11,12 +11,17 @@ use super::error::Error;
 use super::replay::Replay;
 use super::settings::Settings;
 
-/// The timelines that the cluster left for another history, each with its last revision. Their
-/// ends may be the only copy of the real data.
+/// The last snapshot of each timeline that has ended, with the first of the next. A timeline ends
+/// only if the cluster cannot prove that it continues it, so its end may be the only copy of the
+/// real data.
+fn ends(directory: &Directory) -> impl Iterator<Item = (&Entry, &Entry)> {
+    let pairs = directory.snapshots().zip(directory.snapshots().skip(1));
+    pairs.filter(|(last, next)| last.timeline != next.timeline)
+}
+
+/// The timelines that the cluster is known to have left for another history, each with its last
+/// revision.
 pub fn replaced(directory: &Directory) -> BTreeMap<u32, i64> {
-    let snapshots = || directory.snapshots();
-    let ends = snapshots().zip(snapshots().skip(1));
-    let ends = ends.filter(|(last, next)| last.timeline != next.timeline);
     let if_replaced = |(last, next): (&Entry, &Entry)| {
         let mut replay = Replay::after(directory, last);
         // The timeline ends where the damage begins.
@@ -25,7 +30,7 @@ pub fn replaced(directory: &Directory) -> BTreeMap<u32, i64> {
         let is_marked = directory.find(Kind::Replaced, last.timeline).is_some();
         (is_marked || next.revision < replay.revision).then_some((last.timeline, replay.revision))
     };
-    ends.filter_map(if_replaced).collect()
+    ends(directory).filter_map(if_replaced).collect()
 }
 
 /// Why the data of `timeline` cannot be trusted, if so.
@@ -38,8 +43,8 @@ pub fn suspicion(directory: &Directory, timeline: u32) -> Option<String> {
 }
 
 /// Removes what no restore within the retention needs: all before the newest snapshot that is at
-/// least that old and still intact, except the ends of [`replaced`] timelines. No snapshot is newer
-/// than `saved_at`.
+/// least that old and still intact, except the [`ends`] of timelines. No snapshot is newer than
+/// `saved_at`.
 pub fn prune(settings: &Settings, saved_at: Instant) -> Result<(), Error> {
     let directory = &Directory::read(&settings.dir)?;
     let (mut old, mut age) = (Vec::from_iter(directory.snapshots()), saved_at.elapsed());
@@ -57,7 +62,7 @@ pub fn prune(settings: &Settings, saved_at: Instant) -> Result<(), Error> {
     let needed = directory.segments_after(first);
     expired.retain(|it| it < first && !needed.contains(it));
     expired.retain(|it| it.timeline != first.timeline || it.kind <= Kind::Changes);
-    for timeline in replaced(directory).into_keys() {
+    for timeline in ends(directory).map(|(last, _)| last.timeline) {
         let snapshots = directory.snapshots().filter(|it| it.timeline == timeline);
         if let Some(last) = newest_intact(directory, &Vec::from_iter(snapshots)) {
             let needed = directory.segments_after(last);
