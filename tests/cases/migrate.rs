@@ -6,6 +6,7 @@ mod backlog;
 mod faults;
 mod fence;
 mod interrupted;
+mod leases;
 mod pause;
 mod relay;
 

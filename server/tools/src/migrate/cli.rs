@@ -14,7 +14,7 @@ use super::error::{Error, Result, Usage};
 use super::pair::Pair;
 use super::source::Source;
 use super::standby::{self, Standby};
-use super::{cut, follow, rehearse, start, status};
+use super::{cut, follow, rehearse, renewals, renewer, start, status};
 use crate::remote::block_on;
 use crate::subcommand::{self, ask_password, print};
 
@@ -74,6 +74,8 @@ enum Command {
     },
     /// Let etcd take writes again after an unfinished cut.
     Abort(Clusters),
+    #[command(name = renewer::WORD, hide = true)]
+    Renew,
 }
 
 #[derive(Debug, Args)]
@@ -165,6 +167,10 @@ fn execute(command: Command) -> Result<()> {
             let (pair, _) = (clusters.pair(ABORT_PATIENCE)?, block_signals()?);
             block_on(cut::abort(&pair))
         }
+        Command::Renew => match renewer::receive()? {
+            Some(orders) => until_stopped(Error::Unchanged, renewals::pass_on(orders)),
+            None => Ok(()),
+        },
     }
 }
 

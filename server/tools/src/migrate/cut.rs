@@ -14,6 +14,7 @@ use server::shutdown::Signals;
 use super::copy::copying;
 use super::error::{Error, HOW_TO_FINISH, Result, Transient};
 use super::pair::{HASTY_CALL_MAX, Pair};
+use super::renewer::Renewer;
 use super::status::{CUT_OVER, report_no_space};
 use super::verify::{Members, verify};
 
@@ -23,14 +24,15 @@ const UNDO_PATIENCE: Duration = Duration::from_secs(60);
 /// Cuts over. If that fails, is interrupted or takes longer than `pause_max`, etcd goes on.
 pub async fn cut(pair: &Pair, pause_max: Duration, signals: &Signals) -> Result<()> {
     let is_due = signals.unless_stopped(pair.retry(async || is_due(pair).await));
+    let interrupted = || Error::Unchanged(Error::Interrupted.into());
     // A killed cut must not pause writes while this one prepares.
-    if is_due
-        .await
-        .ok_or(Error::Unchanged(Error::Interrupted.into()))??
-        && cancel(pair).await?
-    {
+    let is_due = is_due.await.ok_or_else(interrupted)?? && cancel(pair).await?;
+    let renewer = signals.unless_stopped(Renewer::spawn(pair));
+    let renewer = renewer.await.ok_or_else(interrupted)??;
+    if is_due {
         let cut = Cut {
             pair,
+            renewer: &renewer,
             raised: RefCell::default(),
             may_promote: Cell::new(false),
         };
@@ -39,6 +41,8 @@ pub async fn cut(pair: &Pair, pause_max: Duration, signals: &Signals) -> Result<
             cut.undo(cause.into()).await?;
         }
     }
+    // Another command may have promoted Stoa, and its process may be gone.
+    renewer.start()?;
     pair.progress.mute(false);
     pair.progress.step(CUT_OVER);
     Ok(())
@@ -61,6 +65,7 @@ async fn is_due(pair: &Pair) -> Result<bool> {
 
 struct Cut<'a> {
     pair: &'a Pair,
+    renewer: &'a Renewer,
     /// The alarms that etcd was asked to raise, whether or not it answered.
     raised: RefCell<Vec<(AlarmType, u64)>>,
     /// Whether the current session has asked for the promotion.
@@ -130,6 +135,7 @@ impl Cut<'_> {
             return Ok(None);
         }
         self.check_term(last.raft_term)?;
+        self.renewer.start()?;
         self.may_promote.set(true);
         match stoa.step(Action::Promote(revision)).await?.standby {
             true => Err(Transient::Overtaken.into()),

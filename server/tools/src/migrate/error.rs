@@ -34,6 +34,8 @@ pub enum Error {
     TemporaryFile { dir: PathBuf, error: io::Error },
     #[error("the temporary server failed: {0}")]
     TemporaryServer(io::Error),
+    #[error("the process that passes on etcd's lease renewals failed: {0}")]
+    Renewer(io::Error),
     #[error("{0}")]
     Thread(io::Error),
     #[error(

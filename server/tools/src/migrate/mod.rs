@@ -10,6 +10,8 @@ mod follow;
 mod pair;
 mod progress;
 mod rehearse;
+mod renewals;
+mod renewer;
 mod source;
 mod standby;
 mod start;

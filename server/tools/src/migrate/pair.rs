@@ -34,7 +34,7 @@ pub const POLL_EVERY: Duration = Duration::from_secs(1);
 /// How often a wait for the standby looks at its last known revision.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
-const LEASES_AT_ONCE: usize = 256;
+pub const LEASES_AT_ONCE: usize = 256;
 
 /// Up to this many leases, the last comparison reads every TTL again, in case an ID was reused.
 const LEASES_REREAD_MAX: usize = 1024;

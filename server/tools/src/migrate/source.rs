@@ -106,6 +106,15 @@ impl Source {
         }
     }
 
+    /// The endpoints that were given, and then the client URLs of all members.
+    pub async fn endpoints(&self) -> Result<Vec<String>> {
+        let list: pb::MemberListResponse = self.ask(Method::MemberList).await?;
+        let listed = list.members.into_iter().flat_map(|it| it.client_urls);
+        let given = self.remote.options().endpoints.iter().cloned();
+        let is_usable = |endpoint: &String| self.remote.at(endpoint).is_some();
+        Ok(given.chain(listed.filter(is_usable)).collect())
+    }
+
     pub async fn auth_status(&self) -> Result<Option<(u64, bool)>> {
         self.check(self.remote.auth_status().await)
     }

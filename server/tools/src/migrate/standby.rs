@@ -27,7 +27,6 @@ pub fn mark(end: &mut RestoreEnd) {
 
 pub struct Standby {
     pub remote: Rc<Remote>,
-    options: Options,
     session: Cell<u64>,
     state: Cell<StepResponse>,
 }
@@ -35,8 +34,7 @@ pub struct Standby {
 impl Standby {
     pub fn new(options: Options) -> Result<Self> {
         Ok(Self {
-            remote: Remote::new(options.clone())?,
-            options,
+            remote: Remote::new(options)?,
             session: Cell::new(new_session()),
             state: Cell::default(),
         })
@@ -153,7 +151,7 @@ impl Standby {
         let list = self.remote.call(Method::MemberList, &request).await;
         let list: pb::MemberListResponse = self.check(list)?;
         let mut found = BTreeMap::from([self.current_member().await?]);
-        let mut given = self.options.endpoints.iter();
+        let mut given = self.remote.options().endpoints.iter();
         for listed in list.members.iter().filter(|it| !it.is_learner) {
             let mut own = listed.client_urls.iter();
             while !found.contains_key(&listed.id) {
@@ -168,17 +166,7 @@ impl Standby {
     }
 
     async fn member_at(&self, endpoint: &str) -> Option<(u64, Rc<Remote>)> {
-        let mut options = self.options.clone();
-        options.endpoints = vec![endpoint.to_owned()];
-        // A password that is meant for TLS must not go to a client URL without it.
-        let needs_tls = self
-            .options
-            .parsed_endpoints()
-            .ok()?
-            .iter()
-            .all(|it| it.tls);
-        options.endpoint(0).ok().filter(|it| it.tls || !needs_tls)?;
-        let remote = Remote::new(options).ok()?;
+        let remote = self.remote.at(endpoint)?;
         let id = remote.header().await.ok()?.member_id;
         (remote.cluster_id() == self.remote.cluster_id()).then_some((id, remote))
     }

@@ -59,6 +59,23 @@ impl Remote {
         }))
     }
 
+    pub fn options(&self) -> &Options {
+        &self.options
+    }
+
+    /// A client with these options for `endpoint` alone. `None` if that is invalid or lacks the TLS
+    /// that all others have, since a password that is meant for TLS must not go there.
+    pub fn at(&self, endpoint: &str) -> Option<Rc<Self>> {
+        let options = Options {
+            endpoints: vec![endpoint.to_owned()],
+            ..self.options.clone()
+        };
+        let given = self.options.parsed_endpoints().ok()?;
+        let needs_tls = given.iter().all(|it| it.tls);
+        options.endpoint(0).ok().filter(|it| it.tls || !needs_tls)?;
+        Self::new(options).ok()
+    }
+
     /// The ID of the cluster that answered first. Members of any other are refused.
     pub fn cluster_id(&self) -> Option<u64> {
         self.cluster_id.get()
@@ -79,6 +96,11 @@ impl Remote {
     pub fn forget_cluster(&self) {
         self.cluster_id.take();
         self.link.take();
+    }
+
+    /// Connects and logs in, unless there is a connection.
+    pub async fn connected(&self) -> Result<(), Status> {
+        self.link().await.map(drop)
     }
 
     /// Moves on to the next endpoint.
@@ -211,10 +233,12 @@ impl Remote {
 
     /// The TTL that a lease was granted with, or `None` if it is gone.
     pub async fn granted_ttl(&self, id: i64) -> Result<Option<i64>, Status> {
+        Ok(Some(self.time_to_live(id).await?.granted_ttl).filter(|ttl| *ttl > 0))
+    }
+
+    pub async fn time_to_live(&self, id: i64) -> Result<pb::LeaseTimeToLiveResponse, Status> {
         let request = pb::LeaseTimeToLiveRequest { id, keys: false };
-        let found: pb::LeaseTimeToLiveResponse =
-            self.call(Method::LeaseTimeToLive, &request).await?;
-        Ok(Some(found.granted_ttl).filter(|ttl| *ttl > 0))
+        self.call(Method::LeaseTimeToLive, &request).await
     }
 
     /// The IDs of all leases, including every one whose grant was acknowledged before this call.
