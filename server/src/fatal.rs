@@ -61,7 +61,7 @@ pub enum Exit {
         "corruption: {0}; if other members are healthy, move this member's data aside and \
          restart it with --initial-cluster-state existing; otherwise restore a snapshot, or make \
          one of what is sound with `stoa salvage FILE --data-dir DIR` and any --wal-dir, and \
-         restore that with --bump-revision 1000000000 --mark-compacted"
+         restore that"
     )]
     Corruption(String),
     /// A read, write or sync failed. A failed sync is never retried.

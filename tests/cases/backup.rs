@@ -307,7 +307,8 @@ fn unpack(name: &str, dir: &Path) {
 fn kept_backup_gives_the_cluster_id_that_its_release_gave() {
     let home = tempfile::tempdir().unwrap();
     unpack("7b7b9d8c", &home.path().join("backup"));
-    let mut restore = stoa("backup restore backup --data-dir data --initial-cluster");
+    let mut restore =
+        stoa("backup restore backup --keep-revisions --data-dir data --initial-cluster");
     restore.arg("default=http://localhost:2380,b=http://localhost:2381");
     restore.current_dir(home.path());
     said(restore).unwrap();

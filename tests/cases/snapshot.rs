@@ -5,6 +5,7 @@
 
 mod behind;
 mod cut;
+mod jump;
 mod mismatch;
 mod mistakes;
 mod pairs;

@@ -8,7 +8,7 @@ use testkit::node;
 use testkit::process::Process;
 use testkit::target::Target;
 
-use crate::snapshots::{command, restore_command, said};
+use crate::snapshots::{command, default_restore_command, said};
 
 pub struct Migration {
     pub etcd: Vec<Target>,
@@ -64,7 +64,7 @@ impl Migration {
         for member in &self.stoa {
             let mut restore = command(&program, &["migrate"]);
             restore.args(
-                restore_command(member, &program, &seed, flags)
+                default_restore_command(member, &program, &seed, flags)
                     .get_args()
                     .skip(1),
             );

@@ -47,9 +47,25 @@ pub fn save_command(target: &Target, etcdctl: &Path, file: &Path) -> Command {
     command
 }
 
+/// Like [`default_restore_command`], but Stoa keeps the revisions as etcd does, unless `more` bumps
+/// them.
+pub fn restore_command(target: &Target, program: &Path, file: &Path, more: &[&str]) -> Command {
+    let mut command = default_restore_command(target, program, file, more);
+    let is_etcd = program.ends_with("etcdutl") || program.ends_with("etcdctl");
+    if !is_etcd && !more.contains(&"--mark-compacted") {
+        command.arg("--keep-revisions");
+    }
+    command
+}
+
 /// `snapshot restore` of `etcdutl` or `stoa`, into the data directory of a server that was
 /// prepared and never started.
-pub fn restore_command(target: &Target, program: &Path, file: &Path, more: &[&str]) -> Command {
+pub fn default_restore_command(
+    target: &Target,
+    program: &Path,
+    file: &Path,
+    more: &[&str],
+) -> Command {
     let server = target.command();
     let args: Vec<_> = server.get_args().collect();
     let mut command = command(program, &["snapshot", "restore"]);

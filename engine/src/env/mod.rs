@@ -37,6 +37,12 @@ use crate::ids::{CoreId, MemberId};
 pub trait Clock: 'static {
     /// Nanoseconds since an arbitrary fixed point. Never decreases.
     fn now_ns(&self) -> u64;
+
+    /// The Unix time in microseconds. A node without one makes no jump (protocol.md, "The jump"),
+    /// so it must serve no clients if one is due.
+    fn unix_us(&self) -> Option<i64> {
+        None
+    }
 }
 
 /// A source of random numbers. The simulator's is seeded.

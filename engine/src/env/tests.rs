@@ -20,6 +20,9 @@ use super::{Clock, Entropy};
 /// The virtual time after which [`run`] gives up.
 const PATIENCE_NS: u64 = 60_000_000_000;
 
+/// The Unix time at which every test begins.
+pub const BEGAN_UNIX_US: i64 = 1_800_000_000_000_000;
+
 /// A slot is empty while its task runs, and once it has ended.
 type Tasks = Vec<Option<LocalBoxFuture<'static, ()>>>;
 type Timers = BTreeMap<u64, Vec<oneshot::Sender<()>>>;
@@ -55,6 +58,10 @@ pub(super) static EXECUTOR: Executor = Executor {
 impl Clock for TestEnv {
     fn now_ns(&self) -> u64 {
         NOW_NS.get()
+    }
+
+    fn unix_us(&self) -> Option<i64> {
+        Some(BEGAN_UNIX_US + (NOW_NS.get() / 1000) as i64)
     }
 }
 

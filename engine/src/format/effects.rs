@@ -33,6 +33,7 @@ use thiserror::Error;
 pub use reader::{BatchReader, level_of};
 
 use crate::format::rope::Rope;
+use crate::level;
 
 pub const VERSION: u16 = 1;
 
@@ -99,6 +100,10 @@ pub enum Meta {
     },
     /// History below `revision` may be discarded.
     Compact {
+        revision: i64,
+    },
+    /// The store skips to `revision`, and is compacted there (protocol.md, "The jump").
+    Jump {
         revision: i64,
     },
     Alarm {
@@ -173,6 +178,8 @@ pub struct BatchWriter {
     values: Vec<(usize, Bytes)>,
     value_bytes: usize,
     records: u32,
+    /// The level from which on releases know all these records.
+    level_min: u16,
 }
 
 impl Default for BatchWriter {
@@ -190,6 +197,7 @@ impl BatchWriter {
             values: Vec::new(),
             value_bytes: 0,
             records: 0,
+            level_min: 0,
         }
     }
 
@@ -270,6 +278,10 @@ impl BatchWriter {
             Meta::Compact { revision } => (3, revision, 0, 0),
             Meta::Alarm { member, kind, on } => (4, member as i64, i64::from(kind), u8::from(on)),
             Meta::LeaseCheckpoint { id, left_s } => (5, id, left_s, 0),
+            Meta::Jump { revision } => {
+                self.level_min = level::WITNESSES;
+                (6, revision, 0, 0)
+            }
             Meta::Auth(ref record) => {
                 out.put_u8(TAG_AUTH);
                 out.put_i64_le(after);
@@ -297,6 +309,7 @@ impl BatchWriter {
 
     /// Sets the minimum release level required to read the batch.
     pub fn set_level(&mut self, level: u16) {
+        let level = level.max(self.level_min);
         self.bytes[2..4].copy_from_slice(&level.to_le_bytes());
     }
 

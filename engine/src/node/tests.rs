@@ -25,7 +25,7 @@ use crate::node::startup::{CoreEnv, NodeOptions, read_node};
 use crate::request::route::shard_of;
 use crate::request::{PutReply, PutRequest, RangeRequest};
 
-const CORES: u16 = 2;
+pub const CORES: u16 = 2;
 
 /// Starts a new cluster. The leader comes first.
 pub fn cluster<const N: usize>() -> [Node; N] {
@@ -89,8 +89,17 @@ impl Node {
 }
 
 fn start<const N: usize>(disks: [(MemberId, MemoryDisk); N]) -> [Node; N] {
+    serve(boot_all(disks))
+}
+
+/// Starts the members, and does not wait for a leader.
+pub fn boot_all<const N: usize>(disks: [(MemberId, MemoryDisk); N]) -> [Node; N] {
     let network = Network::default();
-    let mut nodes = disks.map(|(id, disk)| boot(&options(id, N as u64), disk, &network));
+    disks.map(|(id, disk)| boot(&options(id, N as u64), disk, &network))
+}
+
+/// Waits until all members can serve. The leader comes first.
+pub fn serve<const N: usize>(mut nodes: [Node; N]) -> [Node; N] {
     run(try_join_all(
         nodes.iter().map(|it| it.cores[0].cluster.catch_up()),
     ))
@@ -100,7 +109,7 @@ fn start<const N: usize>(disks: [(MemberId, MemoryDisk); N]) -> [Node; N] {
     nodes
 }
 
-fn options(id: MemberId, members: u64) -> NodeOptions {
+pub fn options(id: MemberId, members: u64) -> NodeOptions {
     let mut options = super::options::for_tests();
     let others = (1..=members).map(MemberId).filter(|other| *other != id);
     options.others = others.map(|other| (other, options.peer.clone())).collect();

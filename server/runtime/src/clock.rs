@@ -1,5 +1,7 @@
 //! The production clock and entropy source, which `node` passes to the engine.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use engine::env::{Clock, Entropy};
 use rand::Rng;
 
@@ -8,6 +10,11 @@ use crate::listen::LocalTime;
 impl Clock for LocalTime {
     fn now_ns(&self) -> u64 {
         crate::seam::Time::now_ns(self)
+    }
+
+    fn unix_us(&self) -> Option<i64> {
+        let since = SystemTime::now().duration_since(UNIX_EPOCH);
+        Some(since.map_or(0, |since| since.as_micros() as i64))
     }
 }
 

@@ -191,7 +191,7 @@ fn exit_prints_one_line_and_sets_code() {
                     members are healthy, move this member's data aside and restart it with \
                     --initial-cluster-state existing; otherwise restore a snapshot, or make one of \
                     what is sound with `stoa salvage FILE --data-dir DIR` and any --wal-dir, and \
-                    restore that with --bump-revision 1000000000 --mark-compacted";
+                    restore that";
     assert_eq!(
         stderr.lines().filter(|line| *line == expected).count(),
         1,

@@ -48,6 +48,7 @@ use crate::net::slots::NodeSlots;
 use crate::peer::founders::Founder;
 use crate::peer::{accept, join, split};
 use crate::shutdown::{self, Signals};
+use crate::snapshot::copy;
 use crate::snapshot::etcd;
 use crate::snapshot::reshard::{self, Reshard};
 use crate::store_dir::aside::Aside;
@@ -81,6 +82,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let founder = Founder::new(&config);
     join_cluster(&mut config, peer_tls.as_ref(), &signals)?;
     place_store(&config, &signals)?;
+    copy::jump_if_in_place(&config.data_dir, &config.advertise_client_urls)?;
     locks.keep()?;
     volume::guard_if_filled(&config.data_dir, config.wal_dir.as_deref());
     let (tuning, why) = find_profile(&config)?;

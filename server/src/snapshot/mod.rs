@@ -3,6 +3,7 @@
 
 pub(crate) mod accounts;
 pub mod bbolt;
+pub mod copy;
 pub mod etcd;
 pub mod export;
 pub mod file;

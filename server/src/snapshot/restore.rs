@@ -10,13 +10,15 @@ use clap::Args;
 use engine::format::superblock::Superblock;
 use engine::group::types::{Members, Peer};
 use engine::ids::MemberId;
+use engine::level;
 use engine::node::cluster::markers::RESTORING;
+use engine::node::cores::shared::alarms::JUMP_DUE;
 use engine::node::startup::restore::RestoreEnd;
 
 use super::file::SnapshotFile;
 use super::fingerprint::Fingerprint;
 use super::records::{self, Start};
-use super::{etcd, reshard, term};
+use super::{copy, etcd, reshard, term};
 use crate::config::number::parse_bool;
 use crate::config::{InitialCluster, PinCores, Url, identity, urls};
 use crate::fatal::Exit;
@@ -25,7 +27,14 @@ use crate::store_dir::leftovers;
 use crate::store_dir::relocate::settle;
 use crate::{sizing, whole_file};
 
+const DEFAULT_NAME: &str = "default";
+const DEFAULT_TOKEN: &str = "etcd-cluster";
+const DEFAULT_PEER_URL: &str = "http://localhost:2380";
+
 const LOST_AND_FOUND: &str = "lost+found";
+
+const JUMP_NOTE: &str =
+    "at its start the cluster jumps above all earlier revisions, and compacts\n";
 
 /// Of the files that keep a restore from starting.
 const NAMES_SHOWN_MAX: usize = 10;
@@ -42,28 +51,32 @@ pub struct RestoreArgs {
     #[arg(long)]
     pub wal_dir: Option<PathBuf>,
     /// Name of this member.
-    #[arg(long, default_value = "default")]
+    #[arg(long, default_value = DEFAULT_NAME)]
     pub name: String,
     /// Members of the new cluster, as NAME=URL [default: only this member]
     #[arg(long)]
     pub initial_cluster: Option<String>,
     /// Token used to derive the IDs of the new cluster and its members.
-    #[arg(long, default_value = "etcd-cluster")]
+    #[arg(long, default_value = DEFAULT_TOKEN)]
     pub initial_cluster_token: String,
     /// Peer URLs to advertise to the other members.
-    #[arg(long, default_value = "http://localhost:2380")]
+    #[arg(long, default_value = DEFAULT_PEER_URL)]
     pub initial_advertise_peer_urls: String,
     /// Skip the integrity hash check; needed for a database copied from a data directory.
     #[arg(long, value_name = "BOOL", value_parser = go_bool, default_value = "false")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub skip_hash_check: bool,
-    /// Amount to add to the revision, so that clients never see it decrease.
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(i64).range(0..=1 << 60))]
-    pub bump_revision: i64,
+    /// Keep the revision and the history, if no client has seen a later revision [default: begin
+    /// above all earlier revisions, and cancel old watches]
+    #[arg(long, conflicts_with_all = ["bump_revision", "mark_compacted"])]
+    pub keep_revisions: bool,
+    /// Add exactly this amount to the revision, as etcdutl does.
+    #[arg(long, value_parser = clap::value_parser!(i64).range(0..=1 << 60))]
+    pub bump_revision: Option<i64>,
     /// Mark all revisions up to the bumped one as compacted, forcing watchers to resync.
-    #[arg(long, value_name = "BOOL", value_parser = go_bool, default_value = "false")]
+    #[arg(long, value_name = "BOOL", value_parser = go_bool)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub mark_compacted: bool,
+    pub mark_compacted: Option<bool>,
     /// Accepted for etcd compatibility and ignored; no file is memory-mapped.
     #[arg(long, hide = true)]
     pub initial_memory_map_size: Option<u64>,
@@ -73,11 +86,38 @@ pub struct RestoreArgs {
     pub shards: Option<u16>,
 }
 
+impl RestoreArgs {
+    fn revisions(&self) -> Revisions {
+        match (self.keep_revisions, self.bump_revision, self.mark_compacted) {
+            (false, None, None) => Revisions::Jump,
+            _ => Revisions::AsFlagged,
+        }
+    }
+
+    fn describes_member(&self) -> bool {
+        self.initial_cluster.is_some()
+            || self.name != DEFAULT_NAME
+            || self.initial_cluster_token != DEFAULT_TOKEN
+            || self.initial_advertise_peer_urls != DEFAULT_PEER_URL
+    }
+}
+
+/// What becomes of the snapshot's revisions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Revisions {
+    /// See protocol.md, "The jump".
+    Jump,
+    /// They stay, apart from a bump.
+    AsFlagged,
+    /// See [`copy`].
+    Copy,
+}
+
 fn go_bool(text: &str) -> Result<bool, String> {
     parse_bool(text).ok_or_else(|| "expected true or false".to_owned())
 }
 
-/// Creates the data directory and returns a one-line summary. A failed restore removes its files.
+/// Creates the data directory and returns a summary. A failed restore removes its files.
 /// An interrupted one leaves a marker that stops any node from opening the directory.
 /// `edit` may change the state that is restored beside the keys.
 pub fn run(args: &RestoreArgs, edit: impl FnOnce(&mut RestoreEnd)) -> Result<String, Exit> {
@@ -87,13 +127,17 @@ pub fn run(args: &RestoreArgs, edit: impl FnOnce(&mut RestoreEnd)) -> Result<Str
     file.verify_during(|| target.fill(&file, edit))
 }
 
-/// Like [`run`], but reads `file` in place of the one that `args` name.
-pub fn run_from(
+/// Like [`run`], but reads `file`, which is from a backup, in place of the one that `args` name.
+/// Unless those describe a member or the revision, the result is a [`copy`].
+pub fn run_from_backup(
     args: &RestoreArgs,
     file: &SnapshotFile,
     edit: impl FnOnce(&mut RestoreEnd),
 ) -> Result<String, Exit> {
-    let target = Target::new(args)?;
+    let mut target = Target::new(args)?;
+    if target.revisions == Revisions::Jump && !args.describes_member() {
+        target.revisions = Revisions::Copy;
+    }
     file.verify_during(|| target.fill(file, edit))
 }
 
@@ -104,12 +148,14 @@ struct Target {
     dir: TargetDir,
     wal: Option<TargetDir>,
     bump_revision: i64,
+    revisions: Revisions,
     has_shards_flag: bool,
 }
 
 impl Target {
     fn new(args: &RestoreArgs) -> Result<Self, Exit> {
-        if (args.bump_revision > 0) != args.mark_compacted {
+        let bump_revision = args.bump_revision.unwrap_or(0);
+        if (bump_revision > 0) != args.mark_compacted.unwrap_or(false) {
             let what = "--bump-revision and --mark-compacted must be set together, so that \
                         watchers cannot resume across the skipped revisions";
             return Err(Exit::BadConfig(what.to_owned()));
@@ -123,7 +169,8 @@ impl Target {
             members,
             dir,
             wal,
-            bump_revision: args.bump_revision,
+            bump_revision,
+            revisions: args.revisions(),
             has_shards_flag: args.shards.is_some(),
         })
     }
@@ -131,16 +178,24 @@ impl Target {
     fn fill(self, file: &SnapshotFile, edit: impl FnOnce(&mut RestoreEnd)) -> Result<String, Exit> {
         let Self {
             mut superblock,
-            members,
+            mut members,
             dir,
             wal,
             bump_revision,
+            revisions,
             has_shards_flag,
         } = self;
         let shards = superblock.shards;
         let mut end = records::read_end(file)?;
         end.term = end.term.max(term::above_all_earlier());
         edit(&mut end);
+        let (jumps, is_copy) = (revisions == Revisions::Jump, revisions == Revisions::Copy);
+        let originals = is_copy.then(|| copy::originals(file)).transpose()?;
+        if jumps {
+            // The alarm goes into the cluster ID, and the level keeps earlier releases out.
+            end.alarms.push(JUMP_DUE);
+            members.level = members.level.max(level::WITNESSES);
+        }
         if members.peers.len() > 1 {
             let fingerprint = Fingerprint::of(file, &members, &end, |_| false, None)?;
             superblock.cluster = fingerprint.cluster_id(superblock.cluster, bump_revision);
@@ -160,6 +215,9 @@ impl Target {
         let written = records::write(file, start, &dir.path, wal_path);
         let written = written.and_then(|end| {
             settle(&dir.path, wal_path)?;
+            if let Some(originals) = &originals {
+                copy::mark(&dir.path, originals).map_err(|error| dir.unusable(&error))?;
+            }
             if !has_shards_flag {
                 reshard::allow(&dir.path).map_err(|error| dir.unusable(&error))?;
             }
@@ -168,12 +226,13 @@ impl Target {
         });
         match written {
             Ok(end) => Ok(format!(
-                "{}: {} at revision {}, compacted at {}, with {}\n",
+                "{}: {} at revision {}, compacted at {}, with {}\n{}",
                 dir.path.display(),
                 client::plural(shards, "shard"),
                 end.revision,
                 end.compacted,
-                client::plural(end.leases.len(), "lease")
+                client::plural(end.leases.len(), "lease"),
+                if jumps { JUMP_NOTE } else { "" }
             )),
             Err(error) => {
                 dir.clear();
@@ -345,8 +404,8 @@ mod tests {
     #[test]
     fn boolean_flags_parse_as_in_etcdutl() {
         let given = args("--skip-hash-check=true --mark-compacted --bump-revision 1");
-        assert!(given.skip_hash_check && given.mark_compacted);
+        assert!(given.skip_hash_check && given.mark_compacted == Some(true));
         let off = args("--mark-compacted=false --initial-memory-map-size 100");
-        assert!(!off.skip_hash_check && !off.mark_compacted);
+        assert!(!off.skip_hash_check && off.mark_compacted == Some(false));
     }
 }

@@ -80,7 +80,8 @@ fn one_line(error: &clap::Error, command: &Command) -> String {
         .take_while(|line| !line.is_empty());
     let mut text = lines.collect::<Vec<_>>().join(" ");
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        let names: Vec<_> = command.get_subcommands().map(Command::get_name).collect();
+        let shown = command.get_subcommands().filter(|it| !it.is_hide_set());
+        let names: Vec<_> = shown.map(Command::get_name).collect();
         text = format!("missing subcommand: `{}`", names.join("` or `"));
     }
     let text = text.strip_prefix("error: ").unwrap_or(&text);

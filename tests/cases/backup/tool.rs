@@ -200,11 +200,10 @@ impl Backup {
     }
 
     pub fn restore(&self, into: &Target, flags: &str) -> Command {
-        let same = restore_command(into, "stoa".as_ref(), &self.dir, &["--shards", "2"]);
+        let more = Vec::from_iter(flags.split_whitespace().chain(["--shards", "2"]));
+        let same = restore_command(into, "stoa".as_ref(), &self.dir, &more);
         let mut command = stoa("backup");
-        command
-            .args(same.get_args().skip(1))
-            .args(flags.split_whitespace());
+        command.args(same.get_args().skip(1));
         command
     }
 

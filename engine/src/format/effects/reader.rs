@@ -224,6 +224,7 @@ impl BatchReader {
                 on: flag == 1,
             },
             (5, left_s @ 0.., 0) => Meta::LeaseCheckpoint { id: a, left_s },
+            (6, 0, 0) if a > after => Meta::Jump { revision: a },
             _ => return Err(self.broken("a known kind of change")),
         };
         Ok(Record::Meta { after, meta })

@@ -49,6 +49,10 @@ pub const WENT_BACK_ADVICE: &str = "\
 /// This member was restored alone, so members of its former cluster may still call it.
 pub const RESTORED: &str = "RESTORED";
 
+/// This member serves alone from older data than clients may have seen, so it jumps first
+/// (protocol.md, "The jump").
+pub const JUMP: &str = "JUMP";
+
 /// A snapshot restore has not finished. The contents are unusable.
 pub const RESTORING: &str = "RESTORING";
 

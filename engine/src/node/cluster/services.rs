@@ -9,6 +9,7 @@ use futures::future::{select, try_join_all};
 
 use crate::env::task::spawn;
 use crate::error::Error;
+use crate::format::fault::Fault;
 use crate::group::types::Peer;
 use crate::ids::{CoreId, MemberId};
 use crate::limits::UNKNOWN_LEASE_TTL_S;
@@ -23,6 +24,7 @@ use crate::node::cluster::install::fetched::Fetched;
 use crate::node::cluster::leadership::Leadership;
 use crate::node::cluster::leadership::epochs::Epochs;
 use crate::node::cluster::local_member::LocalMember;
+use crate::node::cluster::markers;
 use crate::node::cluster::membership::Roster;
 use crate::node::cluster::membership::joining::Joining;
 use crate::node::cluster::scrubber::Scrubber;
@@ -132,6 +134,11 @@ impl Services {
     pub async fn catch_up(&self) -> Result<(), Error> {
         let (local, context) = (&self.local, &self.local.context);
         self.wait_for_leader().await?;
+        if local.about.is_marked_to_jump {
+            let unmarked = markers::unmark(&local.disk, markers::JUMP).await;
+            let unmarked = unmarked.map_err(Fault::into_fatal);
+            unmarked.inspect_err(|error| context.stop(error))?;
+        }
         self.roster.wait_published().await?;
         self.fetcher.discard_inherited().await;
         self.regrant_lost_leases().await?;

@@ -116,6 +116,8 @@ pub struct About {
     pub joins_existing: bool,
     /// As [`NodeOptions::is_reduced`].
     pub is_reduced: bool,
+    /// The store had the marker `JUMP` at the start.
+    pub is_marked_to_jump: bool,
 }
 
 impl About {

@@ -27,6 +27,8 @@ pub(crate) struct Cluster {
     pub is_joining: bool,
     /// It is to copy its data from an existing cluster. A start that was told so has recorded it.
     pub joins_existing: bool,
+    /// See [`markers::JUMP`].
+    pub is_marked_to_jump: bool,
     /// The members at the time this one joined, if it has not caught up since.
     pub contacts: BTreeMap<MemberId, Peer>,
     /// The level ([`crate::level`]) required to read the data.
@@ -67,6 +69,7 @@ impl Cluster {
             payload: Payload::Members(first.clone()),
         });
         Ok(Self {
+            is_marked_to_jump: markers::is_marked(disk, markers::JUMP).await?,
             first,
             membership: Membership::new(committed, logged),
             decreed,

@@ -139,6 +139,7 @@ fn about(superblock: &Superblock, cluster: &Cluster, options: &NodeOptions) -> A
         },
         joins_existing: cluster.joins_existing,
         is_reduced: options.is_reduced,
+        is_marked_to_jump: cluster.is_marked_to_jump,
     }
 }
 

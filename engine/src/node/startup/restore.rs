@@ -29,7 +29,7 @@ use crate::mvcc::pages::{self, PageOptions, Pages, SealRecord};
 use crate::mvcc::{Index, Key, Saver, Value, Version};
 use crate::node::cluster::markers::{self, RESTORING};
 use crate::node::cores::context::state::NodeState;
-use crate::node::cores::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE, ALARM_STANDBY};
+use crate::node::cores::shared::alarms;
 use crate::node::options::WAL_DIR;
 use crate::node::resources::space::check_room_for_pages;
 use crate::node::startup::{self, BootError, stored_index};
@@ -504,7 +504,7 @@ fn node_state(end: &RestoreEnd) -> Result<NodeState, BootError> {
         granted.map_err(|error| BootError::Broken(format!("lease {id:x}: {error}")))?;
     }
     for (member, kind) in &end.alarms {
-        if !matches!(*kind, ALARM_NO_SPACE | ALARM_CORRUPT | ALARM_STANDBY) {
+        if !alarms::is_known(*kind) {
             return Err(BootError::Broken(format!("unknown alarm type {kind}")));
         }
         let (member, kind, on) = (*member, *kind, true);

@@ -45,6 +45,8 @@ enum Command {
         dir: PathBuf,
     },
     /// Create a data directory at a revision or moment.
+    ///
+    /// Without the flags of a member, it is a copy to look at, which keeps its revisions.
     #[command(mut_arg("file", |arg| arg.value_name("DIR").help("The backup directory")))]
     #[command(mut_arg("skip_hash_check", |arg| arg.hide(true).conflicts_with("file")))]
     Restore {

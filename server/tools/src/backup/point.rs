@@ -27,7 +27,8 @@ pub struct Wanted {
     /// The timeline to restore from, if several have the revision.
     #[arg(long)]
     timeline: Option<u32>,
-    /// Compact the history at this revision, or nowhere if 0 [default: as the cluster had]
+    /// Keep the revisions, and compact the history at this one, or nowhere if 0 [default: as the
+    /// cluster had]
     #[arg(long, value_name = "REVISION", value_parser = value_parser!(i64).range(0..))]
     #[arg(conflicts_with = "mark_compacted")]
     compact_revision: Option<i64>,
@@ -54,6 +55,10 @@ impl Point {
 
 /// Restores from the newest snapshot that serves, and returns a summary.
 pub fn restore(args: &RestoreArgs, wanted: &Wanted) -> Result<String, Error> {
+    let args = &RestoreArgs {
+        keep_revisions: args.keep_revisions || wanted.compact_revision.is_some(),
+        ..args.clone()
+    };
     let (directory, _hold) = Directory::read_and_hold(&args.file)?;
     let mut warnings = Vec::new();
     let point = wanted.find(&directory, &mut warnings)?;
@@ -216,7 +221,7 @@ impl Wanted {
         let leases = later
             .leases
             .settle(&file, is_exact.then_some(revision), &mut warnings)?;
-        let mut summary = restore::run_from(args, &file, |end| {
+        let mut summary = restore::run_from_backup(args, &file, |end| {
             (end.accounts.is_enabled, end.leases) = (is_enabled, leases);
             let compacted = self.compact_revision.unwrap_or(later.compacted);
             if compacted > end.compacted.max(0) {

@@ -54,6 +54,7 @@ enum Command {
         clusters: Clusters,
     },
     /// Create a standby's data directory from that snapshot.
+    #[command(mut_arg("keep_revisions", |arg| arg.hide(true)))]
     Restore {
         #[command(flatten)]
         args: RestoreArgs,
@@ -138,7 +139,7 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
 
 fn execute(command: Command) -> Result<()> {
     match command {
-        Command::Restore { args, without_auth } => restore_standby(&args, without_auth),
+        Command::Restore { args, without_auth } => restore_standby(args, without_auth),
         Command::Rehearse { dir, mut etcd } => {
             ask_password(&mut etcd);
             let etcd = Source::new(etcd)?;
@@ -174,11 +175,12 @@ fn execute(command: Command) -> Result<()> {
     }
 }
 
-fn restore_standby(args: &RestoreArgs, without_auth: bool) -> Result<()> {
-    if args.bump_revision > 0 || args.mark_compacted {
+fn restore_standby(mut args: RestoreArgs, without_auth: bool) -> Result<()> {
+    if args.bump_revision > Some(0) || args.mark_compacted == Some(true) {
         return Err(Usage::BumpedRevision.into());
     }
-    print(&restore::run(args, |end| {
+    args.keep_revisions = true;
+    print(&restore::run(&args, |end| {
         standby::mark(end);
         end.accounts.is_enabled &= !without_auth;
     })?);

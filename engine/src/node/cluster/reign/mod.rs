@@ -7,6 +7,7 @@
 mod accounts;
 mod admissions;
 mod alarms;
+mod jump;
 mod leases;
 mod proposals;
 mod reconfigure;
@@ -98,6 +99,9 @@ impl Reign {
     async fn take_over(self: Rc<Self>, failed: u32, led_until: Option<Instant>) {
         let term = &self.term;
         match takeover::take_groups(term, failed).await {
+            Ok(None) if jump::make_if_due(term).await.is_err() => {
+                term.give_up(None, "failed to commit the jump".to_owned());
+            }
             Ok(None) => match takeover::open(term, &self.compactions, led_until).await {
                 Ok(()) => self.run(),
                 Err(error) => term.context.stop(&error),

@@ -12,9 +12,9 @@ use crate::ids::LeaseId;
 use crate::node::cores::context::mailbox::Mailbox;
 use crate::node::cores::context::state::NodeState;
 use crate::node::cores::context::{Clock, CoreContext, CoreId, MemberId, MemberView};
-use crate::node::cores::message::{NodeEvent, PendingMeta};
+use crate::node::cores::message::{Message, NodeEvent, PendingMeta};
 use crate::node::cores::shared::Shared;
-use crate::node::cores::shared::alarms::{ALARM_NO_SPACE, ALARM_STANDBY};
+use crate::node::cores::shared::alarms::{ALARM_JUMP, ALARM_NO_SPACE, ALARM_STANDBY};
 
 pub(crate) struct Metas {
     pub state: Rc<RefCell<NodeState>>,
@@ -98,6 +98,14 @@ impl Metas {
                     .notify(move |core| core.watching.with(|hub| hub.compacted(revision)));
                 self.mailbox.report(NodeEvent::Compacted(revision));
             }
+            // A checkpoint may have made it already.
+            Meta::Jump { revision } if revision > self.shared.order.settled() => {
+                // So no watcher and no checkpoint sees it, and the compaction is passed on later.
+                assert!(!self.shared.status.is_ready(), "no client sees a jump");
+                self.shared.order.jump(revision);
+                let cores = self.mailbox.all_cores();
+                cores.for_each(|core| self.mailbox.send(core, Message::Settled));
+            }
             // Only the leader evaluates puts, and a new one publishes all leases.
             Meta::Grant { id, .. } if done.is_some() => {
                 self.shared.writes.leases.grant(LeaseId(id))
@@ -127,6 +135,7 @@ impl Metas {
     /// Logs that an alarm of `member` was raised or cleared. The sizes are this member's.
     fn log_alarm(&self, member: u64, kind: u8, on: bool) {
         let (alarm, effect) = match kind {
+            ALARM_JUMP => return,
             ALARM_STANDBY if member != 0 => return,
             ALARM_STANDBY if on => {
                 return tracing::warn!("this standby refuses writes until `stoa migrate cut`");

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::ids::LeaseId;
 use crate::lease::Table;
-use crate::node::cores::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE, ALARM_STANDBY};
+use crate::node::cores::shared::alarms::{self, ALARM_CORRUPT, ALARM_NO_SPACE, JUMP_DUE};
 
 /// Store-wide state. One per node, on core 0.
 pub struct NodeState {
@@ -41,7 +41,7 @@ impl NodeState {
         self.alarms
             .iter()
             .copied()
-            .filter(|(_, kind)| *kind != ALARM_STANDBY)
+            .filter(|(_, kind)| matches!(*kind, ALARM_NO_SPACE | ALARM_CORRUPT))
     }
 
     /// Applies a committed meta. Idempotent under replay.
@@ -65,6 +65,10 @@ impl NodeState {
                 self.leases.checkpoint(LeaseId(id), left_s, Some(now_ns));
             }
             Meta::Compact { revision } => self.compacted = self.compacted.max(revision),
+            Meta::Jump { revision } => {
+                self.compacted = self.compacted.max(revision);
+                self.alarms.remove(&JUMP_DUE);
+            }
             Meta::Alarm {
                 member,
                 kind,
@@ -119,7 +123,7 @@ impl NodeState {
         for _ in 0..next()? {
             let (member, kind) = (next()?, next()?);
             let kind = match u8::try_from(kind) {
-                Ok(kind @ (ALARM_NO_SPACE | ALARM_CORRUPT | ALARM_STANDBY)) => kind,
+                Ok(kind) if alarms::is_known(kind) => kind,
                 _ => return Err(broken(format!("unknown alarm type {kind}"))),
             };
             if !alarms.insert((member, kind)) {

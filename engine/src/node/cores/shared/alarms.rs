@@ -14,6 +14,18 @@ pub const ALARM_CORRUPT: u8 = 2;
 /// Marks the standby of a migration, and is hidden from clients. A restore raises it for member 0,
 /// and the first follower again for the ID of the cluster that it follows.
 pub const ALARM_STANDBY: u8 = 128;
+/// Marks a restored store until its jump (protocol.md, "The jump"), and is hidden from clients.
+pub const ALARM_JUMP: u8 = 129;
+/// The only alarm of that kind.
+pub const JUMP_DUE: (u64, u8) = (0, ALARM_JUMP);
+
+/// Whether a store can have an alarm of this kind.
+pub fn is_known(kind: u8) -> bool {
+    matches!(
+        kind,
+        ALARM_NO_SPACE | ALARM_CORRUPT | ALARM_STANDBY | ALARM_JUMP
+    )
+}
 
 /// A copy of core 0's alarm list, without the members.
 #[derive(Debug, Default)]

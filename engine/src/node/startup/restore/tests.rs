@@ -11,6 +11,7 @@ use super::*;
 use crate::env::memory::MemoryDisk;
 use crate::mvcc::checkpoint::{IndexReader, load_manifest};
 use crate::node::cluster::markers::RESTORING;
+use crate::node::cores::shared::alarms::{ALARM_NO_SPACE, ALARM_STANDBY};
 use crate::node::options;
 use crate::node::startup::unused::UnusedStore;
 use crate::request::route::HASH_NAME;

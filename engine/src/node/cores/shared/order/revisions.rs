@@ -62,6 +62,19 @@ impl Revisions {
         self.next.0.store(settled + 1, SeqCst);
     }
 
+    /// Settles `revision`, and skips those before it. No part may commit concurrently, and none
+    /// can: the next revision is not [near](Revisions::is_near) until this has returned.
+    pub fn jump(&self, revision: i64) {
+        assert_eq!(self.last(), self.settled(), "no revision is under way");
+        assert!(!self.is_near(revision + 1), "a jump leaves the ring");
+        // A tag holds too few bits to tell the skipped laps apart.
+        for slot in &self.slots {
+            slot.store(0, SeqCst);
+        }
+        self.next.0.store(revision + 1, SeqCst);
+        self.settled.0.store(revision, SeqCst);
+    }
+
     /// Whether a revision can be taken. False if too many are unsettled.
     pub fn has_room(&self) -> bool {
         let ahead = self.next.0.load(SeqCst) - self.settled.0.load(SeqCst);
