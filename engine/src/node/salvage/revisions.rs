@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use super::checkpoint::Checkpoint;
 use super::log::{Log, LoggedRecord};
-use crate::format::effects::Record;
+use crate::format::effects::{Meta, Record};
 use crate::node::startup::BootError;
 
 pub(super) struct Revisions {
@@ -28,6 +28,8 @@ pub(super) struct Revisions {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Part {
     revision: i64,
+    /// The first revision that it stands for. Only a jump stands for more than its own.
+    first: i64,
     epoch: u64,
     parts: u32,
 }
@@ -52,7 +54,7 @@ impl Revisions {
         for same in parts.chunk_by(|a, b| a == b) {
             found.last_logged = same[0].revision;
             if same.len() == same[0].parts as usize {
-                found.note_complete(same[0].revision);
+                found.note_complete(same[0].first, same[0].revision);
             }
         }
         let has_birth = log.groups[0]
@@ -86,7 +88,7 @@ impl Revisions {
                 let Some(part) = part_of(&record, epoch) else {
                     return;
                 };
-                self.note_first(epoch, part.revision);
+                self.note_first(epoch, part.first);
                 // An entry that was lost from log 0 became durable after these.
                 let entry = &remains.entries[at];
                 let is_earlier = group == 0 && at < log_0.unbroken.end
@@ -139,10 +141,10 @@ impl Revisions {
         *first = revision.min(*first);
     }
 
-    fn note_complete(&mut self, revision: i64) {
+    fn note_complete(&mut self, first: i64, last: i64) {
         match self.complete.last_mut() {
-            Some(run) if *run.end() == revision - 1 => *run = *run.start()..=revision,
-            _ => self.complete.push(revision..=revision),
+            Some(run) if *run.end() == first - 1 => *run = *run.start()..=last,
+            _ => self.complete.push(first..=last),
         }
     }
 
@@ -165,8 +167,18 @@ fn part_of(record: &Record, epoch: u64) -> Option<Part> {
             revision, parts, ..
         } => (revision > 1).then_some(Part {
             revision,
+            first: revision,
             epoch,
             parts,
+        }),
+        Record::Meta {
+            after,
+            meta: Meta::Jump { revision },
+        } => Some(Part {
+            revision,
+            first: after + 1,
+            epoch,
+            parts: 1,
         }),
         Record::Meta { .. } | Record::Fence { .. } => None,
     }

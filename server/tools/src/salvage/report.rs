@@ -89,10 +89,9 @@ fn text(file: &Path, report: &Report, state: &NodeSnapshot, password: Option<&st
     lines.push(authentication(report.authentication).to_owned());
     lines.extend(password.map(|it| format!("The new password of root is {it}")));
     lines.push(format!(
-        "To use the file, move the member's files aside, and restore with a bumped revision. Add \
-         the member's --name, --wal-dir, --initial-cluster and --initial-advertise-peer-urls, if \
-         it has them:\n  \
-         stoa snapshot restore {} --data-dir DIR --bump-revision 1000000000 --mark-compacted",
+        "To use the file, move the member's files aside, and restore it. Add the member's --name, \
+         --wal-dir, --initial-cluster and --initial-advertise-peer-urls, if it has them:\n  \
+         stoa snapshot restore {} --data-dir DIR",
         shell_word(&file.to_string())
     ));
     lines.join("\n") + "\n"
