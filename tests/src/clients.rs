@@ -54,6 +54,11 @@ impl ClientLog {
         linear::check(&history, &self.operations)
     }
 
+    /// Checks only that `targets` have the acknowledged writes, since a jump compacts the history.
+    pub async fn check_kept(&self, targets: &[Target]) -> Result<(), String> {
+        check_kept(targets, &self.acknowledged).await.map(drop)
+    }
+
     /// Returns the longest gap between consecutive acknowledged writes that ends within `span`.
     pub fn longest_pause(&self, span: impl RangeBounds<Instant>) -> Duration {
         let pairs = self.times.windows(2).filter(|pair| span.contains(&pair[1]));
@@ -366,6 +371,31 @@ pub async fn check(
     acknowledged: &BTreeMap<i64, String>,
 ) -> Result<History, String> {
     let said = |status: Status| status.to_string();
+    let (clients, revision) = check_kept(targets, acknowledged).await?;
+    let mut hashes = Vec::new();
+    let mut whole = History::default();
+    for client in clients {
+        let path = "/etcdserverpb.Maintenance/HashKV";
+        let hash = client.unary(path, &pb::HashKvRequest { revision }).await;
+        let hash: pb::HashKvResponse = hash.map_err(said)?;
+        hashes.push((hash.hash, hash.compact_revision));
+        let history = replay(&client, 2, revision, WAIT_TIMEOUT).await?;
+        history.dense(2, revision)?;
+        whole = history;
+    }
+    match hashes.iter().all(|hash| *hash == hashes[0]) {
+        true => Ok(whole),
+        false => Err(format!("the members differ: {hashes:?}")),
+    }
+}
+
+/// Checks that all `targets` have the `acknowledged` writes. Returns a client of each, and the
+/// revision.
+async fn check_kept(
+    targets: &[Target],
+    acknowledged: &BTreeMap<i64, String>,
+) -> Result<(Vec<Client>, i64), String> {
+    let said = |status: Status| status.to_string();
     let mut clients = Vec::new();
     let mut revision = 0;
     for target in targets {
@@ -386,19 +416,5 @@ pub async fn check(
         }
         clients.push(client);
     }
-    let mut hashes = Vec::new();
-    let mut whole = History::default();
-    for client in clients {
-        let path = "/etcdserverpb.Maintenance/HashKV";
-        let hash = client.unary(path, &pb::HashKvRequest { revision }).await;
-        let hash: pb::HashKvResponse = hash.map_err(said)?;
-        hashes.push((hash.hash, hash.compact_revision));
-        let history = replay(&client, 2, revision, WAIT_TIMEOUT).await?;
-        history.dense(2, revision)?;
-        whole = history;
-    }
-    match hashes.iter().all(|hash| *hash == hashes[0]) {
-        true => Ok(whole),
-        false => Err(format!("the members differ: {hashes:?}")),
-    }
+    Ok((clients, revision))
 }

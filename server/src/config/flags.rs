@@ -239,7 +239,8 @@ pub struct Flags {
     #[arg(help_heading = CLUSTER)]
     pub max_learners: u32,
     /// Form a one-member cluster from this member's data, to recover from permanent loss of quorum.
-    /// Use it for one start only.
+    /// If that drops members, the revision jumps and the history is compacted. Use it for one start
+    /// only.
     #[arg(long, help_heading = CLUSTER)]
     pub force_new_cluster: bool,
     /// Import etcd's data although some members cannot be asked whether they still run etcd.

@@ -121,7 +121,7 @@ fn only_intact_member_can_force_new_cluster() {
         assert_eq!(status.code(), Some(CORRUPTION), "{what}: {output}");
     }
     targets[0].restart().unwrap();
-    run(log.check(&targets[..1])).unwrap();
+    run(log.check_kept(&targets[..1])).unwrap();
 
     let file = targets[0].home().join("saved.db");
     said(save_command(&targets[0], &etcdctl, &file)).unwrap();
@@ -133,7 +133,7 @@ fn only_intact_member_can_force_new_cluster() {
         target.set_extra(&[]);
     }
     Target::restart_all(&mut targets).unwrap();
-    run(log.check(&targets)).unwrap();
+    run(log.check_kept(&targets)).unwrap();
 }
 
 /// A unique 1 MiB value.

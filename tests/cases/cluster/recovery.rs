@@ -29,7 +29,7 @@ fn force_new_cluster_recovers_from_quorum_loss() {
         targets[0].set_extra(&[]);
         targets[0].restart().unwrap();
         run(async {
-            told.check(&targets[..1]).await.unwrap();
+            told.check_kept(&targets[..1]).await.unwrap();
             put(&connect(&targets[0]).await, "k", "v").await;
         });
         // The old members must refuse to start, or they would fork the history.
@@ -84,7 +84,7 @@ fn restored_data_reaches_added_members() {
         targets[0].kill();
         targets[0].set_extra(&["--force-new-cluster"]);
         targets[0].restart().unwrap();
-        run(told.check(&targets)).unwrap();
+        run(told.check_kept(&targets)).unwrap();
     }
 }
 

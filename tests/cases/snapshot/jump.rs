@@ -164,3 +164,35 @@ fn restored_backup_keeps_its_revisions_only_to_be_looked_at() {
     server.restart().unwrap();
     assert_eq!(read(&server).0, jumped);
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn forced_survivor_begins_above_the_revisions_that_it_lacks() {
+    let mut members = Target::cluster(&Kind::Stoa(2), 3, &[]).unwrap();
+    put(&members[0], "kept");
+    members[0].stop().unwrap();
+    let seen = put(&members[1], "lost");
+    members.iter_mut().for_each(Target::kill);
+    members[0].set_extra(&["--force-new-cluster"]);
+    members[0].restart().unwrap();
+    assert_jumped(&members[0], seen, "kept");
+    let later = put(&members[0], "later");
+    // With no member left to give up, the flag changes no revision.
+    members[0].restart().unwrap();
+    members[1] = Target::newcomer(&members[0]).unwrap();
+    let add = pb::MemberAddRequest {
+        peer_urls: vec![members[1].peer_url()],
+        is_learner: false,
+    };
+    let _: pb::MemberAddResponse = run(async {
+        let client = connect(&members[0]).await;
+        client.unary("/etcdserverpb.Cluster/MemberAdd", &add).await
+    })
+    .unwrap();
+    let both = [members[0].named_url(), members[1].named_url()];
+    members[1].set_members(&both);
+    members[1].restart().unwrap();
+    for member in &members[..2] {
+        assert_eq!(read(member), (later, "later".into()));
+    }
+}

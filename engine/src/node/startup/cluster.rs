@@ -68,6 +68,13 @@ impl Cluster {
             id: LogId::default(),
             payload: Payload::Members(first.clone()),
         });
+        // The members that are given up may have shown revisions that this one lacks. The marker
+        // precedes the forced membership, after which nothing tells of them.
+        if options.is_reduced
+            && (logged.peers.len() > 1 || markers::is_marked(disk, markers::SPLIT).await?)
+        {
+            markers::mark(disk, markers::JUMP).await?;
+        }
         Ok(Self {
             is_marked_to_jump: markers::is_marked(disk, markers::JUMP).await?,
             first,
