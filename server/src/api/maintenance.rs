@@ -252,7 +252,6 @@ fn level_before(members: &Members, minor: u16) -> Result<u16, Error> {
     if members.downgrade != 0 || engine::level::minor_version(before) != minor {
         return Err(Error::InvalidDowngrade);
     }
-    // A leader of the previous release would accept a level that this release cannot write.
     members.check_downgrade(before)?;
     Ok(before)
 }

@@ -290,8 +290,8 @@ fn members_go_back_without_a_downgrade_until_the_last_is_upgraded() {
         }
         checkpoint_at(&targets, level::OLDEST);
         if program != released() {
-            // The leader's release would take this for a downgrade to its own predecessor.
-            run(lead(&targets, 2));
+            // The leader answers. The previous release would downgrade to its own predecessor.
+            run(lead(&targets, 0));
             let asked = etcdctl(&targets[0], &["downgrade", "enable", "3.7"]).output();
             let told = text(&asked.unwrap());
             assert!(told.contains("invalid downgrade target version"), "{told}");
