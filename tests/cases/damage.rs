@@ -95,10 +95,11 @@ fn missing_superblock_is_not_a_new_store() {
     let superblock = found(&target, |name| name == "SUPERBLOCK").remove(0);
     std::fs::remove_file(&superblock).unwrap();
     // Any remaining file is enough to show that the directory held data.
-    for (dir, says) in [
+    for (name, says) in [
         ("wal", "wal/lane-00000"),
         ("checkpoint", "checkpoint/MANIFEST"),
         ("pages", ".pages"),
+        ("WITNESS", "WITNESS"),
     ] {
         let (status, text) = target.refused().unwrap();
         assert_eq!(status.code(), Some(CORRUPTION), "{text}");
@@ -107,7 +108,7 @@ fn missing_superblock_is_not_a_new_store() {
         assert!(last.contains(says), "{says} in {text}");
         assert!(last.contains("--data-dir"), "what to do: {last}");
         assert!(!superblock.exists(), "nothing is made anew");
-        std::fs::remove_dir_all(target.store_dir().join(dir)).unwrap();
+        std::fs::rename(target.store_dir().join(name), target.home().join(name)).unwrap();
     }
     target.restart().unwrap();
 }
