@@ -25,6 +25,8 @@ fn restored(revision: i64) -> [Node; 3] {
             shard_hash: HASH_NAME.to_owned(),
             shard_hash_version: 1,
             created_by: String::new(),
+            store: options.identity.store,
+            has_witness: false,
         };
         let mut peers = options.others;
         peers.insert(id, options.peer);
