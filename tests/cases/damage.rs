@@ -110,6 +110,8 @@ fn missing_superblock_is_not_a_new_store() {
         assert!(!superblock.exists(), "nothing is made anew");
         std::fs::rename(target.store_dir().join(name), target.home().join(name)).unwrap();
     }
+    assert_eq!(target.refused().unwrap().0.code(), Some(14));
+    std::fs::remove_dir_all(target.data_dir().join("member")).unwrap();
     target.restart().unwrap();
 }
 

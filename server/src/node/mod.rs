@@ -64,6 +64,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     config.notes.iter().for_each(|it| tracing::warn!("{it}"));
     config.flags.runtime.check().map_err(Exit::BadConfig)?;
     volume::check_locks_are_shared(&config)?;
+    volume::check_is_not_inside(&config.data_dir)?;
     check_volume(&mut config, &signals)?;
     sizing::memory::share_with_store(&config.data_dir, config.wal_dir.as_deref());
     memory::tune_allocator(sizing::memory::usable());
@@ -79,6 +80,7 @@ pub fn run(mut config: Config, signals: Signals) -> Result<Infallible, Exit> {
     let _etcd = import::run(&mut config, peer_tls.as_ref(), &signals)?;
     skip_syncs_if_asked(&config);
     signals.exit_on_signal_during(|| healing::run(&mut config, peer_tls.as_ref()))?;
+    volume::check_store_is_not_gone(&config)?;
     let founder = Founder::new(&config);
     join_cluster(&mut config, peer_tls.as_ref(), &signals)?;
     place_store(&config, &signals)?;

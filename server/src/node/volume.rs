@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use engine::format::superblock;
 use engine::mvcc::checkpoint;
 use engine::node::cluster::markers::RESTORING;
 use tuning::device::Device;
@@ -52,6 +53,42 @@ fn keeps_locks_local(mount_option: &str) -> bool {
         Some((name, value)) => name == "local_lock" && value != "none",
         None => matches!(mount_option, "nolock" | "nobrl"),
     }
+}
+
+/// Refuses a `dir` that is part of a data directory. A node would begin an empty store in `member`,
+/// and would move the store in `member/stoa` further down.
+pub(super) fn check_is_not_inside(dir: &Path) -> Result<(), Exit> {
+    let Ok(real) = dir.canonicalize() else {
+        return Ok(());
+    };
+    let is_owner = |outer: &&Path| {
+        let store = store_dir::of(outer);
+        store.starts_with(&real) && store.join(superblock::NAME).exists()
+    };
+    match real.ancestors().skip(1).find(is_owner) {
+        Some(outer) => Err(Exit::BadConfig(format!(
+            "{} is part of a data directory; give --data-dir {}",
+            dir.display(),
+            outer.display()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Refuses to found a cluster in a directory whose guard file shows that it has held a store.
+pub(super) fn check_store_is_not_gone(config: &Config) -> Result<(), Exit> {
+    let (dir, wal) = (&config.data_dir, config.wal_dir.as_deref());
+    let founds = config.flags.initial_cluster_state == ClusterState::New && is_new(dir, wal);
+    if !founds || !etcd::has_guard(dir) {
+        return Ok(());
+    }
+    Err(Exit::IdentityMismatch(format!(
+        "{} has held a store, but {} is gone or empty; put it back; to copy the data from peers, \
+         start with --initial-cluster-state existing; to begin with no data, move {} aside",
+        dir.display(),
+        store_dir::of(dir).display(),
+        dir.join("member").display()
+    )))
 }
 
 /// Refuses to create a new store if the flags say that one exists.

@@ -62,6 +62,11 @@ pub fn create_layout(dir: &Path, wal: Option<&Path>) {
     }
 }
 
+/// Whether the data directory `dir` has the guard file.
+pub fn has_guard(dir: &Path) -> bool {
+    is_wal_guard(&dir.join(ETCD_DIRS[1]).join(WAL_GUARD)).unwrap_or(false)
+}
+
 /// Whether `path` is the guard file.
 pub fn is_wal_guard(path: &Path) -> io::Result<bool> {
     match std::fs::read(path) {

@@ -345,3 +345,33 @@ fn member_that_was_restored_alone_exits_when_its_former_majority_returns() {
     assert_eq!(status.code(), Some(14));
     assert_refuses(&mut targets[0], 14, "--force-new-cluster");
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn part_of_a_data_directory_is_no_data_directory() {
+    let mut target = Target::start(KIND, &[]).unwrap();
+    write(&target, "k/1");
+    target.stop().unwrap();
+    let dir = target.data_dir().canonicalize().unwrap();
+    for part in ["member", "member/stoa"] {
+        target.set_extra(&["--data-dir", dir.join(part).to_str().unwrap()]);
+        assert_refuses(&mut target, 10, "is part of a data directory");
+    }
+    target.set_extra(&[]);
+    target.restart().unwrap();
+    assert_eq!(count(&target, "k"), 1);
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn directory_that_has_lost_its_store_serves_no_empty_one() {
+    let mut target = Target::start(KIND, &[]).unwrap();
+    write(&target, "k/1");
+    target.stop().unwrap();
+    let moved = target.home().join("moved");
+    fs::rename(target.store_dir(), &moved).unwrap();
+    assert_refuses(&mut target, 14, "has held a store");
+    fs::rename(moved, target.store_dir()).unwrap();
+    target.restart().unwrap();
+    assert_eq!(count(&target, "k"), 1);
+}
