@@ -78,7 +78,7 @@ pub fn boot_exit(error: &BootError) -> Exit {
             file: "SUPERBLOCK".to_owned(),
             what: format!("{text}; {OTHER_FORMAT}"),
         },
-        BootError::Split => Exit::IdentityMismatch(text),
+        BootError::Split | BootError::OtherMember { .. } => Exit::IdentityMismatch(text),
         BootError::Outdated(_) => Exit::OutdatedRelease(text),
         BootError::ShardCount { .. } | BootError::NoMemory(_) | BootError::WalDir(_) => {
             Exit::BadConfig(text)

@@ -375,3 +375,13 @@ fn directory_that_has_lost_its_store_serves_no_empty_one() {
     target.restart().unwrap();
     assert_eq!(count(&target, "k"), 1);
 }
+
+#[test]
+#[ignore = "tests/run system"]
+fn member_does_not_start_on_the_data_of_another() {
+    let mut targets = cluster(prepared());
+    targets.iter_mut().for_each(Target::kill);
+    let other = targets[1].data_dir();
+    targets[2].set_extra(&["--data-dir", other.to_str().unwrap()]);
+    assert_refuses(&mut targets[2], 14, "the flags describe member");
+}

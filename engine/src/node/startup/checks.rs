@@ -4,6 +4,8 @@ use std::io::ErrorKind;
 
 use crate::env::Disk;
 use crate::format::{superblock, witness};
+use crate::group::types::{Members, Peer};
+use crate::ids::MemberId;
 use crate::mvcc::{checkpoint, pages};
 use crate::node::cluster::markers::{
     INITIALIZING, RESTORING, SPLIT, WENT_BACK, WENT_BACK_ADVICE, is_marked,
@@ -25,6 +27,27 @@ pub(crate) async fn check_no_restore(disk: &Disk) -> Result<(), BootError> {
          its files aside and restore again"
     );
     Err(BootError::Broken(what))
+}
+
+/// Checks that the flags do not describe one of the `members` other than the store's `own`.
+///
+/// # Errors
+/// They have another member's name and peer URLs.
+pub(crate) fn check_is_own(
+    members: &Members,
+    own: MemberId,
+    flags: &Peer,
+) -> Result<(), BootError> {
+    let is_described = |it: &Peer| it.name == flags.name && it.peer_urls == flags.peer_urls;
+    match members.peers.get(&own) {
+        Some(owner) if !is_described(owner) && members.peers.values().any(is_described) => {
+            Err(BootError::OtherMember {
+                owner: owner.name.clone(),
+                given: flags.name.clone(),
+            })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Checks that no former peer has stopped this member.

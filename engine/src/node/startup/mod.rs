@@ -51,6 +51,12 @@ pub enum BootError {
     /// See [`markers::SPLIT`].
     #[error("{}", markers::SPLIT_ADVICE)]
     Split,
+    /// The flags have the name and the peer URLs of another member than the store's.
+    #[error(
+        "the data is that of member {owner:?}, but the flags describe member {given:?}; check \
+         --data-dir and --wal-dir"
+    )]
+    OtherMember { owner: String, given: String },
     /// The log is not where the settings say. The text has the remedy.
     #[error("{0}")]
     WalDir(String),
@@ -180,6 +186,9 @@ async fn recover_node(disk: &Disk, options: &NodeOptions) -> Result<NodeImage, B
     }
     check_checkpoint(disk, manifest.as_deref(), &logs).await?;
     let mut cluster = Cluster::recover(disk, &logs, manifest.as_deref(), options).await?;
+    if !options.is_reduced {
+        checks::check_is_own(&cluster.membership.logged, identity.member, &options.peer)?;
+    }
     if let Some(witness) = &witness {
         witnessed::check(witness, manifest.as_deref(), &mut logs, cluster.is_joining)?;
         cluster.level = level::WITNESSES;
