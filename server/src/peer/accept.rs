@@ -141,7 +141,11 @@ pub async fn serve(local: Rc<Local>, links: Rc<Links>, accepted: Receiver<Accept
             };
             let member = format!("{:x}", hello.from);
             let own = hello::to(core, hello.from, local.run);
-            if let Err(why) = hello.check(&own, &core.context().members()) {
+            let checked = hello.check(&own, &core.context().members()).and_then(|()| {
+                let checked = core.context().meetings().check_level(hello.level);
+                checked.map_err(|why| Status::new(hello::OUTDATED, why.to_string()))
+            });
+            if let Err(why) = checked {
                 let error = reject_peer(core, &guard, io, hello, why).await;
                 if refusal::should_log(hello.from, &error) {
                     tracing::info!(member, %error, "refused a peer connection");

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use engine::error::Error;
+use engine::level;
 use futures::channel::oneshot;
 use futures::future::{Either, select, select_all, try_join_all};
 use runtime::timer::Sleep;
@@ -201,7 +202,14 @@ impl Dialer<'_> {
         if answer.kind == Kind::Answer {
             self.refused_since.set(None);
             local.mismatched.borrow_mut().remove(&member);
-            return Welcome::decode(&answer.payload).map_err(io::Error::other);
+            let welcome = Welcome::decode(&answer.payload).map_err(io::Error::other)?;
+            // The previous release sends no standing, so only the level keeps this member's entries
+            // out of a log that has another history.
+            if welcome.version < hello::STANDINGS {
+                let checked = local.core.context().meetings().check_level(level::OLDEST);
+                checked.map_err(io::Error::other)?;
+            }
+            return Ok(welcome);
         }
         let refusal = refusal(&mut answer.payload);
         self.handle_refusal(&refusal);

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use engine::level;
 use testkit::client::{Client, pair, pb, put_op, range_op, run, txn};
-use testkit::limit::Deadline;
+use testkit::limit::{Deadline, WAIT_TIMEOUT};
+use testkit::process::done;
 use testkit::target::{Kind, Launch, Target};
 use testkit::{node, peer, wait};
 use tests::clients::Clients;
@@ -316,6 +317,55 @@ fn previous_release_cannot_join_an_upgraded_cluster() {
     assert_eq!(status.code(), Some(OUTDATED), "{output}");
     assert!(output.contains("etcdctl downgrade enable 3.7"), "{output}");
     start_as(&mut newcomer, &node::stoa().unwrap());
+}
+
+#[test]
+#[ignore = "tests/run release"]
+fn hosts_that_are_rolled_back_to_before_the_upgrade_keep_their_own_history() {
+    let new = node::stoa().unwrap();
+    let mut targets = Target::prepare_cluster_as(&KIND, 3, &[], &released_launch()).unwrap();
+    let put_through = |target: &Target, key: &str| {
+        run(answered(async || {
+            connect(target).await.put(&pair(key, "v")).await
+        }));
+    };
+    Target::restart_all(&mut targets).unwrap();
+    put_through(&targets[0], "before");
+    targets.iter_mut().for_each(Target::kill);
+    for target in &targets[1..] {
+        let mut copy = Command::new("cp");
+        copy.arg("-r").arg(target.data_dir());
+        done(copy.arg(target.home().join("copy"))).unwrap();
+    }
+    targets
+        .iter_mut()
+        .for_each(|it| it.set_program(new.clone()));
+    Target::restart_all(&mut targets).unwrap();
+    run(lead(&targets, 0));
+    wait::until(|| targets[0].store_dir().join("WITNESS").exists());
+    put_through(&targets[0], "upgraded");
+    for target in &mut targets {
+        target.stop().unwrap();
+    }
+    for target in &mut targets[1..] {
+        std::fs::remove_dir_all(target.data_dir()).unwrap();
+        std::fs::rename(target.home().join("copy"), target.data_dir()).unwrap();
+        target.set_program(released());
+    }
+    Target::restart_all(&mut targets[1..]).unwrap();
+    (0..3).for_each(|number| put_through(&targets[1], &format!("rolled/{number}")));
+
+    targets[0].begin_restart().unwrap();
+    for target in &mut targets[1..] {
+        let status = target.wait_exit(WAIT_TIMEOUT).unwrap().unwrap();
+        assert_eq!(status.code(), Some(OUTDATED));
+    }
+    targets[0].kill();
+    Target::restart_all(&mut targets[1..]).unwrap();
+    for target in &targets[1..] {
+        let get = async || connect(target).await.get("rolled/", "v").await;
+        assert_eq!(run(answered(get)).count, 3);
+    }
 }
 
 /// Apart from the upgrades under load, whose clients do not log in.

@@ -2,16 +2,30 @@
 //! rule 14). A connection carries a standing before any other message.
 
 use super::CoreContext;
+use crate::error::Error;
 use crate::format::runs::Runs;
 use crate::format::standing::Standing;
 use crate::format::witness::{KnownPeer, PEERS_MAX};
 use crate::ids::MemberId;
+use crate::level::WITNESSES;
 use crate::node::cores::message::{NodeEvent, PeerMessage, Urgency};
 use crate::node::cores::shared::acquaintances::Refusal;
 
 pub struct Meetings<'a>(pub(super) &'a CoreContext);
 
 impl Meetings<'_> {
+    /// Checks that a release of `level` can be a peer. Unlike the members at a start, the witness
+    /// knows whether the last change of the cluster's level is committed.
+    ///
+    /// # Errors
+    /// The cluster has left that level, so a member that runs it went back.
+    pub fn check_level(&self, level: u16) -> Result<(), Error> {
+        match level < WITNESSES && self.0.witness.draft().is_wanted {
+            true => Err(Error::outdated(WITNESSES, level)),
+            false => Ok(()),
+        }
+    }
+
     /// What this member says of itself.
     pub fn standing(&self) -> Standing {
         // Read first: by the time that the member is whole, its runs and reaches are in place.
