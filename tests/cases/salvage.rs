@@ -73,6 +73,7 @@ fn zero_block(target: &Target, suffix: &str, number: i64) {
 }
 
 fn salvage(dir: &Path, file: &Path, more: &[&str]) -> Output {
+    let _ = std::fs::remove_file(file);
     let mut command = command(&stoa().unwrap(), &["salvage"]);
     command.arg(file).arg("--data-dir").arg(dir).args(more);
     command.output().unwrap()

@@ -79,6 +79,7 @@ fn used_segments(dir: &Path) -> Vec<PathBuf> {
 /// Runs a subcommand that writes `saved.db` from the member's files. Returns its code and output.
 fn save(target: &Target, words: &[&str], more: &[&str]) -> (Option<i32>, String) {
     let mut command = command(&stoa().unwrap(), words);
+    let _ = fs::remove_file(target.home().join("saved.db"));
     command.arg(target.home().join("saved.db"));
     let out = command.arg("--data-dir").arg(target.data_dir()).args(more);
     let out = out.output().unwrap();
@@ -384,4 +385,17 @@ fn member_does_not_start_on_the_data_of_another() {
     let other = targets[1].data_dir();
     targets[2].set_extra(&["--data-dir", other.to_str().unwrap()]);
     assert_refuses(&mut targets[2], 14, "the flags describe member");
+}
+
+#[test]
+#[ignore = "tests/run system"]
+fn salvage_replaces_no_file() {
+    let mut target = Target::start(KIND, &[]).unwrap();
+    target.stop().unwrap();
+    let file = target.home().join("backup.db");
+    fs::write(&file, "a backup").unwrap();
+    let mut salvage = command(&stoa().unwrap(), &["salvage"]);
+    salvage.arg(&file).arg("--data-dir").arg(target.data_dir());
+    assert_eq!(salvage.output().unwrap().status.code(), Some(10));
+    assert_eq!(fs::read(file).unwrap(), b"a backup");
 }

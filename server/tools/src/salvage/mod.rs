@@ -88,6 +88,11 @@ pub fn run(args: &[String]) -> Result<(), Exit> {
     let wal = wal.filter(|wal| !store_dir::is_default_wal(dir, wal));
     let store = find_store(dir, wal)?;
     let _lock = lock::share(dir)?;
+    if cli.file.is_file() {
+        // It may be a backup, with more in it than is left to salvage.
+        let what = "exists; give another name, or remove it";
+        return Err(Exit::BadConfig(format!("{} {what}", cli.file.display())));
+    }
     let output = Output::beside(&cli.file, dir, wal)?;
     let preference = match cli.newest {
         true => Preference::Newest,
