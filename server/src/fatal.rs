@@ -70,7 +70,8 @@ pub enum Exit {
     /// This member was removed from the cluster.
     #[error(
         "the member has been permanently removed from the cluster; move its data aside and add \
-         it again with `etcdctl member add`"
+         it again with `etcdctl member add`; but if a peer was started with --force-new-cluster by \
+         mistake, this member may have writes that the peer lacks: stop the peer and start this one"
     )]
     MemberRemoved,
     /// The cluster or this member's data requires a newer release.

@@ -8,6 +8,8 @@ use thiserror::Error;
 use crate::error::{Class, Error, IoFailure};
 use crate::format::fault::{Fault, OTHER_STORE};
 
+const CHECK_DIRS: &str = "check --data-dir and --wal-dir, which a restore needs too";
+
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum WalError {
     /// An I/O error. Unless space was lacking, the lane rejects all appends after a failed write.
@@ -56,13 +58,13 @@ pub enum WalError {
         found: u32,
         oldest: u32,
     },
-    #[error("{file}: belongs to cluster {found:x}, not to {own:x}")]
+    #[error("{file}: belongs to cluster {found:x}, not to {own:x}; {CHECK_DIRS}")]
     OtherCluster {
         file: Arc<str>,
         found: u64,
         own: u64,
     },
-    #[error("{file}: belongs to member {found:x}, not to {own:x}")]
+    #[error("{file}: belongs to member {found:x}, not to {own:x}; {CHECK_DIRS}")]
     OtherMember {
         file: Arc<str>,
         found: u64,

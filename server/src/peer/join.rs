@@ -143,7 +143,7 @@ pub fn find_quorum(
 ) -> Result<(u64, BTreeMap<u64, Vec<String>>), &'static str> {
     config.etcd_member_id = identity.map(|it| it.member);
     let (own, cluster) = find_cluster(config, tls, true).map_err(|exit| match exit {
-        Exit::Unavailable(_) => "the other members have no quorum",
+        Exit::Unavailable(_) => "the other members have no quorum (start those that are down)",
         _ => "the cluster does not list it",
     })?;
     if identity.is_some_and(|it| (it.cluster.0, it.member.0) != (cluster.id, own)) {

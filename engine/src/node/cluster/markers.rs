@@ -43,8 +43,8 @@ pub const WENT_BACK: &str = "WENT_BACK";
 /// What the operator is told about [`WENT_BACK`].
 pub const WENT_BACK_ADVICE: &str = "\
     this member's data is older than a peer has known it, as after a rollback of its volume, so it \
-    may lack acknowledged writes; it rejoins by itself if the other members are a quorum; if they \
-    cannot be, start the member with the newest data with --force-new-cluster";
+    may lack acknowledged writes; it needs a quorum of the other members to rejoin; only if they \
+    are lost or went back too, start the one with the newest data with --force-new-cluster";
 
 /// This member was restored alone, so members of its former cluster may still call it.
 pub const RESTORED: &str = "RESTORED";

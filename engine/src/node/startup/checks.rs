@@ -94,7 +94,7 @@ pub(crate) async fn check_is_new(disk: &Disk) -> Result<(), BootError> {
     };
     let what = format!(
         "{}: the file is missing, but {found} holds server data; check --data-dir and \
-         --wal-dir, or put the file back",
+         --wal-dir, or put the file back; a member that rejoins needs both directories empty",
         superblock::NAME
     );
     Err(BootError::Broken(what))

@@ -79,9 +79,11 @@ fn missing() -> BootError {
 fn advice(cause: &str, given: Option<&str>, recorded: Option<&Option<String>>) -> String {
     let remedy = match recorded {
         Some(Some(dir)) if given == Some(dir) => "check that its volume is mounted".to_owned(),
-        Some(Some(dir)) => format!("this member last ran with --wal-dir {dir}"),
-        Some(None) => "this member last ran without --wal-dir".to_owned(),
-        None => "check that --wal-dir has not changed, and that its volume is mounted".to_owned(),
+        Some(Some(dir)) => format!("this data directory last ran with --wal-dir {dir}"),
+        Some(None) => "this data directory last ran without --wal-dir".to_owned(),
+        None => {
+            "check that --wal-dir is that of the last start or restore, and is mounted".to_owned()
+        }
     };
     format!(
         "{cause}; {remedy}; if the WAL is gone, move this member's data aside and start it with \

@@ -173,6 +173,9 @@ async fn recover_node(disk: &Disk, options: &NodeOptions) -> Result<NodeImage, B
         .map(Arc::new);
     let records = (manifest.as_ref(), witness.as_ref());
     let images = log::recover(disk, identity, records, options).await?;
+    if let Some(witness) = &witness {
+        witnessed::check_manifest(witness, manifest.as_deref())?;
+    }
     let ends = manifest.as_deref().map(|manifest| &manifest.lanes[..]);
     let begins = wal::check_begins(WAL_DIR, &images, ends);
     let era = wal::era_after(&images);
@@ -190,7 +193,7 @@ async fn recover_node(disk: &Disk, options: &NodeOptions) -> Result<NodeImage, B
         checks::check_is_own(&cluster.membership.logged, identity.member, &options.peer)?;
     }
     if let Some(witness) = &witness {
-        witnessed::check(witness, manifest.as_deref(), &mut logs, cluster.is_joining)?;
+        witnessed::check(witness, &mut logs, cluster.is_joining)?;
         cluster.level = level::WITNESSES;
     }
     checkpoint::remove_others(disk, manifest.as_ref().map_or(&[], |it| &it.shards)).await?;

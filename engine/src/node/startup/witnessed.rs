@@ -43,26 +43,36 @@ pub(super) async fn load(disk: &Disk, block: &Superblock) -> Result<Option<Witne
     Ok(Some(witness))
 }
 
-/// Checks that the store has all that `witness` records, and tells the `logs` what is committed.
+/// Checks that the `manifest` is no older than `witness` records.
+///
+/// # Errors
+/// It is missing or outdated.
+pub(super) fn check_manifest(
+    witness: &Witness,
+    manifest: Option<&Manifest>,
+) -> Result<(), BootError> {
+    match witness.checkpoint {
+        Some(revision) if manifest.is_none_or(|it| it.settled < revision) => {
+            Err(BootError::Broken(format!(
+                "{}: the file is missing or outdated: the store had a checkpoint at revision \
+                 {revision}; put it back",
+                manifest_path()
+            )))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks that the `logs` have all that `witness` records, and tells them what is committed.
 ///
 /// # Errors
 /// A file is missing or outdated.
 pub(super) fn check(
     witness: &Witness,
-    manifest: Option<&Manifest>,
     logs: &mut [GroupLog],
     is_joining: bool,
 ) -> Result<(), BootError> {
     let broken = |what| Err(BootError::Broken(what));
-    if let Some(revision) = witness.checkpoint
-        && manifest.is_none_or(|it| it.settled < revision)
-    {
-        return broken(format!(
-            "{}: the file is missing or outdated: the store had a checkpoint at revision \
-             {revision}; put it back",
-            manifest_path()
-        ));
-    }
     if witness.runs.is_none() && !is_joining {
         return broken(format!("{JOINING}: the file is missing"));
     }

@@ -54,7 +54,7 @@ pub fn save(dir: &Path, wal: Option<&Path>, path: &Path) -> Result<u64, Exit> {
     link_store(dir, wal, scratch.path())
         .map_err(|error| Exit::of_io(&dir.display().to_string(), &error))?;
     if !scratch.path().join(WAL_DIR).exists() {
-        let what = "holds no write-ahead log; give the member's --wal-dir";
+        let what = "holds no write-ahead log; give the member's --wal-dir, or use `stoa salvage`";
         return Err(Exit::BadConfig(format!(
             "{} {what}",
             wal.unwrap_or(dir).display()
@@ -88,6 +88,7 @@ fn check_has_store(dir: &Path) -> Result<(), Exit> {
         Ok(State::Etcd) => {
             "holds etcd's data; start etcd or Stoa on it and save from there".to_owned()
         }
+        Ok(State::Damaged) => "has lost its superblock; see `stoa salvage --help`".to_owned(),
         Ok(_) => "is not the data directory of a member".to_owned(),
         Err(error) => format!("cannot be read: {error}"),
     };

@@ -74,9 +74,10 @@ impl Joining {
         if told.values().any(|told| told.has_begun) {
             if told.values().any(|told| told.has_served) && !self.local.about.joins_existing {
                 return Err(Error::Identity(format!(
-                    "the data directory is empty, but member {:x} has served in cluster \
-                     {:x} before; put its data back, or start it with \
-                     --initial-cluster-state existing to copy the data from its peers",
+                    "the data directory is empty or newly restored, but member {:x} has served in \
+                     cluster {:x} before; put its data back, or start it with \
+                     --initial-cluster-state existing to copy the data from its peers; for a \
+                     restore, stop and restore all members",
                     self.local.about.member, self.local.about.cluster
                 )));
             }
