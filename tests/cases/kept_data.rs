@@ -18,7 +18,7 @@ mod interrupted;
 mod refused;
 
 /// The archives of one member that have an `expected.json`.
-const SINGLE: [&str; 20] = [
+const SINGLE: [&str; 21] = [
     "18bbda9a-deltas",
     "18bbda9a-torn",
     "7b7b9d8c-deltas",
@@ -39,9 +39,10 @@ const SINGLE: [&str; 20] = [
     "format3-stopped",
     "format3-torn",
     "format4-deltas",
+    "format5-torn",
 ];
 
-const CLUSTERS: [&str; 7] = [
+const CLUSTERS: [&str; 8] = [
     "18bbda9a-cluster",
     "7b7b9d8c-cluster",
     "7d54fb7b-cluster",
@@ -49,6 +50,7 @@ const CLUSTERS: [&str; 7] = [
     "format2-cluster",
     "format3-cluster",
     "format4-cluster",
+    "format5-cluster",
 ];
 
 const STANDBY: &str = "format3-standby";
@@ -100,6 +102,11 @@ fn format_3_stores_open() {
 #[test]
 fn format_4_store_opens() {
     opens_whole("format4-deltas");
+}
+
+#[test]
+fn format_5_store_opens() {
+    opens_whole("format5-torn");
 }
 
 #[test]
