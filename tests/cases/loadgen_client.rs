@@ -97,7 +97,7 @@ impl Certs {
 
     /// A TLS acceptor that requires client certificates if `mutual`.
     fn server(&self, mutual: bool) -> TlsAcceptor {
-        let provider = Arc::new(crypto::ring_provider());
+        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .unwrap();

@@ -14,7 +14,7 @@ pub fn config(authority: &TestCa, name: Option<&str>) -> ClientConfig {
     let certificate = |name| CertificateDer::from_pem_file(authority.file(&format!("{name}.pem")));
     let mut roots = RootCertStore::empty();
     roots.add(certificate("ca").unwrap()).unwrap();
-    let provider = Arc::new(crypto::ring_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider);
     let builder = builder.with_safe_default_protocol_versions().unwrap();
     let builder = builder.with_root_certificates(roots);

@@ -4,18 +4,19 @@ use std::sync::Arc;
 
 use rustls::Error;
 use rustls::crypto::KeyProvider;
-use rustls::crypto::ring::sign::any_supported_type;
-use rustls::pki_types::{PrivateKeyDer, alg_id};
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
+use rustls::pki_types::{AlgorithmIdentifier, PrivateKeyDer, alg_id};
 use rustls::sign::SigningKey;
 use x509_parser::asn1_rs::{Any, Class, Tag};
 
-use crate::P521Key;
 use crate::der::{encode, fields, trim_zeros};
 use crate::rsa::RsaKey;
+use crate::x509::WITHOUT_PARAMETERS;
 
 const SEQUENCE: u8 = 0x30;
 const OCTET_STRING: u8 = 0x04;
-const BIT_STRING: u8 = 0x03;
+
+const CURVES: [AlgorithmIdentifier; 3] = [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ECDSA_P521];
 
 /// Length of the encoded `ecPublicKey`, which precedes the curve in an algorithm identifier.
 const EC_PUBLIC_KEY_LEN: usize = 9;
@@ -39,14 +40,10 @@ pub fn load_key(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
     if let Ok(key) = any_supported_type(&PrivateKeyDer::Pkcs8(pkcs8.as_slice().into())) {
         return Some(key);
     }
-    if let Some(key) = P521Key::from_der(&pkcs8) {
-        return Some(Arc::new(key));
-    }
     Some(Arc::new(RsaKey::from_pkcs1(fields(&pkcs8)?.get(2)?.data)?))
 }
 
-/// Rewrites a key in PKCS #1, PKCS #8 or SEC 1 in the form that `ring` reads: PKCS #8 without
-/// attributes and, for ECDSA, with the public key.
+/// Rewrites a key in PKCS #1, PKCS #8 or SEC 1 as PKCS #8, without attributes or a public key.
 pub fn to_pkcs8(der: &[u8]) -> Option<Vec<u8>> {
     let all = fields(der)?;
     match all.get(1)?.tag() {
@@ -59,7 +56,8 @@ pub fn to_pkcs8(der: &[u8]) -> Option<Vec<u8>> {
             }
             match algorithm.strip_prefix(&alg_id::ECDSA_P256[..EC_PUBLIC_KEY_LEN]) {
                 Some(curve) => from_sec1(&fields(key)?, Some(curve).filter(|it| !it.is_empty())),
-                None => (*algorithm == *alg_id::ED25519).then(|| wrap(algorithm, key)),
+                None => (WITHOUT_PARAMETERS.iter().any(|it| **it == *algorithm))
+                    .then(|| wrap(algorithm, key)),
             }
         }
         _ => None,
@@ -72,33 +70,13 @@ fn wrap(algorithm: &[u8], key: &[u8]) -> Vec<u8> {
     encode(SEQUENCE, &[&version, &algorithm, &key])
 }
 
-/// Derives the public key from the scalar, since Java's keytool leaves it out. `curve` is the
-/// encoded name of the curve, if it is given outside the key.
+/// `curve` is the encoded name of the curve, if it is given outside the key.
 fn from_sec1(key: &[Any<'_>], curve: Option<&[u8]>) -> Option<Vec<u8>> {
     let is_curve = |it: &&Any<'_>| it.class() == Class::ContextSpecific && it.tag() == Tag(0);
     let curve = curve.or_else(|| Some(key.iter().find(is_curve)?.data))?;
-    // Some tools write the scalar as a number: shorter than the field, or with a sign byte.
-    let scalar = trim_zeros(key.get(1)?.data);
-    macro_rules! on_curve {
-        ($library:ident, $id:ident, $len:literal) => {
-            if *curve == alg_id::$id[EC_PUBLIC_KEY_LEN..] {
-                let padding = vec![0; usize::checked_sub($len, scalar.len())?];
-                let scalar = [&padding, scalar].concat();
-                let pair = $library::ecdsa::SigningKey::from_slice(&scalar).ok()?;
-                let public = pair.verifying_key().to_sec1_point(false);
-                return Some(wrap(&alg_id::$id, &to_sec1(&scalar, public.as_bytes())));
-            }
-        };
-    }
-    on_curve!(p256, ECDSA_P256, 32);
-    on_curve!(p384, ECDSA_P384, 48);
-    on_curve!(p521, ECDSA_P521, 66);
-    None
-}
-
-fn to_sec1(scalar: &[u8], public: &[u8]) -> Vec<u8> {
-    let (version, explicit_1) = ([2, 1, 1], 0xa1);
-    let scalar = encode(OCTET_STRING, &[scalar]);
-    let public = encode(explicit_1, &[&encode(BIT_STRING, &[&[0], public])]);
-    encode(SEQUENCE, &[&version, &scalar, &public])
+    let algorithm = CURVES.iter().find(|it| it[EC_PUBLIC_KEY_LEN..] == *curve)?;
+    // Some tools write the scalar as a number, with a sign byte.
+    let scalar = encode(OCTET_STRING, &[trim_zeros(key.get(1)?.data)]);
+    let version = [2, 1, 1];
+    Some(wrap(algorithm, &encode(SEQUENCE, &[&version, &scalar])))
 }

@@ -1,9 +1,8 @@
-//! The RSA keys that Go accepts and `ring` does not. `ring` signs only with two primes, 2048, 3072
-//! or 4096 bits and an exponent from 65537, and verifies only from 2048 bits.
+//! The RSA keys that Go accepts and AWS-LC does not: those under 2048 bits, and private keys of
+//! more than two primes.
 
 use std::sync::Arc;
 
-use ring::signature::{self, RsaParameters, UnparsedPublicKey};
 use rsa::sha2::{Sha256, Sha384, Sha512};
 use rsa::{BoxedUint, PrivateKey, PublicKey};
 use rustls::pki_types::{
@@ -13,56 +12,44 @@ use rustls::pki_types::{
 use rustls::sign::{Signer, SigningKey, public_key_to_spki};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
+use crate::Verifier;
 use crate::der::{encode, fields, trim_zeros, values};
 
 /// Go's smallest modulus, in bits.
 const BITS_MIN: usize = 1024;
 
-/// `ring`'s smallest modulus, in bits.
-const RING_BITS_MIN: usize = 2048;
+/// AWS-LC's smallest modulus, in bits.
+const USUAL_BITS_MIN: usize = 2048;
 
 /// One combination of padding and digest.
 #[derive(Debug)]
-pub struct Scheme {
-    pub scheme: SignatureScheme,
+struct Scheme {
+    scheme: SignatureScheme,
     id: AlgorithmIdentifier,
-    ring: &'static RsaParameters,
     verify: fn(&PublicKey, message: &[u8], signature: &[u8]) -> rsa::Result<()>,
     sign: fn(&PrivateKey, message: &[u8]) -> rsa::Result<Vec<u8>>,
 }
 
 macro_rules! scheme {
-    ($name:ident, $ring:ident, $verify:ident, $sign:ident, $digest:ident) => {
+    ($name:ident, $verify:ident, $sign:ident, $digest:ident) => {
         Scheme {
             scheme: SignatureScheme::$name,
             id: alg_id::$name,
-            ring: &signature::$ring,
             verify: |key, message, signature| key.$verify::<$digest>(message, signature),
             sign: |key, message| key.$sign::<$digest, _>(&mut rand::rng(), message),
         }
     };
-    (pss $name:ident, $ring:ident, $digest:ident) => {
-        scheme!($name, $ring, pss_verify, pss_sign_with_rng, $digest)
-    };
-    (pkcs1 $name:ident, $ring:ident, $digest:ident) => {
-        scheme!(
-            $name,
-            $ring,
-            pkcs1v15_verify,
-            pkcs1v15_sign_with_rng,
-            $digest
-        )
-    };
 }
 
 /// In order of preference. PSS with SHA-512 does not fit a key of 1024 bits.
-pub static SCHEMES: [Scheme; 6] = [
-    scheme!(pss RSA_PSS_SHA256, RSA_PSS_2048_8192_SHA256, Sha256),
-    scheme!(pss RSA_PSS_SHA384, RSA_PSS_2048_8192_SHA384, Sha384),
-    scheme!(pss RSA_PSS_SHA512, RSA_PSS_2048_8192_SHA512, Sha512),
-    scheme!(pkcs1 RSA_PKCS1_SHA256, RSA_PKCS1_2048_8192_SHA256, Sha256),
-    scheme!(pkcs1 RSA_PKCS1_SHA384, RSA_PKCS1_2048_8192_SHA384, Sha384),
-    scheme!(pkcs1 RSA_PKCS1_SHA512, RSA_PKCS1_2048_8192_SHA512, Sha512),
+#[rustfmt::skip]
+static SCHEMES: [Scheme; 6] = [
+    scheme!(RSA_PSS_SHA256, pss_verify, pss_sign_with_rng, Sha256),
+    scheme!(RSA_PSS_SHA384, pss_verify, pss_sign_with_rng, Sha384),
+    scheme!(RSA_PSS_SHA512, pss_verify, pss_sign_with_rng, Sha512),
+    scheme!(RSA_PKCS1_SHA256, pkcs1v15_verify, pkcs1v15_sign_with_rng, Sha256),
+    scheme!(RSA_PKCS1_SHA384, pkcs1v15_verify, pkcs1v15_sign_with_rng, Sha384),
+    scheme!(RSA_PKCS1_SHA512, pkcs1v15_verify, pkcs1v15_sign_with_rng, Sha512),
 ];
 
 /// The length of a big-endian number, in bits.
@@ -76,24 +63,35 @@ fn number(bytes: &[u8]) -> BoxedUint {
     BoxedUint::from_be_slice_vartime(trim_zeros(bytes))
 }
 
-impl SignatureVerificationAlgorithm for Scheme {
+/// A verifier like `usual`, which also takes RSA keys under 2048 bits if `usual` is for RSA.
+pub fn with_small_keys(usual: Verifier) -> Verifier {
+    match SCHEMES.iter().find(|it| it.id == usual.signature_alg_id()) {
+        Some(small) => Box::leak(Box::new(AnySize { usual, small })),
+        None => usual,
+    }
+}
+
+#[derive(Debug)]
+struct AnySize {
+    usual: Verifier,
+    small: &'static Scheme,
+}
+
+impl SignatureVerificationAlgorithm for AnySize {
     fn verify_signature(
         &self,
         key: &[u8],
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let is_valid = match fields(key).as_deref() {
-            Some([n, e]) if (BITS_MIN..RING_BITS_MIN).contains(&bits(n.data)) => {
-                let key = PublicKey::new(number(n.data), number(e.data));
-                key.is_ok_and(|key| (self.verify)(&key, message, signature).is_ok())
+        match fields(key).as_deref() {
+            Some([n, e]) if (BITS_MIN..USUAL_BITS_MIN).contains(&bits(n.data)) => {
+                PublicKey::new(number(n.data), number(e.data))
+                    .and_then(|key| (self.small.verify)(&key, message, signature))
+                    .map_err(|_| InvalidSignature)
             }
-            _ => {
-                let key = UnparsedPublicKey::new(self.ring, key);
-                key.verify(message, signature).is_ok()
-            }
-        };
-        is_valid.then_some(()).ok_or(InvalidSignature)
+            _ => self.usual.verify_signature(key, message, signature),
+        }
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {
@@ -101,11 +99,11 @@ impl SignatureVerificationAlgorithm for Scheme {
     }
 
     fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.id
+        self.small.id
     }
 }
 
-/// A private key that `ring` refuses.
+/// A private key that AWS-LC refuses.
 #[derive(Debug)]
 pub struct RsaKey {
     key: Arc<PrivateKey>,

@@ -15,7 +15,7 @@ use engine::ids::MemberId;
 use engine::level::LEVEL;
 use engine::mvcc::dump::DumpHead;
 use engine::node::frontend::dump::{Dump, NodeSnapshot};
-use ring::digest::{Context, SHA256};
+use aws_lc_rs::digest::{Context, SHA256};
 
 use super::bbolt::{TreeSize, Writer};
 use super::{accounts, etcd};

@@ -8,7 +8,7 @@ use std::sync::{LazyLock, OnceLock};
 use std::thread;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use ring::digest::{Context, Digest, SHA256};
+use aws_lc_rs::digest::{Context, Digest, SHA256};
 
 use super::bbolt::{BoltError, Bucket, Cursor, Database, Pair};
 use super::etcd;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use crypto::x509::Certificate;
-use rustls::crypto::ring::Ticketer;
+use rustls::crypto::aws_lc_rs::Ticketer;
 use rustls::server::ProducesTickets;
 
 use super::certificate::now;

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use crypto::x509::{self, Certificate, Role};
 use prost::Message;
 use proto::etcdserverpb as pb;
-use ring::signature::Ed25519KeyPair;
+use aws_lc_rs::signature::Ed25519KeyPair;
 use server::auth::jwt;
 use server::grpc::Method;
 use server::grpc::message::inflate;

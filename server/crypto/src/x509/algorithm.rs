@@ -5,13 +5,23 @@ use x509_parser::oid_registry as oids;
 use x509_parser::signature_algorithm::RsaSsaPssParams;
 use x509_parser::x509;
 
+/// The algorithms whose identifier has no parameters, and names both their keys and signatures.
+pub const WITHOUT_PARAMETERS: [AlgorithmIdentifier; 4] = [
+    alg_id::ED25519,
+    alg_id::ML_DSA_44,
+    alg_id::ML_DSA_65,
+    alg_id::ML_DSA_87,
+];
+
 /// The usual spelling of a signature algorithm. Tools differ in whether they write NULL parameters.
 pub fn recognize(id: &x509::AlgorithmIdentifier<'_>) -> Option<AlgorithmIdentifier> {
     if id.algorithm == oids::OID_PKCS1_RSASSAPSS {
         return pss(&RsaSsaPssParams::try_from(id.parameters.as_ref()?).ok()?);
     }
-    if id.algorithm == oids::OID_SIG_ED25519 {
-        return id.parameters.is_none().then_some(alg_id::ED25519);
+    // An encoded identifier begins with the tag and the length of its OID.
+    let is_named = |it: &AlgorithmIdentifier| it[2..] == *id.algorithm.as_bytes();
+    if let Some(usual) = WITHOUT_PARAMETERS.into_iter().find(is_named) {
+        return id.parameters.is_none().then_some(usual);
     }
     let known = [
         (oids::OID_PKCS1_SHA256WITHRSA, alg_id::RSA_PKCS1_SHA256),

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::path::Path;
 
-use crypto::P521Key;
-use ring::rand::SystemRandom;
-use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RsaKeyPair};
-use ring::{hmac, signature::UnparsedPublicKey};
+use aws_lc_rs::hmac;
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{
+    self, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _, RsaKeyPair, UnparsedPublicKey,
+};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 use x509_parser::x509::SubjectPublicKeyInfo;
 
@@ -24,7 +25,6 @@ enum Method {
         &'static signature::EcdsaSigningAlgorithm,
         &'static signature::EcdsaVerificationAlgorithm,
     ),
-    P521,
     Ed25519,
 }
 
@@ -49,7 +49,10 @@ impl Method {
                 let signing = &s::ECDSA_P384_SHA384_FIXED_SIGNING;
                 Self::Ecdsa(signing, &s::ECDSA_P384_SHA384_FIXED)
             }
-            "ES512" => Self::P521,
+            "ES512" => {
+                let signing = &s::ECDSA_P521_SHA512_FIXED_SIGNING;
+                Self::Ecdsa(signing, &s::ECDSA_P521_SHA512_FIXED)
+            }
             "EdDSA" => Self::Ed25519,
             _ => {
                 return Err(format!(
@@ -62,10 +65,9 @@ impl Method {
 
     /// Builds a signer from the contents of a private key or secret file.
     fn signer(self, pem: &[u8]) -> Result<Signer, String> {
-        let rejected = |error: ring::error::KeyRejected| {
+        let rejected = |error: aws_lc_rs::error::KeyRejected| {
             format!(
-                "invalid key for this sign-method ({error}); RSA keys must have 2048, 3072 or \
-                 4096 bits"
+                "invalid key for this sign-method ({error}); RSA keys must have 2048 to 8192 bits"
             )
         };
         let der = || crypto::pem::private_key(pem);
@@ -79,11 +81,7 @@ impl Method {
                 Signer::Rsa(RsaKeyPair::from_pkcs8(&der()?).map_err(rejected)?, encoding)
             }
             Self::Ecdsa(signing, _) => {
-                let pair = EcdsaKeyPair::from_pkcs8(signing, &der()?, &SystemRandom::new());
-                Signer::Ecdsa(pair.map_err(rejected)?)
-            }
-            Self::P521 => {
-                Signer::P521(P521Key::from_der(&der()?).ok_or("ES512 needs a P-521 key")?)
+                Signer::Ecdsa(EcdsaKeyPair::from_pkcs8(signing, &der()?).map_err(rejected)?)
             }
             Self::Ed25519 => {
                 let pair = Ed25519KeyPair::from_pkcs8_maybe_unchecked(&der()?);
@@ -96,7 +94,6 @@ impl Method {
     fn verify(self, public: &[u8], message: &[u8], signed: &[u8]) -> bool {
         let algorithm: &dyn signature::VerificationAlgorithm = match self {
             Self::Hmac(_) => return false,
-            Self::P521 => return crypto::verify_es512(public, message, signed),
             Self::Rsa(_, parameters) => parameters,
             Self::Ecdsa(_, algorithm) => algorithm,
             Self::Ed25519 => &signature::ED25519,
@@ -136,7 +133,6 @@ enum Signer {
     Hmac(hmac::Key),
     Rsa(RsaKeyPair, &'static dyn signature::RsaEncoding),
     Ecdsa(EcdsaKeyPair),
-    P521(P521Key),
     Ed25519(Ed25519KeyPair),
 }
 
@@ -146,7 +142,6 @@ impl Signer {
             Self::Hmac(_) => Vec::new(),
             Self::Rsa(pair, _) => pair.public_key().as_ref().to_vec(),
             Self::Ecdsa(pair) => pair.public_key().as_ref().to_vec(),
-            Self::P521(key) => key.public_point(),
             Self::Ed25519(pair) => pair.public_key().as_ref().to_vec(),
         }
     }
@@ -207,13 +202,12 @@ impl Keys {
         Some(match self.signer.as_ref()? {
             Signer::Hmac(key) => hmac::sign(key, message).as_ref().to_vec(),
             Signer::Rsa(pair, encoding) => {
-                let mut signature = vec![0; pair.public().modulus_len()];
+                let mut signature = vec![0; pair.public_modulus_len()];
                 pair.sign(*encoding, &random, message, &mut signature)
                     .ok()?;
                 signature
             }
             Signer::Ecdsa(pair) => pair.sign(&random, message).ok()?.as_ref().to_vec(),
-            Signer::P521(key) => key.sign_es512(message),
             Signer::Ed25519(pair) => pair.sign(message).as_ref().to_vec(),
         })
     }

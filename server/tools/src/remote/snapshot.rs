@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use client::{Keep, Status};
 use proto::etcdserverpb as pb;
-use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use server::net::outgoing::within;
 use server::rpc::method::Method;
 use server::sizing::memory::FileLimit;
