@@ -54,21 +54,12 @@ fn parse(bytes: &[u8]) -> Result<Value, String> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(format!("it is larger than {} MiB", FILE_BYTES_MAX >> 20));
     }
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16_lossy(&units)
-    };
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [_, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, ..] => utf16(u16::from_be_bytes),
-        // A Windows code page spoils only characters in prose, such as the µ of a verdict.
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    };
-    let text = text.trim_start_matches('\u{feff}');
+    // A Windows code page spoils only characters in prose, such as the µ of a verdict.
+    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
     if text.trim().is_empty() {
         return Err("it is empty".to_owned());
     }
-    match serde_json::from_str::<Value>(text) {
+    match serde_json::from_str::<Value>(&text) {
         Ok(json) if json["format"] != FORMAT => Err(format!("its \"format\" is not \"{FORMAT}\"")),
         Ok(json) if json["version"].is_number() => Ok(json),
         Ok(json) => Err(clean(&format!(

@@ -52,15 +52,7 @@ fn boundary<'a>(line: &'a str, prefix: &str) -> Option<&'a str> {
 }
 
 fn text(file: &[u8]) -> String {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = file.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16_lossy(&units)
-    };
-    let text = match file {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(file).into_owned(),
-    };
+    let (text, ..) = encoding_rs::UTF_8.decode(file);
     // Concatenated files have byte order marks in the middle, and may lack the newline between.
     let text = text.replace('\u{feff}', "").replace("\r\n", "\n");
     text.replace("----------BEGIN ", "-----\n-----BEGIN ")
