@@ -95,7 +95,7 @@ fn measure(args: &Args, kind: &Kind) -> Result<Figures, Failure> {
     let canary = start_canary();
     let compacted = wait(async { age(args, &Channel::connect(&options, 0).await?, member).await })?;
     let mut figures = vec![
-        ("MB written".to_owned(), io_mb(pid, "write_bytes:")?),
+        ("MB written".to_owned(), io_mb(pid, |it| it.write_bytes)?),
         ("CPU for that, s".to_owned(), cpu_s(member)?),
     ];
     figures.extend(felt("writes and compactions", canary)?);
@@ -114,7 +114,7 @@ fn measure(args: &Args, kind: &Kind) -> Result<Figures, Failure> {
                 began.elapsed().as_secs_f64(),
                 cpu_s(member)?,
                 disk.reads()? as f64,
-                io_mb(pid, "read_bytes:")?,
+                io_mb(pid, |it| it.read_bytes)?,
             ])
         };
         let before = now()?;
@@ -259,7 +259,7 @@ async fn wait_until_quiet(args: &Args, member: &Target) -> Result<(), Failure> {
     // The steady client keeps the CPU from resting, but writes little.
     let (pid, quiet) = (member.process().pid(), if args.steady { 5.0 } else { 0.03 });
     let work = || match args.steady {
-        true => io_mb(pid, "write_bytes:"),
+        true => io_mb(pid, |it| it.write_bytes),
         false => cpu_s(member),
     };
     loop {

@@ -29,6 +29,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use procfs::process::{Io, Process};
 use loadgen::client::{Channel, Options, Status};
 use testkit::peer::{self, Tool};
 use testkit::target::Target;
@@ -153,14 +154,9 @@ fn measured_time(text: &str) -> Result<Duration, String> {
     time.ok_or("must be longer than 0s".to_owned())
 }
 
-/// A counter of a process's I/O since its start, such as `read_bytes:`.
-fn io_mb(pid: u32, field: &str) -> Result<f64, Failure> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/io"))?;
-    let bytes = text
-        .lines()
-        .find_map(|it| it.strip_prefix(field))
-        .ok_or("the kernel does not count I/O")?;
-    Ok(bytes.trim().parse::<f64>()? / 1e6)
+/// A counter of a process's I/O since its start, in MB.
+fn io_mb(pid: u32, counter: fn(Io) -> u64) -> Result<f64, Failure> {
+    Ok(counter(Process::new(pid as i32)?.io()?) as f64 / 1e6)
 }
 
 /// The space that `path` and all below it take. The server may remove files meanwhile.

@@ -44,7 +44,7 @@ pub struct Args {
 }
 
 pub fn run(args: &Args) -> Result<(), Failure> {
-    check_isolated(&fs::read_to_string("/proc/self/net/dev")?)?;
+    check_isolated(procfs::net::dev_status()?.keys().map(String::as_str))?;
     let (stop, mut results) = (Stop::listen()?, Results::default());
     for round in 0..usize::from(args.rounds) {
         for side in [[ETCD, STOA], [STOA, ETCD]][round % 2] {
@@ -72,11 +72,8 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 }
 
 /// `devices` has a line with a colon for each network interface.
-fn check_isolated(devices: &str) -> Result<(), String> {
-    let mut names = devices
-        .lines()
-        .filter_map(|line| Some(line.split_once(':')?.0.trim()));
-    match names.find(|name| *name != "lo") {
+fn check_isolated<'a>(devices: impl IntoIterator<Item = &'a str>) -> Result<(), String> {
+    match devices.into_iter().find(|name| *name != "lo") {
         None => Ok(()),
         Some(name) => Err(format!(
             "mem_etcd would listen on {name}: run `unshare --net` and `ip link set lo up` first"
@@ -134,8 +131,7 @@ fn table(results: &Results) -> String {
 #[test]
 #[ignore = "tests/run release"]
 fn refuses_a_network_with_more_than_loopback() {
-    let alone = "Inter-|   Receive\n face |bytes\n    lo:       0\n";
-    assert_eq!(check_isolated(alone), Ok(()));
-    let refused = check_isolated(&format!("{alone}  eth0: 5\n"));
+    assert_eq!(check_isolated(["lo"]), Ok(()));
+    let refused = check_isolated(["lo", "eth0"]);
     assert!(refused.is_err_and(|why| why.contains("listen on eth0")));
 }

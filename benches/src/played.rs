@@ -267,7 +267,7 @@ fn measure(args: &Args, server: Server, nodes: u32) -> Result<(bool, Vec<String>
     // If etcd has read much, the kernel has dropped its file from the cache.
     row.push(format!(
         "{:.0}",
-        io_mb(members[0].process().pid(), "read_bytes:")?
+        io_mb(members[0].process().pid(), |it| it.read_bytes)?
     ));
     // With TLS, etcd's client port serves no metrics.
     row.push(if args.tls && !members[0].is_stoa() {

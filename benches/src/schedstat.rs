@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
+use procfs::FromRead as _;
+use procfs::process::Schedstat;
+
 /// A thread's counters vanish with it. io_uring's workers idle for longer than this before they
 /// exit, so reading this often misses none of their work.
 pub const READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,10 +62,9 @@ impl Schedstat {
 
 /// `None` if the thread has just exited.
 fn of_thread(dir: &Path) -> Option<Scheduled> {
-    let text = fs::read_to_string(dir.join("schedstat")).ok()?;
-    let field = |at| text.split_whitespace().nth(at)?.parse().ok();
+    let counts = Schedstat::from_file(dir.join("schedstat")).ok()?;
     Some(Scheduled {
-        cpu_ns: field(0)?,
-        wake_ups: field(2)?,
+        cpu_ns: counts.sum_exec_runtime,
+        wake_ups: counts.pcount,
     })
 }

@@ -2,11 +2,14 @@
 //! `/proc/self/mountinfo`, for the server's first start and for `stoa-loadgen disk`. The kernel's
 //! data is often wrong for virtual disks.
 
+use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use serde::Serialize;
+
+use crate::mounts::{self, MountInfo};
 
 /// How many file systems are followed downwards. In a container, a path that the kernel reports may
 /// lead back to the same one.
@@ -100,25 +103,6 @@ pub struct Device {
     pub unknown: Vec<String>,
 }
 
-/// A line of `mountinfo`.
-#[derive(Debug, PartialEq, Eq)]
-struct Mount {
-    device: (u32, u32),
-    point: PathBuf,
-    options: String,
-    file_system: String,
-    source: String,
-}
-
-impl Mount {
-    /// The directory that an overlay writes to.
-    fn upper_dir(&self) -> Option<PathBuf> {
-        let mut options = self.options.split(',');
-        let dir = options.find_map(|option| option.strip_prefix("upperdir="))?;
-        Some(PathBuf::from(unescaped(dir))).filter(|dir| dir.is_absolute())
-    }
-}
-
 impl Device {
     /// Inspects the device that holds `dir`.
     ///
@@ -138,16 +122,15 @@ impl Device {
     /// Like [`Device::behind`], with `/proc` and `/sys` under `root`. Follows overlays and loop
     /// devices down through at most `depth` further file systems.
     fn inspect(root: &Path, dir: &Path, number: (u32, u32), depth: usize) -> Device {
-        let mounts = attribute(root, "proc/self/mountinfo").unwrap_or_default();
-        let mount = mount_of(&mounts, dir, number);
+        let mount = mount_of(root, dir, number);
         let below = |path: &Path| Device::of_path(root, path, depth.checked_sub(1)?).ok();
         let mut device = Device {
-            file_system: mount.as_ref().map(|mount| mount.file_system.clone()),
-            source: mount.as_ref().map(|mount| mount.source.clone()),
-            mount_options: mount.as_ref().map(|mount| mount.options.clone()),
+            file_system: mount.as_ref().map(|mount| mount.fs_type.clone()),
+            source: mount.as_ref().map(source_of),
+            mount_options: mount.as_ref().map(options_of),
             ..Device::default()
         };
-        let upper = mount.as_ref().and_then(Mount::upper_dir);
+        let upper = mount.as_ref().and_then(upper_dir);
         if let Some(upper) = upper.and_then(|upper| below(&upper)) {
             return Device {
                 mount_options_below: upper.all_mount_options().cloned().collect(),
@@ -306,64 +289,42 @@ impl Device {
 
 /// Finds the deepest mount that contains `dir`, preferring those with its device number. On btrfs
 /// and overlays the numbers do not match.
-fn mount_of(mounts: &str, dir: &Path, number: (u32, u32)) -> Option<Mount> {
-    let above: Vec<Mount> = mounts
-        .lines()
-        .filter_map(parse_mount)
-        .filter(|mount| dir.starts_with(&mount.point))
-        .collect();
+fn mount_of(root: &Path, dir: &Path, (major, minor): (u32, u32)) -> Option<MountInfo> {
+    let number = format!("{major}:{minor}");
+    let all = mounts::read(root).into_iter();
     // `max_by_key` picks the last on a tie, which is right: a later mount hides an earlier one.
-    let same = |mount: &Mount| mount.device == number;
-    let depth = |mount: &Mount| mount.point.components().count();
-    above
-        .into_iter()
-        .max_by_key(|mount| (same(mount), depth(mount)))
+    all.filter(|it| dir.starts_with(&it.mount_point))
+        .max_by_key(|it| (it.majmin == number, it.mount_point.components().count()))
 }
 
-fn parse_mount(line: &str) -> Option<Mount> {
-    let (left, right) = line.split_once(" - ")?;
-    let left: Vec<&str> = left.split(' ').collect();
-    let right: Vec<&str> = right.split(' ').collect();
-    let (major, minor) = left.get(2)?.split_once(':')?;
-    Some(Mount {
-        device: (major.parse().ok()?, minor.parse().ok()?),
-        point: PathBuf::from(unescaped(left.get(4)?)),
-        options: format!("{},{}", left.get(5)?, right.get(2)?),
-        file_system: (*right.first()?).to_owned(),
-        source: unescaped(right.get(1)?),
-    })
+fn source_of(mount: &MountInfo) -> String {
+    mount.mount_source.as_deref().unwrap_or("none").to_owned()
 }
 
-/// Decodes the octal escapes that `mountinfo` uses for spaces and other special characters.
-fn unescaped(text: &str) -> String {
-    let mut out = Vec::new();
-    let mut rest = text.as_bytes();
-    while let [first, tail @ ..] = rest {
-        let digits = tail
-            .get(..3)
-            .and_then(|digits| std::str::from_utf8(digits).ok());
-        match digits.and_then(|digits| u8::from_str_radix(digits, 8).ok()) {
-            Some(byte) if *first == b'\\' => {
-                out.push(byte);
-                rest = &tail[3..];
-            }
-            _ => {
-                out.push(*first);
-                rest = tail;
-            }
-        }
-    }
-    String::from_utf8_lossy(&out).into_owned()
+/// The options of a mount and of its file system, sorted and separated by commas.
+fn options_of(mount: &MountInfo) -> String {
+    let all = mount.mount_options.iter().chain(&mount.super_options);
+    let all = all.map(|(name, value)| match value {
+        Some(value) => format!("{name}={value}"),
+        None => name.clone(),
+    });
+    Vec::from_iter(BTreeSet::from_iter(all)).join(",")
+}
+
+/// The directory that an overlay writes to.
+fn upper_dir(mount: &MountInfo) -> Option<PathBuf> {
+    let dir = mount.super_options.get("upperdir")?.as_ref()?;
+    Some(PathBuf::from(dir)).filter(|dir| dir.is_absolute())
 }
 
 /// The directory of the whole disk in `/sys`.
-fn place_of(root: &Path, number: (u32, u32), mount: Option<&Mount>) -> Option<PathBuf> {
+fn place_of(root: &Path, number: (u32, u32), mount: Option<&MountInfo>) -> Option<PathBuf> {
     let (major, minor) = number;
     let by_number = root.join(format!("sys/dev/block/{major}:{minor}"));
     if by_number.exists() {
         return whole_disk(root, &by_number);
     }
-    let source = Path::new(&mount?.source).strip_prefix("/dev").ok()?;
+    let source = Path::new(mount?.mount_source.as_ref()?).strip_prefix("/dev").ok()?;
     let real = fs::canonicalize(root.join("dev").join(source)).ok()?;
     whole_disk(root, &root.join("sys/class/block").join(real.file_name()?))
 }

@@ -4,6 +4,7 @@
 
 mod choose;
 pub mod device;
+pub mod mounts;
 mod profile;
 
 pub use choose::{Choice, Durable};

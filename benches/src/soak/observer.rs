@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::{join, join_all, join3};
 use loadgen::client::{Slot, metrics, within};
+use procfs::process::Process;
 use procfs::{CurrentSI, KernelStats};
 use testkit::client::pb;
 use testkit::process::usage_of;
@@ -107,7 +108,6 @@ async fn cache_bytes(host: &Host) -> Option<u64> {
             .ok()??;
         return metrics::value(&page, "stoa_memory_cache_bytes").map(|it| it as u64);
     }
-    let status = std::fs::read_to_string(format!("/proc/{}/status", host.pid()?)).ok()?;
-    let kib = status.lines().find_map(|it| it.strip_prefix("RssFile:"))?;
-    Some(kib.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+    let status = Process::new(host.pid()? as i32).and_then(|it| it.status());
+    Some(status.ok()?.rssfile? << 10)
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use procfs::{CpuInfo, FromRead as _, FromReadSI as _, KernelStats, Meminfo, current_system_info};
 use serde::Serialize;
 
 use crate::report::number;
@@ -59,28 +60,24 @@ impl Machine {
     fn read_below(root: &Path) -> Machine {
         let text = |path: &str| std::fs::read_to_string(root.join(path)).ok();
         let uname = rustix::system::uname();
-        let cpuinfo = text("proc/cpuinfo").unwrap_or_default();
+        let cpus = CpuInfo::from_file(root.join("proc/cpuinfo")).ok();
+        let of_first = |name| cpus.as_ref()?.get_field(0, name);
+        let memory = Meminfo::from_file(root.join("proc/meminfo"));
         let product = product(text);
         Machine {
             host: None,
             system: text("etc/os-release").as_deref().and_then(pretty_name),
             kernel: uname.release().to_string_lossy().into(),
             architecture: uname.machine().to_string_lossy().into(),
-            cpu_model: field(&cpuinfo, "model name").map(str::to_owned),
+            cpu_model: of_first("model name").map(str::to_owned),
             cpus: std::thread::available_parallelism().map_or(1, |n| n.get()),
-            cpus_online: Some(
-                cpuinfo
-                    .lines()
-                    .filter(|line| is_field(line, "processor"))
-                    .count(),
-            )
-            .filter(|&n| n > 0),
-            cores: cores(&cpuinfo),
-            memory_bytes: text("proc/meminfo").as_deref().and_then(memory),
-            is_virtual: is_virtual(&cpuinfo, product.as_deref()),
+            cpus_online: cpus.as_ref().map(CpuInfo::num_cores),
+            cores: cpus.as_ref().and_then(cores),
+            memory_bytes: memory.ok().map(|it| it.mem_total),
+            is_virtual: is_virtual(of_first("flags"), product.as_deref()),
             product,
             cpu_governor: governors(&root.join("sys/devices/system/cpu")),
-            booted: text("proc/stat").as_deref().and_then(booted),
+            booted: booted(&root.join("proc/stat")),
         }
     }
 
@@ -123,15 +120,6 @@ impl Machine {
     }
 }
 
-fn is_field(line: &str, name: &str) -> bool {
-    line.split(':').next().is_some_and(|key| key.trim() == name)
-}
-
-fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    let line = text.lines().find(|line| is_field(line, name))?;
-    line.split_once(':').map(|(_, value)| value.trim())
-}
-
 fn pretty_name(os_release: &str) -> Option<String> {
     let line = os_release
         .lines()
@@ -140,24 +128,15 @@ fn pretty_name(os_release: &str) -> Option<String> {
 }
 
 /// Counts distinct (package, core ID) pairs.
-fn cores(cpuinfo: &str) -> Option<usize> {
-    let processors = cpuinfo.split("\n\n");
-    let pair = |text: &str| {
-        let package = field(text, "physical id")?.to_owned();
-        Some((package, field(text, "core id")?.to_owned()))
-    };
-    let cores: BTreeSet<_> = processors.filter_map(pair).collect();
+fn cores(cpus: &CpuInfo) -> Option<usize> {
+    let pair = |cpu| cpus.physical_id(cpu).zip(cpus.get_field(cpu, "core id"));
+    let cores: BTreeSet<_> = (0..cpus.num_cores()).filter_map(pair).collect();
     Some(cores.len()).filter(|&n| n > 0)
 }
 
-fn memory(meminfo: &str) -> Option<u64> {
-    let kib = field(meminfo, "MemTotal")?.strip_suffix("kB")?;
-    kib.trim().parse::<u64>().ok().map(|kib| kib << 10)
-}
-
-fn booted(stat: &str) -> Option<String> {
-    let seconds = stat.lines().find_map(|line| line.strip_prefix("btime "))?;
-    let since = Duration::from_secs(seconds.trim().parse().ok()?);
+fn booted(stat: &Path) -> Option<String> {
+    let stat = KernelStats::from_file(stat, current_system_info()).ok()?;
+    let since = Duration::from_secs(stat.btime);
     // An unset clock can give a date too large to format.
     let at = UNIX_EPOCH
         .checked_add(since)
@@ -184,13 +163,12 @@ fn product(text: impl Fn(&str) -> Option<String>) -> Option<String> {
 
 /// Checks the firmware product name, then the x86 `hypervisor` flag. `None` if neither is
 /// conclusive.
-fn is_virtual(cpuinfo: &str, product: Option<&str>) -> Option<bool> {
+fn is_virtual(flags: Option<&str>, product: Option<&str>) -> Option<bool> {
     let product = product.map(str::to_lowercase);
     if product.is_some_and(|p| VIRTUAL_PRODUCTS.iter().any(|word| p.contains(word))) {
         return Some(true);
     }
-    let flags = field(cpuinfo, "flags")?;
-    Some(flags.split_whitespace().any(|flag| flag == "hypervisor"))
+    Some(flags?.split_whitespace().any(|flag| flag == "hypervisor"))
 }
 
 fn governors(cpus: &Path) -> Option<String> {

@@ -5,9 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use procfs::{FromRead as _, ProcessCGroup, ProcessCGroups};
+
 /// The mounts are read once, since a host may have thousands.
-static MOUNTS: LazyLock<Vec<Mount>> =
-    LazyLock::new(|| mounts(&fs::read_to_string("/proc/self/mountinfo").unwrap_or_default()));
+static MOUNTS: LazyLock<Vec<Mount>> = LazyLock::new(|| mounts(Path::new("/")));
 
 /// A cgroup that has a memory limit.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,8 +37,18 @@ struct Mount {
 /// The limits below `machine_bytes`. `None` if the cgroups cannot be read, as when descriptors have
 /// run out.
 pub(super) fn limits(machine_bytes: u64) -> Option<Vec<Limit>> {
-    let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
-    Some(limits_of(&groups, &MOUNTS, machine_bytes))
+    Some(limits_of(&own()?, &MOUNTS, machine_bytes))
+}
+
+/// The cgroups of this process, one in each hierarchy.
+pub(super) fn own() -> Option<Vec<ProcessCGroup>> {
+    Some(ProcessCGroups::from_file("/proc/self/cgroup").ok()?.0)
+}
+
+/// Cgroups from the text of `/proc/self/cgroup`.
+#[cfg(test)]
+pub(super) fn parsed(text: &str) -> Vec<ProcessCGroup> {
+    ProcessCGroups::from_read(text.as_bytes()).unwrap().0
 }
 
 impl Limit {
@@ -59,23 +70,19 @@ impl Limit {
     }
 }
 
-/// The cgroup file systems in `/proc/self/mountinfo`, or else the usual ones.
-fn mounts(mountinfo: &str) -> Vec<Mount> {
-    let path = |escaped: &str| PathBuf::from(escaped.replace("\\040", " "));
-    let mount = |line: &str| {
-        let (place, file_system) = line.split_once(" - ")?;
-        let (mut place, mut file_system) = (place.split(' ').skip(3), file_system.split(' '));
-        let version = match (file_system.next()?, file_system.nth(1)?) {
-            ("cgroup2", _) => Version::Two,
-            ("cgroup", options) if names_memory(options) => Version::One,
-            _ => return None,
-        };
-        let (root, dir) = (path(place.next()?), path(place.next()?));
-        Some((dir.clone(), Mount { dir, root, version }))
-    };
+/// The cgroup file systems that `/proc` below `root` lists, or else the usual ones.
+fn mounts(root: &Path) -> Vec<Mount> {
     // A later mount hides an earlier one at the same place.
     let mut visible = BTreeMap::new();
-    visible.extend(mountinfo.lines().filter_map(mount));
+    for mount in tuning::mounts::read(root) {
+        let version = match mount.fs_type.as_str() {
+            "cgroup2" => Version::Two,
+            "cgroup" if mount.super_options.contains_key("memory") => Version::One,
+            _ => continue,
+        };
+        let (dir, root) = (mount.mount_point, mount.root.into());
+        visible.insert(dir.clone(), Mount { dir, root, version });
+    }
     if visible.is_empty() {
         let usual = [
             ("/sys/fs/cgroup/memory", Version::One),
@@ -90,24 +97,19 @@ fn mounts(mountinfo: &str) -> Vec<Mount> {
     visible.into_values().collect()
 }
 
-fn names_memory(controllers: &str) -> bool {
-    controllers.split(',').any(|name| name == "memory")
-}
-
-/// Those of the cgroups in `groups`, which is `/proc/self/cgroup`, and of their ancestors.
-fn limits_of(groups: &str, mounts: &[Mount], machine_bytes: u64) -> Vec<Limit> {
+/// The limits of `groups` and of their ancestors.
+fn limits_of(groups: &[ProcessCGroup], mounts: &[Mount], machine_bytes: u64) -> Vec<Limit> {
     let mut limits = Vec::new();
-    for line in groups.lines() {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (version, group) = match (fields.next(), fields.next()) {
+    for group in groups {
+        let version = match &group.controllers[..] {
             // The unified hierarchy has no list of controllers.
-            (Some(""), Some(group)) => (Version::Two, Path::new(group)),
-            (Some(names), Some(group)) if names_memory(names) => (Version::One, Path::new(group)),
+            [] => Version::Two,
+            names if names.iter().any(|it| it == "memory") => Version::One,
             _ => continue,
         };
         for mount in mounts.iter().filter(|it| it.version == version) {
             // A mount of another cgroup says nothing about this process.
-            let Some(below) = mount.place_of(group) else {
+            let Some(below) = mount.place_of(Path::new(&group.pathname)) else {
                 continue;
             };
             let found = below.ancestors().filter_map(|it| mount.limit_at(it));

@@ -13,8 +13,10 @@ use std::path::Path;
 use std::{fs, thread};
 
 use runtime::executor::Pinning;
+use procfs::ProcessCGroup;
 use rustix::thread::CpuSet;
 
+use super::cgroups;
 use crate::config::PinCores;
 
 /// Lists the CPUs that the kernel reserves for pinned threads.
@@ -35,12 +37,12 @@ pub struct Chosen {
 /// whole host. Capped by `most`, and by the container's CPU quota, since additional executors would
 /// only be throttled.
 pub(super) fn count(asked: PinCores, most: u16) -> u16 {
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let groups = cgroups::own().unwrap_or_default();
     let quota = thread::available_parallelism().map_or(usize::MAX, NonZero::get);
     count_on(asked, &allowed(), quota, &groups, Path::new("/sys")).min(most)
 }
 
-fn count_on(asked: PinCores, allowed: &[usize], quota: usize, groups: &str, sys: &Path) -> u16 {
+fn count_on(asked: PinCores, allowed: &[usize], quota: usize, groups: &[ProcessCGroup], sys: &Path) -> u16 {
     let has_own = are_isolated(allowed, sys) || is_exclusive(groups, sys);
     let online = fs::read_to_string(sys.join(ONLINE)).unwrap_or_default();
     let is_part = allowed.len() < list(&online).len();
@@ -69,17 +71,17 @@ fn by_core(cpus: &[usize], sys: &Path) -> (Vec<usize>, usize) {
 
 /// `most` is the cap on the default number of executors.
 pub(super) fn choose(asked: PinCores, cores: u16, most: u16) -> Chosen {
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let groups = cgroups::own().unwrap_or_default();
     decide(asked, cores, most, &allowed(), &groups, Path::new("/sys"))
 }
 
-/// `allowed` are the CPUs this process may use, `groups` is `/proc/self/cgroup`, `sys` is `/sys`.
+/// `allowed` are the CPUs this process may use, `groups` its cgroups, `sys` is `/sys`.
 fn decide(
     asked: PinCores,
     cores: u16,
     most: u16,
     allowed: &[usize],
-    groups: &str,
+    groups: &[ProcessCGroup],
     sys: &Path,
 ) -> Chosen {
     let count = usize::from(cores);
@@ -128,9 +130,10 @@ fn are_isolated(cpus: &[usize], sys: &Path) -> bool {
 }
 
 /// Whether this process's cgroup is a cpuset partition without load balancing.
-fn is_isolated_partition(groups: &str, sys: &Path) -> bool {
-    let mut paths = groups.lines().filter_map(|line| line.strip_prefix("0::/"));
-    paths.any(|path| {
+fn is_isolated_partition(groups: &[ProcessCGroup], sys: &Path) -> bool {
+    let mut unified = groups.iter().filter(|it| it.controllers.is_empty());
+    unified.any(|group| {
+        let path = group.pathname.trim_start_matches('/');
         let file = sys.join(GROUPS).join(path).join("cpuset.cpus.partition");
         fs::read_to_string(file).is_ok_and(|kind| kind.trim() == "isolated")
     })
@@ -138,24 +141,20 @@ fn is_isolated_partition(groups: &str, sys: &Path) -> bool {
 
 /// Whether this process's cgroup has an exclusive cpuset. The root cgroup does not count, because
 /// it is shared.
-fn is_exclusive(groups: &str, sys: &Path) -> bool {
+fn is_exclusive(groups: &[ProcessCGroup], sys: &Path) -> bool {
     let mount = sys.join(GROUPS);
-    groups.lines().any(|line| {
-        let mut fields = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else {
-            return false;
-        };
-        let path = path.trim_start_matches('/');
+    groups.iter().any(|group| {
+        let path = group.pathname.trim_start_matches('/');
         let says = |dir: &Path, file: &str| {
             fs::read_to_string(dir.join(path).join(file)).unwrap_or_default()
         };
-        match controllers {
+        match &group.controllers[..] {
             // The unified hierarchy has no list of controllers, and no such file at its root.
-            "" => {
+            [] => {
                 let partition = says(&mount, "cpuset.cpus.partition");
                 matches!(partition.trim(), "root" | "isolated")
             }
-            _ if path.is_empty() || !controllers.split(',').any(|name| name == "cpuset") => false,
+            names if path.is_empty() || !names.iter().any(|name| name == "cpuset") => false,
             _ => says(&mount.join("cpuset"), "cpuset.cpu_exclusive").trim() == "1",
         }
     })

@@ -1,6 +1,6 @@
 //! Determines the usable memory from physical RAM, cgroup limits, and what other processes use.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -8,6 +8,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use procfs::process::StatM;
+use procfs::{Current as _, FromRead as _, Meminfo};
 use runtime::disk::{size_in_memory, used_bytes};
 
 use super::cgroups;
@@ -37,10 +39,8 @@ pub fn resident() -> u64 {
     let pages = || {
         let mut line = [0; 128];
         let len = STATM.as_ref()?.read_at(&mut line, 0).ok()?;
-        let mut fields = str::from_utf8(&line[..len]).ok()?.split(' ').skip(1);
-        let mut next = || fields.next()?.parse::<u64>().ok();
-        let (resident, of_files) = (next()?, next()?);
-        resident.checked_sub(of_files)
+        let pages = StatM::from_read(&line[..len]).ok()?;
+        pages.resident.checked_sub(pages.shared)
     };
     pages().unwrap_or(0) * rustix::param::page_size() as u64
 }
@@ -125,14 +125,9 @@ pub struct Host {
 
 impl Host {
     fn read() -> Option<Self> {
-        let info = fs::read_to_string("/proc/meminfo").ok()?;
-        let line = info
-            .lines()
-            .find_map(|it| it.strip_prefix("MemAvailable:"))?;
-        let kib: u64 = line.split_whitespace().next()?.parse().ok()?;
         Some(Self {
             total: machine(),
-            available: kib << 10,
+            available: Meminfo::current().ok()?.mem_available?,
         })
     }
 }

@@ -53,7 +53,7 @@ fn partition_uses_parent_disk_and_deepest_mount() {
     assert_eq!(device.file_system.as_deref(), Some("xfs"));
     assert_eq!(
         device.mount_options.as_deref(),
-        Some("rw,noatime,rw,nobarrier")
+        Some("noatime,nobarrier,rw")
     );
     assert_eq!(device.rotational, Some(true));
     assert_eq!(device.scheduler.as_deref(), Some("mq-deadline"));

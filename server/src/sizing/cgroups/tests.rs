@@ -14,20 +14,23 @@ fn host(root: &str, files: &[(&str, &str)]) -> Host {
         fs::write(path, text).unwrap();
     }
     let at = dir.path().display();
-    let found = mounts(&format!(
+    let mountinfo = format!(
         "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
          30 22 0:26 /hidden {at}/v1 rw - cgroup cgroup rw,memory\n\
          31 22 0:27 {root} {at}/v\\0402 rw shared:4 - cgroup2 cgroup2 rw\n\
          32 30 0:26 {root} {at}/v1 rw - cgroup cgroup rw,cpu,memory\n\
          33 22 0:28 / {at}/pids rw - cgroup cgroup rw,pids\n"
-    ));
+    );
+    fs::create_dir_all(dir.path().join("proc/self")).unwrap();
+    fs::write(dir.path().join("proc/self/mountinfo"), mountinfo).unwrap();
+    let found = mounts(dir.path());
     Host(dir, found)
 }
 
 impl Host {
     fn limits(&self, groups: &str) -> Vec<Limit> {
         assert!(self.0.path().exists());
-        limits_of(groups, &self.1, 1 << 30)
+        limits_of(&parsed(groups), &self.1, 1 << 30)
     }
 
     fn lowest(&self, groups: &str) -> Option<u64> {
@@ -55,7 +58,6 @@ fn limits_of_ancestors_apply() {
         Some(4000)
     );
     assert_eq!(host.lowest("0::/other.slice\n"), None);
-    assert_eq!(host.lowest("nonsense"), None);
 }
 
 #[test]

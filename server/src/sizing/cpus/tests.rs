@@ -16,7 +16,7 @@ fn host(files: &[(&str, &str)]) -> tempfile::TempDir {
 /// Whether two cores on CPUs 2 and 3 are pinned.
 fn is_pinned(files: &[(&str, &str)], groups: &str) -> bool {
     let host = host(files);
-    let chosen = decide(PinCores::Auto, 2, 32, &[2, 3], groups, host.path());
+    let chosen = decide(PinCores::Auto, 2, 32, &[2, 3], &cgroups::parsed(groups), host.path());
     match chosen.pinning {
         Pinning::Cpus(cpus) => {
             assert_eq!(cpus, [2, 3]);
@@ -61,7 +61,7 @@ fn exclusive_cpus_are_pinned() {
 #[test]
 fn explicit_pin_setting_is_honoured() {
     let host = host(&[(ISOLATED, "0-7\n")]);
-    let of = |asked, cores| decide(asked, cores, 32, &[2, 3], "", host.path()).pinning;
+    let of = |asked, cores| decide(asked, cores, 32, &[2, 3], &[], host.path()).pinning;
     assert_eq!(of(PinCores::Never, 2), Pinning::Unbound);
     assert_eq!(of(PinCores::Always, 1), Pinning::Cpus(vec![2]));
     // With more cores than CPUs, executor startup fails and reports both numbers.
@@ -79,7 +79,7 @@ fn executors_are_spread_over_isolated_cpus() {
                 cores,
                 32,
                 &[2, 3, 4],
-                "0::/a\n",
+                &cgroups::parsed("0::/a\n"),
                 host.path(),
             )
         };
@@ -95,7 +95,7 @@ fn whole_host_leaves_one_cpu_free() {
     let online = ("devices/system/cpu/online", "0-3\n");
     let of = |asked, allowed: &[usize], files: &[(&str, &str)]| {
         let host = host(files);
-        count_on(asked, allowed, allowed.len(), "", host.path())
+        count_on(asked, allowed, allowed.len(), &[], host.path())
     };
     assert_eq!(of(PinCores::Auto, &[0, 1, 2, 3], &[online]), 3);
     assert_eq!(of(PinCores::Never, &[0, 1, 2, 3], &[online]), 3);
@@ -110,7 +110,7 @@ fn whole_host_leaves_one_cpu_free() {
     assert_eq!(of(PinCores::Auto, &[0], &[]), 1);
     // A container that sees all CPUs but has a CPU quota.
     let host = host(&[online]);
-    let within = |quota| count_on(PinCores::Auto, &[0, 1, 2, 3], quota, "", host.path());
+    let within = |quota| count_on(PinCores::Auto, &[0, 1, 2, 3], quota, &[], host.path());
     assert_eq!([0, 1, 2, 4].map(within), [1, 1, 2, 3]);
     assert_eq!(of(PinCores::Auto, &[], &[]), 1);
 }
@@ -125,12 +125,12 @@ fn smt_siblings_count_once_and_are_pinned_last() {
     files.push((ONLINE, "0-5\n"));
     files.push(("fs/cgroup/a/cpuset.cpus.partition", "root\n"));
     let host = host(&files);
-    let count = |asked, allowed: &[usize], quota| count_on(asked, allowed, quota, "", host.path());
+    let count = |asked, allowed: &[usize], quota| count_on(asked, allowed, quota, &[], host.path());
     assert_eq!(count(PinCores::Auto, &all, 6), 2);
     assert_eq!(count(PinCores::Always, &all, 6), 3);
     assert_eq!(count(PinCores::Always, &all, 2), 2);
     assert_eq!(count(PinCores::Auto, &[1, 2, 4], 3), 2);
-    let pins = |asked, cores, most| decide(asked, cores, most, &all, "0::/a", host.path()).pinning;
+    let pins = |asked, cores, most| decide(asked, cores, most, &all, &cgroups::parsed("0::/a"), host.path()).pinning;
     assert_eq!(
         pins(PinCores::Always, 4, 32),
         Pinning::Cpus(vec![0, 2, 3, 1])
