@@ -2,8 +2,10 @@
 //! port, or a Unix socket path. The original text is kept because member IDs are hashes of it.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+
+use http::uri::Authority;
 
 /// What separates an IPv6 address from its zone in a URL, as in `[fe80::1%25eth0]`.
 const ZONE: &str = "%25";
@@ -62,12 +64,12 @@ impl Url {
         if rest.contains('@') {
             return bad("the URL must not have a user name; write host:port");
         }
+        if rest.contains(|c: char| c.is_whitespace() || c.is_control()) {
+            return bad("the host contains whitespace");
+        }
         let Some((host, port)) = host_and_port(rest) else {
             return bad("the address is not of the form host:port");
         };
-        if host.contains(|c: char| c.is_whitespace() || c.is_control()) {
-            return bad("the host contains whitespace");
-        }
         Ok(Self {
             text: text.to_owned(),
             host: host.replacen(ZONE, "%", 1),
@@ -146,11 +148,7 @@ impl Url {
     /// other counts as `localhost`.
     pub fn authority(&self) -> &str {
         let rest = self.text.split_once("://").map_or("", |(_, rest)| rest);
-        let is_plain = !rest.contains(|c: char| c == '/' || c.is_control());
-        match is_plain && host_and_port(rest).is_some() {
-            true => rest,
-            false => "localhost",
-        }
+        host_and_port(rest).map_or("localhost", |_| rest)
     }
 
     /// The host that a server's certificate must be valid for.
@@ -243,27 +241,18 @@ fn without_zone(host: &str) -> &str {
     host.split_once(ZONE).map_or(host, |(address, _)| address)
 }
 
-/// Splits at the port. A colon inside the host is allowed only in brackets.
+/// Splits `host:port`. An IPv6 address has brackets in `text`, and none in the result.
 fn host_and_port(text: &str) -> Option<(&str, u16)> {
-    let (host, port) = match text.strip_prefix('[') {
-        Some(rest) => {
-            let (host, after) = rest.split_once(']')?;
-            without_zone(host).parse::<std::net::Ipv6Addr>().ok()?;
-            (host, after.strip_prefix(':')?)
-        }
-        None => {
-            let (host, port) = text.rsplit_once(':')?;
-            if host.contains([':', '[', ']']) {
-                return None;
-            }
-            (host, port)
-        }
+    let authority = Authority::try_from(text).ok()?;
+    let (host, port) = (authority.host(), authority.port()?);
+    let host = text
+        .strip_suffix(&format!(":{}", port.as_str()))
+        .filter(|it| *it == host)?;
+    let host = match host.strip_circumfix('[', ']') {
+        Some(address) => without_zone(address).parse::<Ipv6Addr>().map(|_| address).ok()?,
+        None => host,
     };
-    let digits = !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit());
-    if !digits {
-        return None;
-    }
-    Some((host, port.parse().ok()?))
+    Some((host, port.as_u16()))
 }
 
 #[cfg(test)]

@@ -53,6 +53,7 @@ fn invalid_urls_give_one_line_error() {
         ("http://::1:2379", "host:port"),
         ("http://[::1:2379", "host:port"),
         ("http://[zz]:2379", "host:port"),
+        ("http://[::1]x:2379", "host:port"),
         ("http://127.0.0.1:2379/", "must not have a path"),
         ("http://127.0.0.1:2379/v3", "must not have a path"),
         ("http://u:p@127.0.0.1:2379", "must not have a user name"),
