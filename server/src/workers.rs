@@ -102,7 +102,7 @@ mod tests {
         }
         let many = (0..64).filter(|_| workers.try_add(()).is_ok()).count();
         let nices: Vec<i32> = told.iter().take(many).collect();
-        assert!(nices.iter().any(|nice| *nice > usual), "{nices:?}");
+        assert!(nices.contains(&(usual + 10).min(19)), "{nices:?}");
     }
 
     #[test]

@@ -54,9 +54,10 @@ pub fn spawn_error(error: io::Error) -> io::Error {
 /// # Errors
 /// The kernel denies the change. The priority is then unchanged.
 pub fn lower_priority() -> io::Result<()> {
-    const NICE: i32 = 10;
-    // On Linux, this is the priority of the calling thread.
-    Ok(rustix::process::setpriority_process(None, NICE)?)
+    // On Linux, this changes only the calling thread. The step is relative, so that it also lowers
+    // a process that was started with `nice`.
+    rustix::process::nice(10)?;
+    Ok(())
 }
 
 /// CPU time that the calling thread has used.
@@ -84,12 +85,14 @@ mod tests {
     }
 
     #[test]
-    fn lower_priority_sets_nice_10() {
-        let thread = std::thread::spawn(|| {
-            lower_priority().expect("every process may");
-            // SAFETY: the call takes no pointers and only reads this thread's priority.
-            unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) }
+    fn priority_falls_by_ten_from_wherever_it_was() {
+        let nice = || rustix::process::getpriority_process(None).unwrap();
+        let lowered = std::thread::spawn(move || {
+            let before = rustix::process::nice(3).unwrap();
+            lower_priority().unwrap();
+            (before, nice())
         });
-        assert_eq!(thread.join().expect("it ends"), 10);
+        let (before, after) = lowered.join().unwrap();
+        assert_eq!(after, (before + 10).min(19));
     }
 }
