@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::{fs, io};
 
+use super::process::status_of;
+
 pub struct Cgroup {
     dir: PathBuf,
     files: Files,
@@ -72,16 +74,13 @@ impl Cgroup {
 
     /// The process's `RssAnon`, which leaves out the executable.
     pub fn resident_bytes(&self) -> Option<u64> {
-        self.status_bytes("RssAnon:")
+        Some(status_of(self.pid()?).ok()?.rssanon? << 10)
     }
 
     /// The rest of what it has resident.
     pub fn mapped_bytes(&self) -> Option<u64> {
-        Some(self.status_bytes("RssFile:")? + self.status_bytes("RssShmem:")?)
-    }
-
-    fn status_bytes(&self, label: &str) -> Option<u64> {
-        number_after(format!("/proc/{}/status", self.pid()?), label).map(|kib| kib << 10)
+        let status = status_of(self.pid()?).ok()?;
+        Some((status.rssfile? + status.rssshmem?) << 10)
     }
 }
 

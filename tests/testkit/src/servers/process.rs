@@ -11,6 +11,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use procfs::FromRead as _;
+use procfs::process::{Stat, Status};
+
 /// The line that both etcd and Stoa log when they accept clients.
 pub const READY: &str = "ready to serve client requests";
 
@@ -310,35 +313,21 @@ fn wait_for_thread(thread: libc::pid_t) {
 
 /// Processor time and memory of the process named `who` (a pid or `self`).
 pub fn usage_of(who: &str) -> io::Result<Usage> {
-    let stat = fs::read_to_string(format!("/proc/{who}/stat"))?;
-    let bad = || io::Error::other(format!("/proc/{who}/stat has another form: {stat}"));
-    // The second field is the parenthesized name, which may contain spaces: index from its end.
-    let fields: Vec<&str> = stat
-        .rsplit(')')
-        .next()
-        .ok_or_else(bad)?
-        .split_whitespace()
-        .collect();
-    let field = |n: usize| {
-        fields
-            .get(n)
-            .and_then(|f| f.parse::<u64>().ok())
-            .ok_or_else(bad)
-    };
-    let ticks = field(11)? + field(12)?;
-    let pages = field(21)?;
+    let stat = Stat::from_file(format!("/proc/{who}/stat")).map_err(io::Error::other)?;
     Ok(Usage {
-        cpu_ns: ticks * 10_000_000,
-        rss_bytes: pages * rustix::param::page_size() as u64,
-        page_faults: field(7)? + field(9)?,
+        cpu_ns: (stat.utime + stat.stime) * (1_000_000_000 / procfs::ticks_per_second()),
+        rss_bytes: stat.rss * procfs::page_size(),
+        page_faults: stat.minflt + stat.majflt,
     })
+}
+
+pub(super) fn status_of(pid: u64) -> io::Result<Status> {
+    Status::from_file(format!("/proc/{pid}/status")).map_err(io::Error::other)
 }
 
 /// The largest resident set so far of the process `pid`, in bytes.
 pub fn peak_of(pid: u32) -> io::Result<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
+    let kib = status_of(pid.into())?.vmhwm;
     kib.map(|kib| kib << 10)
         .ok_or_else(|| io::Error::other(format!("/proc/{pid}/status has no VmHWM: it has ended")))
 }

@@ -11,6 +11,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+use procfs::FromRead as _;
+use procfs::process::MountInfos;
+
 /// How long to wait for the cgroup to empty before leaking it.
 const LEAVE_LIMIT: Duration = Duration::from_secs(5);
 
@@ -181,17 +184,15 @@ fn controller() -> io::Result<(PathBuf, u8, Option<Arc<Mounted>>)> {
     if let Some(mounted) = last.upgrade() {
         return Ok((mounted.0.clone(), 1, Some(mounted)));
     }
-    let mounts = fs::read_to_string("/proc/self/mountinfo")?;
+    let mounts = MountInfos::from_file("/proc/self/mountinfo").map_err(io::Error::other)?;
     let mounted = |kind: &str, option: &str| {
-        // Another test's process may unmount its own at any time.
-        let mut lasting = mounts.lines().filter(|line| !line.contains(MOUNT_PREFIX));
-        let line = lasting.find(|line| {
-            let (_, right) = line.split_once(" - ").unwrap_or_default();
-            let mut words = right.split(' ');
-            let options = || right.rsplit(' ').next().unwrap_or_default().split(',');
-            words.next() == Some(kind) && (option.is_empty() || options().any(|o| o == option))
-        })?;
-        line.split(' ').nth(4).map(PathBuf::from)
+        let found = mounts.iter().find(|it| {
+            // Another test's process may unmount its own at any time.
+            let lasts = !it.mount_point.to_string_lossy().contains(MOUNT_PREFIX);
+            let has_option = option.is_empty() || it.super_options.contains_key(option);
+            lasts && it.fs_type == kind && has_option
+        });
+        found.map(|it| it.mount_point.clone())
     };
     if let Some(root) = mounted("cgroup", "blkio") {
         return Ok((root, 1, None));
