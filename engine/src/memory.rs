@@ -85,6 +85,18 @@ pub enum Purpose {
     Allowances,
 }
 
+/// How little memory is free. What is due at one level is due at the higher ones too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pressure {
+    Ample,
+    /// Large work waits for memory, so caches and freed memory are given back.
+    Scarce,
+    /// So little is free that caches have no time to choose what they keep.
+    Short,
+    /// Nothing is free, and half of the headroom is gone too.
+    Overdrawn,
+}
+
 impl Default for Ledger {
     fn default() -> Self {
         Self::new(None)
@@ -205,19 +217,18 @@ impl Ledger {
             .min(self.cache_max.load(Relaxed))
     }
 
-    /// Whether caches and freed memory should be given back: memory is short, or work waits for it.
-    pub fn is_scarce(&self) -> bool {
-        self.free() < self.limit() / 16 + self.balance(Purpose::Wanted)
-    }
-
-    /// Whether so little is free that caches have no time to choose what they keep.
-    pub fn is_short(&self) -> bool {
-        self.free() < self.limit() / 16
-    }
-
-    /// Whether half of the headroom is gone too.
-    pub fn is_overdrawn(&self) -> bool {
-        self.used() > self.usable().midpoint(self.limit())
+    #[inline]
+    pub fn pressure(&self) -> Pressure {
+        let (free, least) = (self.free(), (self.limit() / 16).max(1));
+        if free >= least + self.balance(Purpose::Wanted) {
+            Pressure::Ample
+        } else if free >= least {
+            Pressure::Scarce
+        } else if self.used() <= self.usable().midpoint(self.limit()) {
+            Pressure::Short
+        } else {
+            Pressure::Overdrawn
+        }
     }
 
     /// Whether `bytes` can be allocated now, and leave some for smaller work.

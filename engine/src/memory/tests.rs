@@ -40,10 +40,25 @@ fn cache_gives_way_to_large_work() {
     assert_eq!(ledger.cache_bytes_max(), 64 * MIB);
     assert!(ledger.try_reserve(130 * MIB).is_none());
     let _wanted = ledger.charge(Purpose::Wanted, 130 * MIB);
-    assert!(ledger.is_scarce() && !ledger.is_short());
+    assert_eq!(ledger.pressure(), Pressure::Scarce);
     drop(full);
     let _shrunk = cache(&ledger, ledger.cache_bytes_max());
     assert!(ledger.try_reserve(130 * MIB).is_some());
+}
+
+#[test]
+fn pressure_rises_with_what_is_allocated() {
+    let (ledger, allocated) = small();
+    let levels = (0..=ledger.limit() / MIB).map(|mib| {
+        allocated.store(mib * MIB, Relaxed);
+        ledger.pressure()
+    });
+    let mut levels = Vec::from_iter(levels);
+    levels.dedup();
+    let expected = [Pressure::Ample, Pressure::Short, Pressure::Overdrawn];
+    assert_eq!(levels, expected);
+    ledger.set_others(ledger.total());
+    assert_eq!(ledger.pressure(), Pressure::Overdrawn);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use engine::error::{Error, check_response_size};
 use engine::format::standing::Standing;
-use engine::memory::{Charge, Ledger, Purpose};
+use engine::memory::{Charge, Ledger, Pressure, Purpose};
 use engine::node::cores::message::{PeerMessage, Position, peer_wire};
 use futures::channel::oneshot;
 use rustc_hash::FxHashMap;
@@ -148,7 +148,8 @@ impl Connection {
             (_, Err(error)) => Err(error.into()),
             // The leader may have more memory, and has not said how much is still to come.
             (Kind::Part, _)
-                if call.bytes / ROOM_MULTIPLE > memory.room() || memory.is_overdrawn() =>
+                if call.bytes / ROOM_MULTIPLE > memory.room()
+                    || memory.pressure() == Pressure::Overdrawn =>
             {
                 Err(memory.refuse(Status::new(Code::ResourceExhausted, NO_MEMORY)))
             }

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use crate::format::page::Page;
 use crate::memory::segments::{Closed, SEGMENT_BYTES_MAX, Segments, Usage};
-use crate::memory::{Charge, Purpose, ShardShare};
+use crate::memory::{Charge, Pressure, Purpose, ShardShare};
 use crate::mvcc::version::PageId;
 
-/// Pages leave 1/N of the cache's memory to the holes between them.
+/// Pages leave 1/N of the cache's memory to the holes between them, so that evicting one page makes
+/// room for the next without a copy or a system call.
 const HOLE_PARTS: usize = 16;
 
 /// A segment has at most 1/N of the memory that the cache may have.
@@ -56,12 +57,8 @@ impl CacheMemory {
         self.segments.usage()
     }
 
-    pub fn is_short(&self) -> bool {
-        self.share.ledger.is_short()
-    }
-
-    pub fn is_wanted(&self) -> bool {
-        self.share.ledger.is_scarce()
+    pub fn pressure(&self) -> Pressure {
+        self.share.ledger.pressure()
     }
 
     /// Like [`Self::copy`], for a page that the cache has not had.

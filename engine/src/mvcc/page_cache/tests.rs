@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, DefaultHasher};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use super::*;
@@ -107,7 +107,7 @@ fn removed_pages_leave_nothing_behind() {
     cache.remove((0..49).map(id));
     cache.unpin(id(1));
     assert!(has(&cache, 49..50) && cache.bytes() == BLOCK_BYTES);
-    assert!(cache.queues[Access::Get as usize].pages.len() <= 2);
+    assert!(cache.queues.ids(Access::Get) <= 2);
 }
 
 #[test]
@@ -339,4 +339,82 @@ fn response_that_pins_all_pages_neither_empties_nor_swells_the_cache() {
     drop(response);
     fill(&mut cache, 10_000..13_000, Access::Once);
     assert!(has(&cache, 10_000..13_000));
+}
+
+/// Counts everything anew, and compares.
+fn check(cache: &PageCache, pins: &[PageId]) {
+    let entries = &cache.entries;
+    let bytes: usize = entries.values().map(|it| size(&it.page)).sum();
+    assert_eq!(cache.bytes(), bytes);
+    assert_eq!(cache.memory.usage().occupied(), bytes);
+    cache.queues.check(entries);
+    let known = entries.iter().map(|(id, it)| (*id, &it.outdated));
+    cache.trimming.check(known);
+    for (id, entry) in entries {
+        let held = pins.iter().filter(|it| *it == id).count();
+        assert_eq!(entry.pins as usize, held);
+        assert!(
+            held > 0 || entry.queue.is_some(),
+            "{id:?} cannot be evicted"
+        );
+    }
+    for id in pins {
+        assert!(cache.peek_whole(*id).is_some(), "{id:?} is pinned");
+    }
+}
+
+#[test]
+fn counts_hold_after_each_step_of_random_use() {
+    let pages = Vec::from_iter((0..60_u32).map(|block| {
+        let keys = (0..=block % 9).map(|at| (at * 60 + block).to_be_bytes());
+        page_of(&Vec::from_iter(keys))
+    }));
+    let (mut trimmed, mut listed) = (0, 0);
+    for seed in 0..20_u64 {
+        let (mut cache, ledger, _) = within(1);
+        let (mut pins, mut draws) = (Vec::new(), 0);
+        let mut below = |end: usize| {
+            draws += 1;
+            BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, draws)) as usize % end
+        };
+        for step in 0..2000_u64 {
+            let at = below(pages.len());
+            let (id, page) = (id(at as u32), &pages[at]);
+            let access = [Access::Once, Access::List, Access::Get][below(3)];
+            match below(13) {
+                0 => cache.insert(id, page, access),
+                1 => cache.insert_new(id, page),
+                2 => cache.insert_if_room(id, page),
+                3 => {
+                    let last = (below(540) as u32).to_be_bytes()[..].into();
+                    cache.insert_listed(id, page, &ListPlace { last, end: None });
+                    listed += usize::from(cache.peek(id).is_some());
+                }
+                4 => _ = cache.get(id, access),
+                5 if pins.len() < 8 => {
+                    cache.pin(id, page);
+                    pins.push(id);
+                }
+                6 if !pins.is_empty() => cache.unpin(pins.swap_remove(below(pins.len()))),
+                7 | 8 => cache.outdate(&PageSlot {
+                    page: id,
+                    slot: below(page.records() as usize) as u32,
+                    len: 1000,
+                }),
+                9 => _ = cache.trim_next(below(1 << 18) as u64, |it| it.main % 2 == 0),
+                10 => {
+                    cache.remove([id].into_iter());
+                    pins.retain(|it| *it != id);
+                }
+                11 if step % 10 == 0 => ledger.set_limit(u64::MAX, below(1 << 18) as u64),
+                _ => {
+                    cache.poll(step * 100_000_000);
+                    cache.shrink_step();
+                }
+            }
+            check(&cache, &pins);
+        }
+        trimmed += cache.trimmed().pages;
+    }
+    assert!(trimmed > 100 && listed > 100, "{trimmed} {listed}");
 }

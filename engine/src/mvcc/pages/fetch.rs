@@ -10,6 +10,7 @@ use super::{Access, ListPlace, PageError, Pages, Runs};
 use crate::env::turn::pace;
 use crate::format::page::Page;
 use crate::ids::ShardId;
+use crate::memory::Pressure;
 use crate::mvcc::version::{PageId, PageSlot};
 
 /// Values of one shard, each with a `T` that says where it goes.
@@ -104,7 +105,7 @@ impl<T> Fetch<T> {
             if let Some(list) = how.list {
                 return cache.insert_listed(id, &page, list);
             }
-            if !inner.options.memory.ledger.is_scarce() {
+            if inner.options.memory.ledger.pressure() == Pressure::Ample {
                 how.held.inspect(|held| held.add(shard, id, &page));
             }
             cache.insert(id, &page, how.access);

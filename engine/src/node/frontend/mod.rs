@@ -42,6 +42,7 @@ use crate::env::{Disk, turn};
 use crate::error::Error;
 use crate::group::DeliveryWatch;
 use crate::ids::{CoreId, MemberId, ShardId};
+use crate::memory::Pressure;
 use crate::node::cluster::services::Services;
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::context::remote::{Remote, Remotes};
@@ -327,7 +328,7 @@ impl Core {
         let context = &self.context;
         context.pressure.note_freed();
         // What the heap has freed goes back before anything that is cached.
-        if context.memory.is_scarce() {
+        if context.memory.pressure() >= Pressure::Scarce {
             context.watching.with(Hub::forget_recent);
             context.memory.release();
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::env::Clock;
 use crate::env::task::sleep;
 use crate::error::Error;
-use crate::memory::{Charge, Ledger, Purpose};
+use crate::memory::{Charge, Ledger, Pressure, Purpose};
 use crate::node::resources::index_memory::IndexMemory;
 
 /// The cores are asked for memory no more often.
@@ -61,7 +61,8 @@ impl Pressure {
     pub fn relieve(&self) {
         let now_ns = self.clock.now_ns();
         self.memory.measure_if_stale(now_ns);
-        if self.memory.is_scarce() && now_ns >= self.freed_at_ns.get() + INTERVAL.as_nanos() as u64
+        if self.memory.pressure() >= Pressure::Scarce
+            && now_ns >= self.freed_at_ns.get() + INTERVAL.as_nanos() as u64
         {
             self.freed_at_ns.set(now_ns);
             self.cores.free_memory();

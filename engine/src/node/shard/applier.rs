@@ -10,6 +10,7 @@ use crate::format::effects::{BatchReader, Broken, Meta, Record};
 use crate::format::rope::Rope;
 use crate::group::types::LogId;
 use crate::ids::{Epoch, ShardId};
+use crate::memory::Pressure;
 use crate::node::cores::message::{NodeEvent, PendingMeta, ShardWait};
 use crate::node::shard::admission::needs_memory;
 use crate::node::shard::data::ShardData;
@@ -237,7 +238,7 @@ impl Applier {
     fn has_room(self: &Rc<Self>, records: &[Record]) -> bool {
         let (context, order) = (&self.data.context, &self.data.context.order);
         if context.index_memory.is_exhausted()
-            && (self.lead.reign().is_none() || context.memory.is_overdrawn())
+            && (self.lead.reign().is_none() || context.memory.pressure() == Pressure::Overdrawn)
             && records.iter().any(has_puts)
         {
             // This member falls behind, and looks again at each poll.

@@ -8,6 +8,7 @@ use crate::group::Owner;
 use crate::group::message::LogMessage;
 use crate::group::types::{LogId, Vote};
 use crate::ids::{MemberId, ShardId};
+use crate::memory::Pressure;
 use crate::node::cores::message::{NodeEvent, PeerMessage};
 use crate::node::shard::data::ShardData;
 use crate::node::shard::{Applier, Error};
@@ -77,9 +78,9 @@ impl Owner for GroupOwner {
     }
 
     fn memory_share(&self) -> usize {
-        match self.data.context.memory.is_overdrawn() {
-            true => 0,
-            false => self.data.staging.memory_bytes_max() as usize,
+        match self.data.context.memory.pressure() {
+            Pressure::Overdrawn => 0,
+            _ => self.data.staging.memory_bytes_max() as usize,
         }
     }
 

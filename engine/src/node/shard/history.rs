@@ -10,6 +10,7 @@ use crate::event::{Event, KeyValue, Previous};
 use crate::ids::Revision;
 use crate::keys::KeyRange;
 use crate::limits::{PAGE_READS_MAX, READ_TURN_BYTES, READ_TURN_KEYS};
+use crate::memory::Pressure;
 use crate::mvcc::index::ChangeSearch;
 use crate::mvcc::pages::{Access, Fetch, HeldPages, Reading};
 use crate::mvcc::{Value, Version};
@@ -117,7 +118,7 @@ async fn find(shard: &ShardData, wanted: &History) -> Result<Past, Error> {
 /// A revision comes whole, so it can be far larger than what is wanted.
 async fn wait_for_room(shard: &ShardData, wanted: &History, past: &Past) -> Result<(), Error> {
     let bytes = past.bytes + past.events.len() * size_of::<Event>();
-    if bytes <= SMALL_BYTES && !shard.context.memory.is_overdrawn() {
+    if bytes <= SMALL_BYTES && shard.context.memory.pressure() < Pressure::Overdrawn {
         return Ok(());
     }
     // If they are many, the other shards have about as much. All of it is copied twice.

@@ -17,7 +17,7 @@ use crate::group::types::Peer;
 use crate::group::{Owner, Start};
 use crate::ids::{CoreId, Epoch, LaneId, MemberId, ShardId};
 use crate::limits::LOG_CACHE_BYTES;
-use crate::memory::ShardShare;
+use crate::memory::{Pressure, ShardShare};
 use crate::mvcc::directories::Listing;
 use crate::mvcc::pages::PageOptions;
 use crate::node::cluster::checkpoints::CheckpointState;
@@ -243,12 +243,12 @@ async fn load(
     let pause = async || {
         yield_now().await;
         let memory = &context.memory;
-        if memory.is_scarce() {
+        if memory.pressure() >= Pressure::Scarce {
             memory.release();
         }
-        match memory.is_overdrawn() {
-            true => Err(BootError::NoMemory(memory.limit() >> 20)),
-            false => Ok(()),
+        match memory.pressure() {
+            Pressure::Overdrawn => Err(BootError::NoMemory(memory.limit() >> 20)),
+            _ => Ok(()),
         }
     };
     let (index, pages) = stored_index::load(disk, page_options, manifest, pause).await?;

@@ -21,6 +21,7 @@ use crate::format::manifest::{Manifest, ShardImage};
 use crate::format::page::PageLocation;
 use crate::ids::{MemberId, ShardId};
 use crate::limits::{BLOCK_BYTES, DOCUMENT_BYTES_MAX};
+use crate::memory::Pressure;
 use crate::mvcc::checkpoint::{load_manifest, manifest_path};
 use crate::mvcc::pages;
 use crate::node::cluster::checkpoints::Checkpoints;
@@ -402,7 +403,7 @@ impl Fetcher {
     }
 
     fn unless_scarce(&self, usual: usize) -> usize {
-        if self.local.context.memory.is_scarce() {
+        if self.local.context.memory.pressure() >= Pressure::Scarce {
             1
         } else {
             usual

@@ -24,7 +24,7 @@ use crate::env::turn::{self, pace};
 use crate::error::{Error, check_response_size};
 use crate::ids::{CoreId, ShardId};
 use crate::limits::{READ_TURN_BYTES, READ_TURN_KEYS, STEP_BYTES, STEP_KEYS};
-use crate::memory::Charge;
+use crate::memory::{Charge, Pressure};
 use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search, Sort, share};
 use crate::node::cores::message::{EncodePairs, PickPairs, Picked, Turn, size};
@@ -294,7 +294,10 @@ impl RangeRead<'_> {
         let mut memory = Memory {
             reserved: None,
             // A shared value pins its whole page until it is sent.
-            shares: self.shares && is_by_key && !self.is_get(pairs) && !context.memory.is_scarce(),
+            shares: self.shares
+                && is_by_key
+                && !self.is_get(pairs)
+                && context.memory.pressure() == Pressure::Ample,
         };
         if !self.is_heavy {
             return Ok(memory);

@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::ids::{ShardId, ShardMask};
 use crate::keys::KeyRange;
 use crate::limits::CHANGE_PREVIOUS_BYTES;
-use crate::memory::Charge;
+use crate::memory::{Charge, Pressure};
 use crate::mvcc::PageId;
 use crate::node::cores::context::counts;
 use crate::node::cores::shared::watchers::Interest;
@@ -197,7 +197,7 @@ fn evaluate(
 ) -> Result<Evaluated, Stop> {
     let (context, store, limits) = (&shard.context, shard.store.borrow(), job.limits);
     let is_wanted = context.watchers.interest_of_any() == Interest::Previous;
-    let previous = (is_wanted && !context.memory.is_scarce())
+    let previous = (is_wanted && context.memory.pressure() == Pressure::Ample)
         .then(|| CHANGE_PREVIOUS_BYTES.min(shard.memory.queue_bytes() as usize / 4));
     let evaluation = || Evaluation::new(&store, shard.id, previous, limits.shard_budget);
     let concerns = |owners: &[Option<ShardId>], masks: &[ShardMask], at: usize| match owners[at] {

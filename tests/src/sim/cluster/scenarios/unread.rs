@@ -1,5 +1,6 @@
 //! Clients ask for more than a member's memory holds, and read none of it.
 
+use engine::memory::Pressure;
 use prost::Message;
 use server::rpc::Method;
 
@@ -52,7 +53,7 @@ fn unread_responses_take_memory_but_never_all_of_it() {
     let least_room = Cell::new(room_before);
     let is_overdrawn = || {
         least_room.update(|least| least.min(ledger.room()));
-        ledger.is_overdrawn()
+        ledger.pressure() == Pressure::Overdrawn
     };
     assert_eq!(
         cluster.pass_until(Duration::from_secs(10), is_overdrawn),
