@@ -17,7 +17,7 @@ from stand_ins import ROOT
 
 PROGRAMS = ROOT / "kubernetes"
 MANIFESTS = "/etc/kubernetes/manifests"
-REPOSITORY, TAG = "localhost/stoa", "3.7.3-stoa"
+REPOSITORY, TAG = "localhost/stoa", "3.7.5-stoa"
 
 # With the version given, kubeadm does not look for the latest.
 CONFIGURATION = """\

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use engine::level;
 
 /// The etcd version reported to clients. Kubernetes enables features based on it.
-pub const ETCD: &str = "3.7.3";
+pub const ETCD: &str = "3.7.5";
 
 pub const OWN: &str = env!("CARGO_PKG_VERSION");
 

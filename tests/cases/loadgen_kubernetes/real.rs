@@ -71,8 +71,8 @@ fn played_requests_match_those_of_kube_apiserver() {
 
 #[test]
 #[ignore = "tests/run release"]
-fn played_requests_match_those_of_kube_apiserver_1_37() {
-    assert_play_matches("1.37", "kubernetes-1.37");
+fn played_requests_match_those_of_kube_apiserver_1_38() {
+    assert_play_matches("1.38", "kubernetes-1.38");
 }
 
 fn assert_play_matches(release: &str, folder: &str) {

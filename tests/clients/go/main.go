@@ -359,7 +359,7 @@ func node(client *etcd.Client) {
 	status := must(client.Status(ctx, endpoint))
 	same([]any{status.Leader, status.StorageVersion, len(status.Errors), status.IsLearner},
 		[]any{status.Header.MemberId, "3.7.0", 0, false})
-	same([]any{status.Version, status.DbSizeQuota, status.DbSize > 0}, []any{"3.7.3", int64(2 << 30), true})
+	same([]any{status.Version, status.DbSizeQuota, status.DbSize > 0}, []any{"3.7.5", int64(2 << 30), true})
 	members := must(client.MemberList(ctx)).Members
 	same([]any{len(members), members[0].ID}, []any{1, status.Leader})
 	same(len(must(client.AlarmList(ctx)).Alarms), 0)
