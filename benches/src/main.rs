@@ -29,8 +29,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use procfs::process::{Io, Process};
 use loadgen::client::{Channel, Options, Status};
+use procfs::process::{Io, Process};
 use testkit::peer::{self, Tool};
 use testkit::target::Target;
 

@@ -324,7 +324,9 @@ fn place_of(root: &Path, number: (u32, u32), mount: Option<&MountInfo>) -> Optio
     if by_number.exists() {
         return whole_disk(root, &by_number);
     }
-    let source = Path::new(mount?.mount_source.as_ref()?).strip_prefix("/dev").ok()?;
+    let source = Path::new(mount?.mount_source.as_ref()?)
+        .strip_prefix("/dev")
+        .ok()?;
     let real = fs::canonicalize(root.join("dev").join(source)).ok()?;
     whole_disk(root, &root.join("sys/class/block").join(real.file_name()?))
 }

@@ -33,7 +33,10 @@ fn unescaped(mut mount: MountInfo) -> MountInfo {
     };
     mount.mount_point = plain(&mount.mount_point.to_string_lossy()).into();
     let texts = mount.super_options.values_mut().flatten();
-    for text in texts.chain(&mut mount.mount_source).chain([&mut mount.root]) {
+    for text in texts
+        .chain(&mut mount.mount_source)
+        .chain([&mut mount.root])
+    {
         *text = plain(text);
     }
     mount

@@ -52,7 +52,11 @@ fn bare_metal_machine_is_described() {
 #[test]
 fn vm_is_detected_by_cpu_flag_or_dmi() {
     let root = tempfile::tempdir().unwrap();
-    put(root.path(), "proc/cpuinfo", "processor : 0\nflags : fpu hypervisor\n");
+    put(
+        root.path(),
+        "proc/cpuinfo",
+        "processor : 0\nflags : fpu hypervisor\n",
+    );
     assert_eq!(Machine::read_below(root.path()).is_virtual, Some(true));
     let root = tempfile::tempdir().unwrap();
     put(

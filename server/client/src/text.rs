@@ -9,6 +9,9 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let is_bad = |it: char| it == '\0' || has_errors && it == char::REPLACEMENT_CHARACTER;
     match text.split('\n').position(|line| line.contains(is_bad)) {
         None => Ok(text.trim_start_matches('\u{feff}').to_owned()),
-        Some(at) => Err(format!("line {} is not UTF-8; save the file as UTF-8", at + 1)),
+        Some(at) => Err(format!(
+            "line {} is not UTF-8; save the file as UTF-8",
+            at + 1
+        )),
     }
 }

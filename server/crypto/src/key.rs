@@ -16,7 +16,8 @@ use crate::x509::WITHOUT_PARAMETERS;
 const SEQUENCE: u8 = 0x30;
 const OCTET_STRING: u8 = 0x04;
 
-const CURVES: [AlgorithmIdentifier; 3] = [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ECDSA_P521];
+const CURVES: [AlgorithmIdentifier; 3] =
+    [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ECDSA_P521];
 
 /// Length of the encoded `ecPublicKey`, which precedes the curve in an algorithm identifier.
 const EC_PUBLIC_KEY_LEN: usize = 9;

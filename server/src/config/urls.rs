@@ -249,7 +249,10 @@ fn host_and_port(text: &str) -> Option<(&str, u16)> {
         .strip_suffix(&format!(":{}", port.as_str()))
         .filter(|it| *it == host)?;
     let host = match host.strip_circumfix('[', ']') {
-        Some(address) => without_zone(address).parse::<Ipv6Addr>().map(|_| address).ok()?,
+        Some(address) => without_zone(address)
+            .parse::<Ipv6Addr>()
+            .map(|_| address)
+            .ok()?,
         None => host,
     };
     Some((host, port.as_u16()))

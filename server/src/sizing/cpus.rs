@@ -12,8 +12,8 @@ use std::num::NonZero;
 use std::path::Path;
 use std::{fs, thread};
 
-use runtime::executor::Pinning;
 use procfs::ProcessCGroup;
+use runtime::executor::Pinning;
 use rustix::thread::CpuSet;
 
 use super::cgroups;
@@ -42,7 +42,13 @@ pub(super) fn count(asked: PinCores, most: u16) -> u16 {
     count_on(asked, &allowed(), quota, &groups, Path::new("/sys")).min(most)
 }
 
-fn count_on(asked: PinCores, allowed: &[usize], quota: usize, groups: &[ProcessCGroup], sys: &Path) -> u16 {
+fn count_on(
+    asked: PinCores,
+    allowed: &[usize],
+    quota: usize,
+    groups: &[ProcessCGroup],
+    sys: &Path,
+) -> u16 {
     let has_own = are_isolated(allowed, sys) || is_exclusive(groups, sys);
     let online = fs::read_to_string(sys.join(ONLINE)).unwrap_or_default();
     let is_part = allowed.len() < list(&online).len();

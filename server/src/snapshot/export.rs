@@ -7,6 +7,7 @@
 
 use std::rc::Rc;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use engine::auth::Accounts;
 use engine::env::turn;
 use engine::error::Error;
@@ -15,7 +16,6 @@ use engine::ids::MemberId;
 use engine::level::LEVEL;
 use engine::mvcc::dump::DumpHead;
 use engine::node::frontend::dump::{Dump, NodeSnapshot};
-use aws_lc_rs::digest::{Context, SHA256};
 
 use super::bbolt::{TreeSize, Writer};
 use super::{accounts, etcd};

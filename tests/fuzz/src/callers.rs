@@ -1,12 +1,12 @@
 //! Targets for other client input: gateway JSON, WebSockets, compressed messages and credentials.
 
+use aws_lc_rs::signature::Ed25519KeyPair;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::{Bytes, BytesMut};
 use crypto::x509::{self, Certificate, Role};
 use prost::Message;
 use proto::etcdserverpb as pb;
-use aws_lc_rs::signature::Ed25519KeyPair;
 use server::auth::jwt;
 use server::grpc::Method;
 use server::grpc::message::inflate;

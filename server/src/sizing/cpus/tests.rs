@@ -16,7 +16,14 @@ fn host(files: &[(&str, &str)]) -> tempfile::TempDir {
 /// Whether two cores on CPUs 2 and 3 are pinned.
 fn is_pinned(files: &[(&str, &str)], groups: &str) -> bool {
     let host = host(files);
-    let chosen = decide(PinCores::Auto, 2, 32, &[2, 3], &cgroups::parsed(groups), host.path());
+    let chosen = decide(
+        PinCores::Auto,
+        2,
+        32,
+        &[2, 3],
+        &cgroups::parsed(groups),
+        host.path(),
+    );
     match chosen.pinning {
         Pinning::Cpus(cpus) => {
             assert_eq!(cpus, [2, 3]);
@@ -130,7 +137,17 @@ fn smt_siblings_count_once_and_are_pinned_last() {
     assert_eq!(count(PinCores::Always, &all, 6), 3);
     assert_eq!(count(PinCores::Always, &all, 2), 2);
     assert_eq!(count(PinCores::Auto, &[1, 2, 4], 3), 2);
-    let pins = |asked, cores, most| decide(asked, cores, most, &all, &cgroups::parsed("0::/a"), host.path()).pinning;
+    let pins = |asked, cores, most| {
+        decide(
+            asked,
+            cores,
+            most,
+            &all,
+            &cgroups::parsed("0::/a"),
+            host.path(),
+        )
+        .pinning
+    };
     assert_eq!(
         pins(PinCores::Always, 4, 32),
         Pinning::Cpus(vec![0, 2, 3, 1])

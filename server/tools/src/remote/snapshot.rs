@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use client::{Keep, Status};
 use proto::etcdserverpb as pb;
-use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use server::net::outgoing::within;
 use server::rpc::method::Method;
 use server::sizing::memory::FileLimit;
