@@ -9,7 +9,7 @@ use prost::Message;
 use proto::etcdserverpb as pb;
 
 use super::Api;
-use super::standing::Standing;
+use super::long_caller::LongCaller;
 use super::store::Store;
 use crate::grpc::{Code, Credentials, Metadata, Method, Reply, Status};
 
@@ -57,13 +57,13 @@ impl Client {
     }
 
     /// Notes this client as the caller of a long call.
-    pub fn standing(&self) -> Standing {
-        Standing::begin(&self.api, &self.meta)
+    pub fn long_caller(&self) -> LongCaller {
+        LongCaller::begin(&self.api, &self.meta)
     }
 
-    /// See [`Standing::store`].
-    pub fn store_by(&self, standing: &Standing) -> Result<Store, Error> {
-        standing.store(&self.api, &self.meta)
+    /// See [`LongCaller::store`].
+    pub fn store_by(&self, caller: &LongCaller) -> Result<Store, Error> {
+        caller.store(&self.api, &self.meta)
     }
 
     /// # Errors

@@ -11,8 +11,8 @@ use proto::mvccpb;
 use proto::v3electionpb as pb;
 
 use super::client::unknown;
+use super::long_caller::LongCaller;
 use super::queue::{self, Changes, QueueKey};
-use super::standing::Standing;
 use super::store::Store;
 use super::waiter::{Goal, Waiter, Won};
 use super::{Api, decode};
@@ -105,8 +105,8 @@ impl Api {
     ) -> Result<Infallible, Status> {
         let owner = outbound.connection();
         self.store(meta).await.map_err(unknown)?;
-        let (standing, queue) = (Standing::begin(self, meta), queue::all(name));
-        let store = || standing.store(self, meta);
+        let (caller, queue) = (LongCaller::begin(self, meta), queue::all(name));
+        let store = || caller.store(self, meta);
         let send = async |revision, leader| {
             store()?.check_read_locally(&queue)?;
             Ok::<_, Status>(outbound.send(self.leads(revision, leader)).await?)

@@ -11,7 +11,7 @@ use engine::request::budget::Admitted;
 use engine::request::{Order, RangeReply, RangeRequest, SortTarget, check};
 use proto::etcdserverpb as pb;
 
-use super::standing::Standing;
+use super::long_caller::LongCaller;
 use super::{Api, classify, convert, decode};
 use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status, wire};
 
@@ -123,7 +123,7 @@ impl Api {
         check_streamed(&request)?;
         let (mut list, mut keys, mut parts) = (store.stream(&request).await?, FIRST_PART_KEYS, 0);
         self.recheck_token(&store, meta)?;
-        let (standing, mut restarts) = (Standing::begin(self, meta), 0);
+        let (caller, mut restarts) = (LongCaller::begin(self, meta), 0);
         loop {
             // Only the first part is read as a short request.
             let activity = if parts == 0 {
@@ -138,12 +138,12 @@ impl Api {
                         if parts == 0 && request.revision <= 0 && restarts < RETRIES_MAX =>
                     {
                         restarts += 1;
-                        list = standing.store(self, meta)?.stream(&request).await?;
+                        list = caller.store(self, meta)?.stream(&request).await?;
                         continue;
                     }
                     read => read?,
                 };
-            (standing.store(self, meta)?).check_read_locally(&request.range)?;
+            (caller.store(self, meta)?).check_read_locally(&request.range)?;
             let bytes = part.kvs_bytes();
             let part = wire::range_part(is_last.then(|| self.header(part.revision)), part);
             turn::enter(activity, || outbound.send_now(part))?;

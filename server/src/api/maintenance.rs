@@ -17,7 +17,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 
-use super::standing::Standing;
+use super::long_caller::LongCaller;
 use super::{Api, decode};
 use crate::config::version;
 use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status};
@@ -146,11 +146,11 @@ impl Api {
     ) -> Result<(), Status> {
         let pb::SnapshotRequest {} = decode(inbound.only().await?)?;
         self.store(meta).await?.check_admin()?;
-        let standing = Standing::begin(self, meta);
+        let caller = LongCaller::begin(self, meta);
         let mut patience = StallTimeout::new(|| sleep(STALL));
         let send = async |blob: Vec<u8>, remaining_bytes: u64| {
             patience.wait(outbound.room(), blob.len()).await?;
-            standing.store(self, meta)?.check_admin()?;
+            caller.store(self, meta)?.check_admin()?;
             let response = pb::SnapshotResponse {
                 header: None,
                 remaining_bytes,

@@ -5,7 +5,7 @@ use engine::mvcc::index::usage::{NAME_BYTES_MAX, Usage};
 use engine::mvcc::version::Key;
 use proto::stoapb::{UsageRequest, UsageResponse, UsageRow};
 
-use super::standing::Standing;
+use super::long_caller::LongCaller;
 use super::{Api, decode};
 use crate::grpc::{Code, Metadata, Reply, Status};
 
@@ -20,13 +20,13 @@ impl Api {
                 format!("ask for at most {ROWS_MAX} rows and a prefix of {NAME_BYTES_MAX} bytes");
             return Err(Status::new(Code::InvalidArgument, text));
         }
-        let standing = Standing::begin(self, meta);
+        let caller = LongCaller::begin(self, meta);
         let (report, revision) = self
             .core
             .maintenance
             .usage(Bytes::copy_from_slice(&prefix), limit as usize)
             .await?;
-        standing.store(self, meta)?.check_admin()?;
+        caller.store(self, meta)?.check_admin()?;
         let rows =
             |all: Vec<(Key, Usage)>| all.iter().map(|(name, usage)| row(name, usage)).collect();
         let context = self.core.context();

@@ -28,9 +28,9 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 
 use super::client::{Client, unknown};
+use super::long_caller::LongCaller;
 use super::queue::{self, QueueKey};
 use super::queue_watch::Turn;
-use super::standing::Standing;
 use crate::grpc::{Code, Status};
 
 /// Maximum attempts to delete a queue key across leader changes.
@@ -88,7 +88,7 @@ struct Joined {
     /// The key's value, if another call had created it.
     found: Option<Bytes>,
     revision: i64,
-    standing: Standing,
+    caller: LongCaller,
 }
 
 impl Waiter {
@@ -148,7 +148,7 @@ impl Waiter {
         // etcd's library reads the queue as the caller, so require the same permission.
         let store = self.client.store().await?;
         store.check_watch(&queue::all(&self.name)).await?;
-        let standing = self.client.standing();
+        let caller = self.client.long_caller();
         let key = queue::key(&self.name, lease);
         let value = match &self.goal {
             Goal::Lock => Bytes::new(),
@@ -178,7 +178,7 @@ impl Waiter {
             },
             found: found.map(|kv| kv.value),
             revision,
-            standing,
+            caller,
         })
     }
 
@@ -232,7 +232,7 @@ impl Waiter {
         let place = &joined.place;
         let is_creator = joined.found.is_none();
         let get = RangeRequest::all(KeyRange::One(place.key.clone()));
-        let store = || self.client.store_by(&joined.standing);
+        let store = || self.client.store_by(&joined.caller);
         let reply = store()?.range(&get).await?;
         // The read may have caught up with a change of the accounts.
         store()?.check_read_locally(&queue::all(&self.name))?;

@@ -19,7 +19,7 @@ use engine::watch::{CreateRequest, Kind, Response};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
 
-use super::standing::Standing;
+use super::long_caller::LongCaller;
 use super::{Api, convert, decode};
 use crate::grpc::{Inbound, Metadata, Outbound, Status, wire};
 
@@ -47,7 +47,7 @@ struct Permitted<'a> {
     stream: WatchStream,
     /// A denial first catches up with the leader, but only once in a burst of requests.
     has_denied: Cell<bool>,
-    standing: Standing,
+    caller: LongCaller,
     /// The version of the users and roles that all watchers and queued events were checked by.
     checked: Cell<u64>,
 }
@@ -63,7 +63,7 @@ impl Permitted<'_> {
             self.has_denied.set(checked.is_err());
             checked?;
         }
-        self.standing.store(self.api, self.meta).map(drop)
+        self.caller.store(self.api, self.meta).map(drop)
     }
 
     /// Takes from the stream what a change of users or roles has forbidden. A member applies such a
@@ -74,7 +74,7 @@ impl Permitted<'_> {
         while let version = published.version()
             && self.checked.replace(version) != version
         {
-            let store = self.standing.store(self.api, self.meta);
+            let store = self.caller.store(self.api, self.meta);
             let permit = store.and_then(|it| it.check_authenticated().map(|()| it.permit()));
             match permit {
                 Ok(permit) if permit.check_admin().is_ok() => {}
@@ -160,7 +160,7 @@ impl Api {
             outbound: &outbound,
             stream: self.core.watches.open(outbound.connection()),
             has_denied: Cell::new(false),
-            standing: Standing::default(),
+            caller: LongCaller::default(),
             checked: Cell::new(self.core.context().guard.published().version()),
         };
         let send = |response: &Response| {

@@ -15,7 +15,7 @@ use crate::grpc::Metadata;
 /// Who has made a long call. Empty until that caller is authenticated, as while authentication is
 /// disabled.
 #[derive(Default)]
-pub(super) struct Standing(RefCell<Option<Login>>);
+pub(super) struct LongCaller(RefCell<Option<Login>>);
 
 /// The user of a token.
 struct Login {
@@ -27,13 +27,13 @@ struct Login {
     password: Option<Vec<u8>>,
 }
 
-impl Standing {
+impl LongCaller {
     /// Notes the caller, whose token has just been accepted.
     pub fn begin(api: &Api, meta: &Metadata) -> Self {
-        let standing = Self::default();
+        let caller = Self::default();
         // A token that has become invalid since then fails the next check too.
-        let _ = standing.store(api, meta);
-        standing
+        let _ = caller.store(api, meta);
+        caller
     }
 
     /// The store with the caller's present permissions, by this member's users and roles.
