@@ -16,7 +16,7 @@ pub const DEFAULT_ENDPOINT: &str = "127.0.0.1:2379";
 const PASSWORD_FILE_BYTES_MAX: usize = 4096;
 
 /// Connection options, named as in etcdctl.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args, serde::Deserialize, serde::Serialize)]
 pub struct Options<S: Default = ()> {
     /// Comma-separated servers: HOST:PORT, http://HOST:PORT, https://HOST:PORT, unix://PATH or
     /// unixs://PATH. HOST:PORT and unix:// use TLS if a TLS option is given

@@ -7,7 +7,7 @@ use std::io::{self, Write};
 use std::process::{ChildStdin, Command, Stdio};
 
 use client::Options;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use super::error::{Error, Result};
 use super::pair::Pair;
@@ -15,6 +15,7 @@ use super::pair::Pair;
 /// The hidden subcommand of `stoa migrate` that the process runs.
 pub const WORD: &str = "renew";
 
+#[derive(Deserialize, Serialize)]
 pub struct Orders {
     /// With the endpoints of all members.
     pub etcd: Options,
@@ -34,12 +35,13 @@ impl Renewer {
             endpoints: pair.retry(async || pair.etcd.endpoints().await).await?,
             ..pair.etcd.remote.options().clone()
         };
-        let orders = json!([
-            encode(&etcd)?,
-            pair.etcd.remote.cluster_id(),
-            encode(pair.stoa.remote.options())?,
-            std::process::id()
-        ]);
+        let orders = serde_json::to_string(&Orders {
+            etcd,
+            etcd_cluster: pair.etcd.remote.cluster_id(),
+            stoa: pair.stoa.remote.options().clone(),
+            cut: std::process::id(),
+        });
+        let orders = orders.map_err(|error| Error::Renewer(error.into()))?;
         let spawn = || {
             let mut command = Command::new(std::env::current_exe()?);
             command.args([super::cli::WORD, WORD]).stdin(Stdio::piped());
@@ -48,7 +50,7 @@ impl Renewer {
         };
         let input = spawn().map_err(Error::Renewer)?.stdin;
         let input = input.expect("the input is piped");
-        Ok(Self(Cell::new(Some((input, orders.to_string())))))
+        Ok(Self(Cell::new(Some((input, orders)))))
     }
 
     /// Call it before asking for the promotion, after which the cut may be killed at any moment.
@@ -71,53 +73,7 @@ pub fn receive() -> Result<Option<Orders>> {
         if text.is_empty() {
             return Ok(None);
         }
-        let (etcd, etcd_cluster, stoa, cut) = serde_json::from_str(&text)?;
-        Ok(Some(Orders {
-            etcd: decode(etcd)?,
-            etcd_cluster,
-            stoa: decode(stoa)?,
-            cut,
-        }))
+        Ok(Some(serde_json::from_str(&text)?))
     };
     read().map_err(Error::Renewer)
-}
-
-fn encode(options: &Options) -> Result<Value> {
-    let Options {
-        endpoints,
-        cacert,
-        cert,
-        key,
-        insecure_skip_tls_verify,
-        insecure_transport,
-        user,
-        password,
-        password_from_file,
-        dial_timeout,
-        shared: (),
-    } = options;
-    let tls = (cacert, cert, key, insecure_skip_tls_verify);
-    let login = (user, password, password_from_file);
-    serde_json::to_value((endpoints, tls, insecure_transport, login, dial_timeout))
-        .map_err(|error| Error::Renewer(error.into()))
-}
-
-fn decode(encoded: Value) -> serde_json::Result<Options> {
-    let (endpoints, tls, insecure_transport, login, dial_timeout) =
-        serde_json::from_value(encoded)?;
-    let (cacert, cert, key, insecure_skip_tls_verify) = tls;
-    let (user, password, password_from_file) = login;
-    Ok(Options {
-        endpoints,
-        cacert,
-        cert,
-        key,
-        insecure_skip_tls_verify,
-        insecure_transport,
-        user,
-        password,
-        password_from_file,
-        dial_timeout,
-        shared: (),
-    })
 }
