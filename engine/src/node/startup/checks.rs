@@ -100,12 +100,16 @@ pub(crate) async fn check_is_new(disk: &Disk) -> Result<(), BootError> {
     Err(BootError::Broken(what))
 }
 
+/// Whether there is no directory `dir`. Any other error is left to those who read it.
+pub(super) async fn is_missing(disk: &Disk, dir: &str) -> bool {
+    let listed = disk.list(dir).await;
+    listed.is_err_and(|error| error.kind() == ErrorKind::NotFound)
+}
+
 /// Returns a subdirectory left by a completed initialization, if any.
 async fn part(disk: &Disk, in_the_making: bool) -> Option<String> {
     for part in [WAL_DIR, checkpoint::DIR, pages::DIR] {
-        let listed = disk.list(part).await;
-        let is_absent = listed.is_err_and(|error| error.kind() == ErrorKind::NotFound);
-        if !is_absent && !in_the_making {
+        if !is_missing(disk, part).await && !in_the_making {
             return Some(part.to_owned());
         }
     }

@@ -1,7 +1,6 @@
 //! Recovers the WAL, and holds it against the checkpoint and the witness. A WAL that fails is
 //! damaged only if the start has looked for it in the right place.
 
-use std::io::ErrorKind;
 use std::sync::Arc;
 
 use crate::env::Disk;
@@ -12,6 +11,7 @@ use crate::format::witness::{self, Witness};
 use crate::group::codec;
 use crate::group::types::LogId;
 use crate::node::options::WAL_DIR;
+use crate::node::startup::checks::is_missing;
 use crate::node::startup::{BootError, NodeOptions, covered};
 use crate::wal::{self, FrameHead, LaneImage, WalError};
 
@@ -28,7 +28,8 @@ pub(super) async fn recover(
     let given = options.wal_dir.as_deref().map(witness::path_of);
     let recorded = witness.map(|it| &it.wal_dir);
     let wrong_place = |cause: String| BootError::WalDir(advice(&cause, given.as_deref(), recorded));
-    if is_missing(disk).await {
+    // The log's directory is created before the superblock.
+    if is_missing(disk, WAL_DIR).await {
         return Err(match (&given, recorded) {
             (None, Some(None)) => missing(),
             (None, _) => wrong_place("the data directory has no WAL".to_owned()),
@@ -59,16 +60,10 @@ pub(super) async fn recover(
 
 /// Fails if the log's directory is missing.
 pub(super) async fn check_is_there(disk: &Disk) -> Result<(), BootError> {
-    match is_missing(disk).await {
+    match is_missing(disk, WAL_DIR).await {
         true => Err(BootError::WalDir(advice("there is no WAL", None, None))),
         false => Ok(()),
     }
-}
-
-/// The log's directory is created before the superblock. Recovery reports any other error.
-async fn is_missing(disk: &Disk) -> bool {
-    let listed = disk.list(WAL_DIR).await;
-    listed.is_err_and(|error| error.kind() == ErrorKind::NotFound)
 }
 
 fn missing() -> BootError {
