@@ -53,7 +53,6 @@ pub fn check(peaks: &[[u64; 3]]) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     #[test]
-    #[ignore = "tests/run release"]
     fn late_growth_fails_and_early_growth_does_not() {
         let check = |disk: [u64; 6]| super::check(&disk.map(|it| [1, it, 1]));
         assert!(check([10, 50, 90, 100, 95, 110]).is_ok());

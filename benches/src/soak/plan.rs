@@ -146,7 +146,6 @@ mod tests {
     use super::*;
 
     #[test]
-    #[ignore = "tests/run release"]
     fn every_period_of_every_seed_has_each_kind_and_keeps_a_quorum() {
         let all = Kind::value_variants();
         for seed in 0..500 {

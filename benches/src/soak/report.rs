@@ -11,7 +11,7 @@ use super::level::FIGURES;
 use super::record::{
     Call, Day, Episode, List, MEMBERS, PlayedSecond, Series, Usage, median, member_name,
 };
-use super::verdict::Line;
+use super::verdict::{Line, Miss};
 use crate::{Failure, markdown};
 
 type Curve = (String, Vec<(f64, f64)>);
@@ -106,10 +106,12 @@ impl Findings {
     fn verdicts(&self) -> Table {
         let row = |line: &Line| {
             let (one, span) = (&line.disturbance, &line.disturbance.span);
-            let misses = line
-                .misses
-                .iter()
-                .map(|it| format!("{:?}: {}", it.rule, it.text));
+            let list = |misses: &[Miss]| {
+                let all = misses
+                    .iter()
+                    .map(|it| format!("{:?}: {}", it.rule, it.text));
+                Vec::from_iter(all).join(". ")
+            };
             [
                 format!("{:.1} to {:.1}", span.start, span.end),
                 match one.moved_bytes / 1_000_000 {
@@ -120,11 +122,19 @@ impl Findings {
                 Vec::from_iter(line.beside.iter().map(|it| it.name())).join(", "),
                 match line.misses.is_empty() {
                     true => "calm".to_owned(),
-                    false => Vec::from_iter(misses).join(". "),
+                    false => list(&line.misses),
                 },
+                list(&line.remarks),
             ]
         };
-        let columns = ["seconds", "disturbance", "of", "beside", "verdict"];
+        let columns = [
+            "seconds",
+            "disturbance",
+            "of",
+            "beside",
+            "verdict",
+            "remarks",
+        ];
         Table::new("The return to calm", columns, self.lines.iter().map(row))
     }
 

@@ -1,5 +1,6 @@
 //! Judges from a day's record alone whether the members returned to calm after each disturbance.
-//! Disturbances that overlap are judged together, from the end of the last.
+//! Disturbances that overlap are judged together, from the end of the last. Only counts decide: a
+//! rule that compares times depends on the host's speed, so its misses are only reported.
 
 use serde::Serialize;
 
@@ -27,9 +28,16 @@ pub enum Rule {
     Refusals,
     Resumption,
     Failures,
-    Medians,
     List,
+    Pause,
+    Medians,
     Flood,
+}
+
+impl Rule {
+    fn compares_times(self) -> bool {
+        matches!(self, Self::Pause | Self::Medians | Self::Flood)
+    }
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -46,6 +54,8 @@ pub struct Line {
     /// The other disturbances of its episode.
     pub beside: Vec<Kind>,
     pub misses: Vec<Miss>,
+    /// The misses of the rules that compare times, which fail no day.
+    pub remarks: Vec<Miss>,
 }
 
 pub fn judge(day: &Day) -> Vec<Line> {
@@ -60,10 +70,13 @@ pub fn judge(day: &Day) -> Vec<Line> {
         for disturbance in &episode.disturbances {
             let kinds = episode.disturbances.iter().map(|it| it.kind);
             let rise = named(Rule::Flood, case.rise(disturbance));
+            let all = shared.iter().cloned().chain(rise);
+            let (remarks, misses) = all.partition(|it| it.rule.compares_times());
             lines.push(Line {
                 disturbance: disturbance.clone(),
                 beside: kinds.filter(|it| *it != disturbance.kind).collect(),
-                misses: shared.iter().cloned().chain(rise).collect(),
+                misses,
+                remarks,
             });
         }
     }
@@ -99,13 +112,13 @@ impl<'a> Case<'a> {
         let rules = [
             (Rule::Survival, self.deaths()),
             (Rule::Refusals, self.refusals()),
-            (Rule::Resumption, self.late_resumptions()),
             (Rule::Failures, self.failures()),
             (Rule::Medians, self.slow_medians()),
             (Rule::List, self.dearer_lists()),
         ];
         let all = rules.into_iter();
-        all.flat_map(|(rule, texts)| named(rule, texts)).collect()
+        let all = all.flat_map(|(rule, texts)| named(rule, texts));
+        all.chain(self.late_resumptions()).collect()
     }
 
     fn of(&self, series: Series) -> impl Iterator<Item = &'a Call> {
@@ -159,9 +172,9 @@ impl<'a> Case<'a> {
         Series::ALL.into_iter().filter_map(of_series).collect()
     }
 
-    fn late_resumptions(&self) -> Vec<String> {
+    fn late_resumptions(&self) -> Vec<Miss> {
         let elections = &self.day.elections;
-        let mut texts = Vec::new();
+        let mut misses = Vec::new();
         for elected in elections.iter().filter(|it| self.span.contains(it)) {
             let free = self.unhindered_from(*elected);
             let due = free + RESUMPTION_MAX_S;
@@ -172,20 +185,17 @@ impl<'a> Case<'a> {
             for series in [Series::SmallPuts, Series::LargePuts] {
                 let ends = self.successes(series).map(|it| it.ended);
                 let first = ends.filter(|it| it >= elected).reduce(f64::min);
+                let (rule, what) = match first {
+                    Some(first) if first <= due => continue,
+                    Some(first) => (Rule::Pause, format!("resumed {:.1} s", first - elected)),
+                    None => (Rule::Resumption, "did not resume".to_owned()),
+                };
                 let name = series.name();
-                match first {
-                    Some(first) if first <= due => {}
-                    Some(first) => texts.push(format!(
-                        "{name} resumed {:.1} s after the election at {elected:.0} s",
-                        first - elected
-                    )),
-                    None => texts.push(format!(
-                        "{name} did not resume after the election at {elected:.0} s"
-                    )),
-                }
+                let text = format!("{name} {what} after the election at {elected:.0} s");
+                misses.push(Miss { rule, text });
             }
         }
-        texts
+        misses
     }
 
     /// The first time from `elected` on after which no disturbance holds up the steady clients for

@@ -78,9 +78,12 @@ fn take_ms(ms: impl Fn(f64) -> f64) -> impl Fn(&mut Call) {
     move |call| call.ended = call.sent + ms(call.sent) / 1e3
 }
 
-/// The rules that each line has missed.
+/// The rules that each line has missed, with those that are only reported.
 fn missed(day: &Day) -> Vec<Vec<Rule>> {
-    let rules = |line: Line| line.misses.iter().map(|it| it.rule).collect();
+    let rules = |line: Line| {
+        let all = line.misses.iter().chain(&line.remarks);
+        all.map(|it| it.rule).collect()
+    };
     judge(day).into_iter().map(rules).collect()
 }
 
@@ -90,7 +93,6 @@ fn assert_calm(day: &Day) {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn refusal_counts_after_the_end_and_with_time_left() {
     let stall = |sent: Span, refused_at| {
         let mut day = day(&[(Kind::StalledDisk, 10.0..14.0)]);
@@ -113,7 +115,6 @@ fn refusal_counts_after_the_end_and_with_time_left() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn overlapping_disturbances_are_judged_from_the_last_end() {
     let both = |refused_at: f64| {
         let mut day = day(&[(Kind::SlowCpu, 10.0..30.0), (Kind::StalledDisk, 12.0..16.0)]);
@@ -127,7 +128,6 @@ fn overlapping_disturbances_are_judged_from_the_last_end() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn each_client_writes_within_a_second_of_an_election() {
     let silent = |others: &[(Kind, Span)], resumed: f64| {
         let mut day = day(&[&[(Kind::SilentLeader, 10.0..20.0)], others].concat());
@@ -138,13 +138,19 @@ fn each_client_writes_within_a_second_of_an_election() {
         day
     };
     assert_calm(&silent(&[], 14.4));
-    assert_eq!(missed(&silent(&[], 14.7)), [[Rule::Resumption]]);
+    assert_eq!(missed(&silent(&[], 14.7)), [[Rule::Pause]]);
 
     let stall = [(Kind::StalledDisk, 14.0..18.0)];
     assert_calm(&silent(&stall, 18.9));
-    assert_eq!(missed(&silent(&stall, 19.2)), [[Rule::Resumption]; 2]);
+    assert_eq!(missed(&silent(&stall, 19.2)), [[Rule::Pause]; 2]);
     let later = [(Kind::StalledDisk, 15.0..18.0)];
-    assert_eq!(missed(&silent(&later, 14.7)), [[Rule::Resumption]; 2]);
+    assert_eq!(missed(&silent(&later, 14.7)), [[Rule::Pause]; 2]);
+
+    let mut never = silent(&[], 14.4);
+    never
+        .calls
+        .retain(|it| it.series != Series::LargePuts || it.ended < 13.0);
+    assert_eq!(judge(&never)[0].misses[0].rule, Rule::Resumption);
 
     let mut twice = silent(&[], 15.0);
     twice.elections.push(14.2);
@@ -156,7 +162,6 @@ fn each_client_writes_within_a_second_of_an_election() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn no_call_fails_from_ten_seconds_after_the_end_until_the_next_episode() {
     let failing = |sent: f64| {
         let mut day = day(&[(Kind::NarrowLink, 10.0..20.0)]);
@@ -180,7 +185,6 @@ fn no_call_fails_from_ten_seconds_after_the_end_until_the_next_episode() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn medians_return_to_within_twice_those_before() {
     let slow = |before_ms: f64, after_ms: f64, until: f64| {
         let mut day = day(&[(Kind::SlowCpu, 10.0..20.0)]);
@@ -211,7 +215,6 @@ fn medians_return_to_within_twice_those_before() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn list_reads_no_more_than_before() {
     let listed = |kind, member: usize, before_mb, after| {
         let mut day = day(&[(kind, 10.0..20.0)]);
@@ -238,7 +241,6 @@ fn list_reads_no_more_than_before() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn latency_beside_floods_may_be_high_but_not_keep_rising() {
     let flooded = |others: &[(Kind, Span)], ms: fn(f64) -> f64| {
         let mut day = day(&[&[(Kind::Floods, 10.0..50.0)], others].concat());
@@ -265,7 +267,6 @@ fn latency_beside_floods_may_be_high_but_not_keep_rising() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn death_is_a_miss_of_its_episode() {
     let mut day = day(&[(Kind::MemoryHog, 10.0..30.0)]);
     day.episodes.push(episode(&[(Kind::Relists, 60.0..70.0)]));
@@ -279,8 +280,7 @@ fn death_is_a_miss_of_its_episode() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
-fn missed_median_names_the_steal_time_and_is_not_excused_by_it() {
+fn remark_on_a_median_names_the_steal_time() {
     let with_steal = |before: u32, after: u32| {
         let mut day = day(&[(Kind::Update, 10.0..20.0)]);
         day.samples = Vec::from_iter((0..100).map(|at: u32| {
@@ -298,10 +298,25 @@ fn missed_median_names_the_steal_time_and_is_not_excused_by_it() {
         assert_calm(&day);
         change(&mut day, Series::SmallPuts, 20.0..100.0, take_ms(|_| 5.0));
         assert_eq!(missed(&day), [[Rule::Medians]]);
-        judge(&day)[0].misses[0].text.clone()
+        judge(&day)[0].remarks[0].text.clone()
     };
     let miss = "the median of small puts is 5.0 ms, and was 2.0";
     assert_eq!(with_steal(0, 0), miss);
     let steal = "(steal time is 20% of the CPUs, and was 1%)";
     assert_eq!(with_steal(2, 40), format!("{miss} {steal}"));
+}
+
+#[test]
+fn host_that_slows_down_fails_no_day() {
+    let mut day = day(&[(Kind::Floods, 10.0..50.0)]);
+    day.elections.push(60.0);
+    for series in Series::ALL {
+        let slower = take_ms(|at| (10.0 * (at / 8.0).exp2()).min(2000.0));
+        change(&mut day, series, 10.0..100.0, slower);
+    }
+    let line = judge(&day).remove(0);
+    assert!(line.misses.is_empty(), "{line:?}");
+    for rule in [Rule::Medians, Rule::Flood] {
+        assert!(line.remarks.iter().any(|it| it.rule == rule), "{line:?}");
+    }
 }
