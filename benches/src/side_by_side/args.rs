@@ -1,6 +1,7 @@
 //! Turns the `side_by_side` command line into a plan.
 
 use std::collections::BTreeSet;
+use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -46,6 +47,9 @@ pub struct Args {
     #[arg(long, value_name = "N", default_value_t = STEADY_CONNECTIONS,
           value_parser = clap::value_parser!(u16).range(1..))]
     pub connections: u16,
+    /// Gives each load at most this many clients, for servers that the usual ones would overload
+    #[arg(long, value_name = "N")]
+    pub clients_max: Option<NonZero<usize>>,
     /// Also counts system calls, which needs perf and root; it slows the servers, so take times
     /// from a run without it
     #[arg(long)]
@@ -192,9 +196,15 @@ impl Args {
 
     fn loads(&self, disk: Disk) -> Vec<Workload> {
         let at_rates = |load: &Workload| load.at_rates(&self.rates, self.connections.into());
+        let most = self.clients_max.map_or(usize::MAX, NonZero::get);
         chosen(disk, &self.only)
             .into_iter()
             .flat_map(at_rates)
+            .map(|load| Workload {
+                clients: load.clients.min(most),
+                conns: load.conns.min(most),
+                ..load
+            })
             .collect()
     }
 

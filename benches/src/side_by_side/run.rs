@@ -470,7 +470,6 @@ mod orders {
     use super::order;
 
     #[test]
-    #[ignore = "tests/run release"]
     fn rounds_cover_all_server_orders() {
         let of = |sides, rounds| -> BTreeSet<Vec<usize>> {
             (0..rounds).map(|round| order(sides, round)).collect()

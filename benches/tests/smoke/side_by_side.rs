@@ -67,7 +67,7 @@ fn is_complete(load: &Value) {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn measures_both_servers_on_every_disk() {
     let home = tempfile::tempdir_in(disk_dir()).unwrap();
     let dir = home.path().join("data");
@@ -137,7 +137,7 @@ fn one_round(flags: &[&str]) -> (Value, String) {
 
 /// A baseline Stoa gets its own row and ratio.
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn baseline_build_and_busy_host_options() {
     let before = testkit::node::stoa().unwrap();
     let before = before.to_str().unwrap();
@@ -158,7 +158,7 @@ fn baseline_build_and_busy_host_options() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn measures_every_runtime_beside_a_baseline() {
     let before = testkit::node::stoa().unwrap();
     let (json, shown) = one_round(&["--runtimes", "--before", before.to_str().unwrap()]);
@@ -170,7 +170,7 @@ fn measures_every_runtime_beside_a_baseline() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn measures_three_node_clusters() {
     let (json, _) = one_round(&["--nodes", "3"]);
     assert_eq!(json["nodes"], 3);
@@ -182,7 +182,7 @@ fn measures_three_node_clusters() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn counts_the_kernels_work_at_each_offered_rate() {
     let steady = ["--only=put-steady", "--rates=200,400", "--connections=6"];
     let (json, shown) = one_round(&[&steady[..], &["--system-calls"]].concat());
@@ -213,7 +213,7 @@ fn counts_the_kernels_work_at_each_offered_rate() {
 
 /// A busy machine only lengthens a put, which takes a follower two round trips.
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn measures_a_distant_follower() {
     let (json, _) = one_round(&[
         "--nodes=3",
@@ -231,10 +231,12 @@ fn measures_a_distant_follower() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn measures_lists_and_mutexes_over_mutual_tls() {
     let loads = "mutex,lease-life,txn-gets-1,txn-deletes-1,get-2k,prefix-5,page-500,swap-2k";
-    let (json, _) = one_round(&["--nodes=3", "--tls", "--executors=1", "--only", loads]);
+    // So few clients overload no server, however little CPU it gets.
+    let shape = ["--nodes=3", "--tls", "--executors=1", "--clients-max=3"];
+    let (json, _) = one_round(&[&shape[..], &["--only", loads]].concat());
     assert_eq!(json["tls"], true);
     let measured = json["disks"][0]["loads"].as_array().unwrap();
     for name in loads.split(',') {
@@ -251,7 +253,7 @@ fn measures_lists_and_mutexes_over_mutual_tls() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn compares_layouts_without_etcd() {
     // These shards come after the one that all tests give.
     let (json, shown) = one_round(&["--shards=5", "--executors=1,2", "--no-etcd"]);
@@ -266,7 +268,7 @@ fn compares_layouts_without_etcd() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn interrupt_reports_results_and_cleans_up() {
     let home = tempfile::tempdir_in(disk_dir()).unwrap();
     let dir = home.path().join("data");
@@ -301,7 +303,7 @@ fn interrupt_reports_results_and_cleans_up() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn bad_arguments_give_one_line_error() {
     let script = tempfile::tempdir().unwrap();
     let script = script.path().join("etcd");

@@ -43,6 +43,7 @@ fn small_volumes_take_lone_puts_and_come_to_rest() {
             let revision = answered(put).await.header.unwrap().revision;
             if number % 5000 == 0 {
                 client.compact_at(revision, false).await.unwrap();
+                testkit::watchdog::note_progress();
             }
         }
     });

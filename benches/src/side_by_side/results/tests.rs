@@ -43,7 +43,6 @@ fn put_64(disk: Disk, rounds: &[[(f64, f64); 2]]) -> Results {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn median_ignores_outlier_round() {
     let of = |numbers: &[f64]| Spread::of(numbers.iter().copied());
     let spread = of(&[100.0, 9000.0, 101.0]).unwrap();
@@ -57,7 +56,6 @@ fn median_ignores_outlier_round() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn ratio_is_computed_per_round() {
     // The machine's speed varies between rounds: the ratio of the medians would be 1.
     let rounds = [
@@ -76,7 +74,6 @@ fn ratio_is_computed_per_round() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn baseline_build_has_separate_ratio() {
     let mut results = put_64(Disk::Plain, &[[(200.0, 30.0), (100.0, 100.0)]; 2]);
     let at = (Disk::Plain, workload("put-64"));
@@ -87,7 +84,6 @@ fn baseline_build_has_separate_ratio() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn missing_samples_give_no_ratio() {
     let mut results = Results::default();
     let at = (Disk::Plain, workload("put-64"));

@@ -3,9 +3,10 @@
 
 use std::io::Write;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
+use procfs::process::{FDTarget, all_processes};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::env::number;
@@ -22,6 +23,11 @@ pub fn arm() {
     RUNNING.with(|_| ());
 }
 
+/// Gives the calling test its whole time again. For a test whose length is a count of steps.
+pub fn note_progress() {
+    RUNNING.with(|running| running.as_ref().map(|it| it.send(())));
+}
+
 fn start_timer() -> Option<Sender<()>> {
     // The test harness names each thread after its test. Benchmarks have no limit.
     let thread = thread::current();
@@ -31,7 +37,8 @@ fn start_timer() -> Option<Sender<()>> {
     let (running, ended) = channel();
     thread::spawn(move || {
         let limit = Duration::from_secs(minutes.saturating_mul(60));
-        if ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout) {
+        let mut ends = std::iter::repeat_with(|| ended.recv_timeout(limit).err());
+        if ends.find_map(|it| it) == Some(RecvTimeoutError::Timeout) {
             // The harness would capture `eprintln!`.
             let text = format!("test {test} timed out after {minutes} minutes (STOA_TEST_MINUTES)");
             let _ = writeln!(std::io::stderr(), "{text}");
@@ -45,14 +52,12 @@ fn start_timer() -> Option<Sender<()>> {
 /// Shows the logs of the servers and tools that this process started and kills them, since `exit`
 /// runs no destructor.
 fn kill_children() {
-    let parent = format!("\nPPid:\t{}\n", std::process::id());
-    for entry in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let pid = entry.file_name().to_string_lossy().parse().ok();
-        let status = fs::read_to_string(entry.path().join("status")).unwrap_or_default();
-        if let Some(child) = pid.and_then(Pid::from_raw)
-            && status.contains(&parent)
+    let own = std::process::id() as i32;
+    for process in all_processes().into_iter().flatten().flatten() {
+        if let Some(child) = Pid::from_raw(process.pid)
+            && process.stat().is_ok_and(|it| it.ppid == own)
         {
-            if let Ok(log) = fs::read_link(entry.path().join("fd/2"))
+            if let Ok(FDTarget::Path(log)) = process.fd_from_fd(2).map(|it| it.target)
                 && log.is_file()
             {
                 let _ = writeln!(std::io::stderr(), "{}", end_of_log(&log, "running"));
