@@ -9,6 +9,7 @@ mod members;
 mod offer;
 mod pem_files;
 mod pki;
+mod post_quantum;
 mod restrictions;
 mod srv;
 
