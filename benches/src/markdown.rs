@@ -88,7 +88,6 @@ mod checks {
     use super::*;
 
     #[test]
-    #[ignore = "tests/run release"]
     fn table_cells_are_escaped_and_aligned() {
         let cells = |row: [&str; 3]| row.map(str::to_owned).to_vec();
         let rows = [

@@ -129,7 +129,6 @@ fn table(results: &Results) -> String {
 }
 
 #[test]
-#[ignore = "tests/run release"]
 fn refuses_a_network_with_more_than_loopback() {
     assert_eq!(check_isolated(["lo"]), Ok(()));
     let refused = check_isolated(["lo", "eth0"]);

@@ -210,7 +210,6 @@ mod tests {
     use super::*;
 
     #[test]
-    #[ignore = "tests/run release"]
     fn ratio_of_rates_leaves_out_the_drift_of_the_machine() {
         assert_eq!(
             paired_ratio(&[90.0, 900.0], &[100.0, 1000.0]),

@@ -213,8 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    #[ignore = "tests/run release"]
-    fn every_part_has_a_valid_command_line_and_a_place_in_the_page() {
+    fn every_part_has_a_valid_command_line_and_a_place_in_the_manual() {
         let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs");
         for line in ["performance", "performance --rounds 1 --duration 0.5s"] {
             let Ok(Command::Performance(args)) = parse(line) else {
@@ -231,7 +230,6 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "tests/run release"]
     fn only_the_part_is_replaced() {
         let page = "a\n<!-- idle -->\nold\n<!-- end -->\nb\n";
         let replaced = replace(page, Part::Idle, "new\n");

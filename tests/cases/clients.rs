@@ -120,28 +120,28 @@ fn python_story(python: &Path, script: &str) -> Command {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn python_etcd3() {
     let python = python();
     holds(|| python_story(&python, "etcd3_story.py"));
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn python_reads_large_answers() {
     let python = python();
     holds(|| python_story(&python, "large_story.py"));
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn patroni() {
     let python = python();
     holds(|| python_story(&python, "patroni_story.py"));
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn node_etcd3() {
     require("node", &["--version"]);
     require("npm", &["--version"]);
@@ -168,7 +168,7 @@ fn node_etcd3() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn rust_etcd_client() {
     // The crate's build script compiles .proto files.
     require("protoc", &["--version"]);
@@ -205,7 +205,7 @@ fn go_client() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn java_jetcd() {
     require("mvn", &["--version"]);
     require("javac", &["--version"]);

@@ -524,7 +524,7 @@ fn every_setting_has_an_explanation() {
 
 #[test]
 #[ignore = "tests/run system"]
-fn unit_restart_codes_match_docs() {
+fn unit_restart_codes_match_the_manual() {
     let root = directory().join("../..");
     let documents = std::fs::read_to_string(root.join("docs/reference/exit-codes.md")).unwrap();
     let (_, rest) = documents.split_once("`RestartPreventExitStatus=").unwrap();
@@ -534,7 +534,7 @@ fn unit_restart_codes_match_docs() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn units_pass_systemd_analyze() {
     let analyze = |arguments: &[&str]| {
         let output = Command::new("systemd-analyze").args(arguments).output();

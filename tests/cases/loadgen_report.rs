@@ -15,7 +15,7 @@ use testkit::target::{Kind, Target, disk_dir};
 const WIDTHS: [u32; 3] = [375, 841, 1280];
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn a_report_is_readable_on_a_phone_and_on_a_desktop() {
     let browser = Browser::find();
     let html = sample::report().html(&sample::run()).unwrap();
@@ -30,7 +30,7 @@ fn a_report_is_readable_on_a_phone_and_on_a_desktop() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn long_names_and_extreme_values_break_no_report() {
     let browser = Browser::find();
     let html = sample::extreme().html(&sample::run()).unwrap();
@@ -43,7 +43,7 @@ fn long_names_and_extreme_values_break_no_report() {
 
 /// The report of a real run, with two directories to get side-by-side comparisons.
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn a_report_of_real_disks_is_readable_on_a_phone_and_on_a_desktop() {
     let browser = Browser::find();
     let out = tempfile::tempdir_in(disk_dir()).unwrap();
@@ -70,7 +70,7 @@ fn a_report_of_real_disks_is_readable_on_a_phone_and_on_a_desktop() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn a_plan_and_a_comparison_are_readable_on_a_phone_and_on_a_desktop() {
     let (browser, target) = (Browser::find(), Target::start(Kind::Stoa(1), &[]).unwrap());
     let quick = "--keys 500 --trial 200ms --hold 200ms --max-rate 400 --objective p50<20s";
@@ -102,7 +102,7 @@ fn a_plan_and_a_comparison_are_readable_on_a_phone_and_on_a_desktop() {
 
 /// Validates the layout script against deliberately broken pages.
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn layout_check_detects_broken_pages() {
     let browser = Browser::find();
     let html = sample::report().html(&sample::run()).unwrap();

@@ -26,7 +26,7 @@ mod left_out {
     }
 
     #[test]
-    #[ignore = "not built: tests/run release has the longest tests, models and benchmarks"]
+    #[ignore = "not built: tests/run release has the longest tests and the benchmarks"]
     fn release_tier() {
         panic!("run tests/run release");
     }

@@ -109,7 +109,7 @@ fn migration() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn upgrade_and_go_back() {
     let old = peer::built().unwrap().join("released/0.5.0/stoa");
     assert!(old.exists(), "no Stoa 0.5.0: run tests/peer/released");

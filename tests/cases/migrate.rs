@@ -402,19 +402,19 @@ fn run(scenario: &str) {
 }
 
 #[test]
-#[ignore = "tests/run release"]
-fn under_kube_apiserver() {
+#[ignore = "tests/run release, with its programs"]
+fn manual_migrates_under_kube_apiserver() {
     run("migration_under_kube_apiserver");
 }
 
 #[test]
-#[ignore = "tests/run release"]
-fn under_patroni() {
+#[ignore = "tests/run release, with its programs"]
+fn manual_migrates_under_patroni() {
     run("migration_under_patroni");
 }
 
 #[test]
 #[ignore = "tests/run release"]
-fn etcd_is_lost_for_good() {
+fn manual_recovers_from_an_etcd_that_is_lost_for_good() {
     crate::manual::run("migration_that_loses_etcd");
 }

@@ -64,7 +64,7 @@ fn run(scenario: &str) {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn dynamic_programs_are_refused() {
     let out = tempfile::tempdir().unwrap();
     let error = said(build(node::stoa().unwrap().parent().unwrap(), out.path())).unwrap_err();
@@ -76,7 +76,7 @@ fn dynamic_programs_are_refused() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn package_follows_debian_policy() {
     let out = packages();
     assert_eq!(shell(&out, "lintian --fail-on error,warning *.deb"), "");
@@ -88,7 +88,7 @@ fn package_follows_debian_policy() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn release_sorts_above_earlier_builds_and_needs_no_maintainer() {
     let (earlier, dir) = (packages(), tempfile::tempdir().unwrap());
     let out = dir.path();
@@ -134,37 +134,37 @@ fn invalid_maintainer_is_refused() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn seccomp_profile_allows_every_runtime() {
     run("seccomp_profile_allows_every_runtime");
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn debian_package() {
     run("debian_package");
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn tarball() {
     run("tarball");
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn container_image() {
     run("container_image");
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn kubeadm_grows_a_cluster() {
     run("kubeadm_grows_a_cluster");
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn image_runs_etcds_backup_jobs() {
     run("image_runs_etcds_backup_jobs");
 }

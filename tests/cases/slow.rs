@@ -15,6 +15,7 @@ mod disk_verdict;
 mod etcdctl;
 mod flags;
 mod full_disk;
+mod gates;
 mod h2spec;
 mod host_limits;
 mod host_settings;

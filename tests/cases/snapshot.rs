@@ -108,7 +108,7 @@ fn etcd_restores_stoa_snapshot() {
 
 /// The snapshot uses nothing newer than etcd 3.5.
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn etcd_3_5_restores_stoa_snapshot() {
     serves("3.5");
 }

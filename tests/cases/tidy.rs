@@ -174,7 +174,7 @@ fn tests_outside_the_quick_build_name_a_tier() {
     let slow = std::fs::read_to_string(root().join("tests/cases/slow.rs")).unwrap();
     let is_slow = |name: &str| match name.strip_prefix("tests/cases/") {
         Some(case) => slow.contains(&format!("mod {};", case.split(['/', '.']).next().unwrap())),
-        None => ["benches/", "tests/model/", "tests/src/bin/"]
+        None => ["benches/tests/", "tests/model/", "tests/src/bin/"]
             .iter()
             .any(|it| name.starts_with(it)),
     };
@@ -184,6 +184,22 @@ fn tests_outside_the_quick_build_name_a_tier() {
             .chain(source.matches("#[tokio::test"));
         let tiers = source.matches("#[ignore = \"tests/run ");
         assert_eq!(tests.count(), tiers.count(), "a test in {name} never runs");
+    }
+}
+
+/// After a change of the manual, `.ci/run release` repeats the tests that say so in their names.
+#[test]
+fn tests_that_read_the_manual_are_named_for_it() {
+    for (file, source) in rust_files() {
+        for test in source.split("#[test]").skip(1) {
+            let test = test.split("\n}\n").next().unwrap();
+            let name = test.split("fn ").nth(1).unwrap_or_default();
+            let name = name.split('(').next().unwrap();
+            let names_a_page = |it: &str| it.contains("docs/") && it.contains(".md\"");
+            let reads = test.lines().any(names_a_page) || test.contains("manual::run");
+            let is_named = name.contains("manual") || file.starts_with("tests/cases/tidy");
+            assert!(is_named || !reads, "{name} in {file} reads the manual");
+        }
     }
 }
 

@@ -75,7 +75,7 @@ fn every_rpc_has_a_row() {
 
 /// The items of most rows fit in one slice, so those say little about turns.
 #[test]
-fn every_rpc_with_items_is_measured_on_many_or_is_a_named_exception() {
+fn every_rpc_with_items_is_measured_on_many_or_is_an_exception_in_the_manual() {
     let rows = Rows::read().rows;
     let limits = std::fs::read_to_string(concat!(
         env!("CARGO_MANIFEST_DIR"),

@@ -408,7 +408,7 @@ impl Model for Leader {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn concurrent_writes_are_serial_in_revision_order() {
     let writes = if is_full() { 4 } else { 3 };
     assert_eq!(
@@ -422,7 +422,7 @@ fn concurrent_writes_are_serial_in_revision_order() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn every_clause_of_rule_3_is_needed() {
     for (clause, expected) in [
         (Clause::ClaimAtOnce, Violation::Deadlock),
@@ -447,7 +447,7 @@ fn every_clause_of_rule_3_is_needed() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn refusal_or_no_op_rests_on_one_state_and_needs_its_clauses() {
     for (without, writes, expected) in [
         (None, if is_full() { 4 } else { 3 }, None),

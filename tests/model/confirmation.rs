@@ -256,7 +256,7 @@ impl Model for Confirmation {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn deposed_leader_answers_no_late_read() {
     let searches: [(usize, &[Set], bool); 7] = [
         (4, &[0b111], true),
@@ -280,7 +280,7 @@ fn deposed_leader_answers_no_late_read() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn every_safeguard_of_a_confirmation_is_needed() {
     let searches: [(Safeguard, usize, &[Set]); 7] = [
         (Safeguard::BeginsAfterRead, 3, &[0b111]),

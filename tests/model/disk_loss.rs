@@ -365,7 +365,7 @@ impl Model for DiskLoss {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn disk_loss_preserves_raft_safety() {
     // With three members, the barrier reaches every candidate. A late vote needs five.
     let bounds: &[_] = match is_full() {
@@ -385,7 +385,7 @@ fn disk_loss_preserves_raft_safety() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn every_safeguard_against_a_lost_disk_is_needed() {
     for (safeguard, members, writes, expected) in [
         (Safeguard::Silence, 3, 0, Violation::CommittedEntryLost),

@@ -376,7 +376,7 @@ impl Model for Releases {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn no_release_applies_unreadable_data() {
     let batches = if is_full() { 2 } else { 1 };
     let releases = Releases {
@@ -387,7 +387,7 @@ fn no_release_applies_unreadable_data() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn every_clause_of_rule_13_is_needed() {
     for (clause, expected) in [
         (Clause::RaiseWithLastMember, Violation::MemberLeftBehind),

@@ -416,7 +416,7 @@ const FOUR_TO_THREE: &[Set] = &[0b1111, 0b0111];
 const THREE_TO_FOUR: &[Set] = &[0b0111, 0b1111];
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn the_winner_of_group_0_can_take_over_every_group() {
     let mut bounds = vec![UP_AND_DOWN, THREE_TO_FOUR, FOUR_TO_THREE];
     if is_full() {
@@ -434,7 +434,7 @@ fn the_winner_of_group_0_can_take_over_every_group() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn every_safeguard_of_a_change_of_voters_is_needed() {
     use {Safeguard as S, Violation as V};
     for (safeguard, voters, expected) in [

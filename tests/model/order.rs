@@ -529,7 +529,7 @@ impl Model for Order {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn members_agree_on_order_and_keep_acked_writes() {
     use Request::{Compact, EndLease, Refused, Revoke, Transaction};
     let bounds: &[(_, _, &[_])] = match is_full() {
@@ -557,7 +557,7 @@ fn members_agree_on_order_and_keep_acked_writes() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn every_ordering_safeguard_is_needed() {
     use Request::{Compact, EndLease, Refused, Revoke, Transaction};
     use {Safeguard as S, Violation as V};

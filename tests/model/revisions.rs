@@ -42,7 +42,7 @@ fn try_all(
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn concurrent_adjacent_commits_both_settle() {
     let take = |revisions: &Revisions| {
         (0..2).for_each(|_| assert!(revisions.take(1) > 1));
@@ -58,7 +58,7 @@ fn concurrent_adjacent_commits_both_settle() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn concurrent_parts_settle_their_revision() {
     try_all(
         2,
@@ -71,7 +71,7 @@ fn concurrent_parts_settle_their_revision() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn allocation_racing_with_commit_settles() {
     try_all(
         2,
@@ -90,7 +90,7 @@ fn allocation_racing_with_commit_settles() {
 /// One core registers as a waiter and rechecks, while another settles the revision and checks for
 /// waiters. The wake-up must not be lost.
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run models"]
 fn waiter_registration_loses_no_wakeup() {
     try_all(
         2,

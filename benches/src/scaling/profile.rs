@@ -50,7 +50,6 @@ mod checks {
     use super::Profile;
 
     #[test]
-    #[ignore = "tests/run release"]
     fn only_calls_into_the_allocator_are_allocations() {
         let text = "fn=(1) put\ncfn=(2) mi_malloc\ncalls=3 0\n0 60\n\
                     cfn=(3) mi_realloc_aligned\ncalls=20 0\n0 900\n\

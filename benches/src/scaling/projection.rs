@@ -40,7 +40,6 @@ mod checks {
     use super::Fit;
 
     #[test]
-    #[ignore = "tests/run release"]
     fn serial_share_is_found_from_the_busiest_core() {
         let fit = Fit::of(&[(2, 550.0), (4, 325.0), (10, 190.0)]).expect("three counts");
         assert!((fit.serial_share() - 0.1).abs() < 1e-9, "{fit:?}");
@@ -48,7 +47,6 @@ mod checks {
     }
 
     #[test]
-    #[ignore = "tests/run release"]
     fn one_core_count_allows_no_projection() {
         assert_eq!(Fit::of(&[(4, 10.0)]), None);
         assert_eq!(Fit::of(&[]), None);

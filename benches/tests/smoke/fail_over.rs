@@ -4,7 +4,7 @@
 use std::process::Command;
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn fail_over_bench_runs_on_both_servers() {
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["fail_over", "--rounds", "1", "--clients", "4"])

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn idle_bench_counts_wake_ups_with_tls() {
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args("idle --executors 3 --shards 2 --tls --duration 2s".split(' '))

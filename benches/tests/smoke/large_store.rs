@@ -4,7 +4,7 @@
 use std::process::Command;
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn large_store_bench_measures_both_servers() {
     let output = Command::new(env!("CARGO_BIN_EXE_benches"))
         .args(["large_store", "--rounds", "1", "--duration", "50ms"])

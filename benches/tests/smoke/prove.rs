@@ -22,7 +22,7 @@ fn prove(dir: &Path, day: &str) -> (Output, String) {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn one_report_has_the_times_and_the_histories() {
     let dir = tempfile::tempdir().unwrap();
     let (output, report) = prove(dir.path(), "--no-day");
@@ -43,7 +43,7 @@ fn one_report_has_the_times_and_the_histories() {
 
 /// The verdict of a hurried day depends on the machine.
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn report_ends_with_the_day() {
     let dir = tempfile::tempdir().unwrap();
     let day = format!("--day={SMALL_DAY} --periods 1 --disturbances relists");

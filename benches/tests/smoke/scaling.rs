@@ -38,7 +38,7 @@ fn row(shown: &str, name: &str) -> Vec<f64> {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn scaling_bench_counts_a_leader_and_a_follower() {
     let shown = scaling("--only counted --nodes 3 --counted 1 --leader-only --loads put,get");
     let count = |role: &str, load: &str| {
@@ -59,7 +59,7 @@ fn scaling_bench_counts_a_leader_and_a_follower() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn scaling_bench_counts_and_keeps_profiles_of_the_apiservers_swap() {
     let dir = tempfile::tempdir().unwrap();
     let kept = dir.path().display();
@@ -77,7 +77,7 @@ fn scaling_bench_counts_and_keeps_profiles_of_the_apiservers_swap() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn scaling_bench_times_and_counts_a_lone_member() {
     let loads =
         "put,put-1,get,transaction,keep-alive,mutex,lease-life,swap-2k,watched-put,page-500";
@@ -95,7 +95,7 @@ fn scaling_bench_times_and_counts_a_lone_member() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn scaling_bench_refuses_to_count_a_static_program() {
     let dir = tempfile::tempdir().unwrap();
     let source = r#"int puts(const char *); int main(void) { puts("Stoa Version: 0.5.0"); }"#;

@@ -17,7 +17,7 @@ fn table(line: &str) -> Vec<Vec<String>> {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn played_bench_measures_both_servers() {
     let rows = table("played --nodes 20 --duration 2s --tls --etcd-mlock");
     assert_eq!(
@@ -30,7 +30,7 @@ fn played_bench_measures_both_servers() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn played_bench_kills_a_leader_behind_tls() {
     let rows =
         table("played --nodes 20 --duration 20s --servers stoa --tls --distance 2ms --kill-leader");
@@ -43,7 +43,7 @@ fn played_bench_kills_a_leader_behind_tls() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn rationed_bench_restarts_both_servers_cold() {
     let rows = table("rationed --keys 500 --iops 3000 --rounds 1");
     assert_eq!(rows.len(), 6, "{rows:?}");
@@ -54,7 +54,7 @@ fn rationed_bench_restarts_both_servers_cold() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn lists_bench_reads_both_servers_in_every_way() {
     let rows = table("lists --pods 500 --compactions 1 --steady");
     assert_eq!(rows.len(), (2 + 3) + 6 * (4 + 3) + 2, "{rows:?}");

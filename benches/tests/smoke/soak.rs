@@ -40,7 +40,7 @@ fn assert_nothing_is_left(dir: &Path, pid: u32) {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn day_judges_each_disturbance_and_loses_nothing() {
     let dir = tempfile::tempdir_in(testkit::target::disk_dir()).unwrap();
     let day = start(dir.path(), "--periods 2");
@@ -69,7 +69,7 @@ fn day_judges_each_disturbance_and_loses_nothing() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn interrupted_day_reports_and_leaves_nothing() {
     let dir = tempfile::tempdir_in(testkit::target::disk_dir()).unwrap();
     let mut day = start(

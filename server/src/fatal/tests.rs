@@ -67,7 +67,7 @@ fn one_of_each() -> Vec<Exit> {
 }
 
 #[test]
-fn the_documentation_lists_exactly_these_names_and_codes() {
+fn the_manual_lists_exactly_these_names_and_codes() {
     let page = include_str!("../../../docs/reference/exit-codes.md");
     let mut documented = BTreeMap::new();
     for line in page.lines().filter(|line| line.starts_with("| ")) {

@@ -106,7 +106,7 @@ fn members_are_added_and_removed_while_the_leader_is_killed() {
 
 /// The member that relays the call is killed, or the leader. Retries finish the change.
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run system"]
 fn learner_update_and_promotion_survive_kills() {
     let flags = ["--strict-reconfig-check=false"];
     let mut targets = Target::cluster(&Kind::Stoa(2), 3, &flags).unwrap();

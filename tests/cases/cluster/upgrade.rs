@@ -261,25 +261,25 @@ fn upgrade_twice(members: usize, leader: usize) {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn members_are_upgraded_twice_under_an_old_leader() {
     upgrade_twice(3, 2);
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn members_are_upgraded_twice_under_a_new_leader() {
     upgrade_twice(3, 0);
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn single_member_is_upgraded_twice() {
     upgrade_twice(1, 0);
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn members_go_back_without_a_downgrade_until_the_last_is_upgraded() {
     let mut targets = Target::cluster_as(&KIND, 3, &[PATIENT], &released_launch()).unwrap();
     let clients = Clients::start(&targets, WRITERS, TIMEOUT);
@@ -302,7 +302,7 @@ fn members_go_back_without_a_downgrade_until_the_last_is_upgraded() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn previous_release_cannot_join_an_upgraded_cluster() {
     let first = Target::start(KIND, &[]).unwrap();
     let mut newcomer = Target::newcomer(&first).unwrap();
@@ -320,7 +320,7 @@ fn previous_release_cannot_join_an_upgraded_cluster() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn hosts_that_are_rolled_back_to_before_the_upgrade_keep_their_own_history() {
     let new = node::stoa().unwrap();
     let mut targets = Target::prepare_cluster_as(&KIND, 3, &[], &released_launch()).unwrap();
@@ -370,7 +370,7 @@ fn hosts_that_are_rolled_back_to_before_the_upgrade_keep_their_own_history() {
 
 /// Apart from the upgrades under load, whose clients do not log in.
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn permissions_change_at_once_in_a_mixed_cluster() {
     let flags = [PATIENT, "--bcrypt-cost=4"];
     let mut targets = Target::prepare_cluster_as(&KIND, 3, &flags, &released_launch()).unwrap();

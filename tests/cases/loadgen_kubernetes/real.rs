@@ -70,7 +70,7 @@ fn played_requests_match_those_of_kube_apiserver() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn played_requests_match_those_of_kube_apiserver_1_38() {
     assert_play_matches("1.38", "kubernetes-1.38");
 }

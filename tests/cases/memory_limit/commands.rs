@@ -94,7 +94,7 @@ fn snapshot_and_backup_of_deep_directories_are_read_in_the_members_memory() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run system"]
 fn full_member_is_saved_in_its_own_memory_once_it_has_stopped() {
     let mut cluster = Cluster::start(&[SMALL_MIB]);
     run(async {

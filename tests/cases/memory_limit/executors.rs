@@ -18,7 +18,7 @@ const KEYS_PER_WATCHER: u64 = 100;
 const VERSIONS: u64 = 3;
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run system"]
 fn each_executor_adds_little_memory() {
     let (one, sixteen) = (resident_mib("--cores=1", 1), resident_mib("--cores=16", 8));
     let ratio = sixteen / one;

@@ -15,7 +15,7 @@ use super::{SMALL_MIB, steps};
 const SHARDS: u16 = 8;
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run system"]
 fn full_member_is_restored_in_its_own_memory() {
     let cluster = Cluster::start(&[SMALL_MIB]);
     run(async {

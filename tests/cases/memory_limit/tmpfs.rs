@@ -88,7 +88,7 @@ fn snapshot_that_exceeds_the_memory_is_neither_saved_nor_restored_to_tmpfs() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run system"]
 fn backup_on_tmpfs_runs_out_of_space_before_memory() {
     let source = Cluster::start(&[ROOMY_MIB]);
     let volume = Volume::mount(1024).unwrap();

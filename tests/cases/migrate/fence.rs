@@ -29,7 +29,7 @@ fn alarm(server: &Target, action: AlarmAction, kind: pb::AlarmType, member_id: u
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn a_put_over_the_quota_does_not_undo_the_cut() {
     let it = with_quota("3.5");
     let (etcd, stoa) = (&it.etcd[0], &it.stoa[0]);
@@ -51,7 +51,7 @@ fn a_put_over_the_quota_does_not_undo_the_cut() {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn an_alarm_that_is_not_enforced_is_reported_and_raised_anew() {
     let it = with_quota("3.5");
     let (etcd, stoa) = (&it.etcd[0], &it.stoa[0]);

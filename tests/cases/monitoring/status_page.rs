@@ -17,7 +17,7 @@ fn section<'a>(html: &'a str, id: &str) -> &'a str {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn a_browser_logs_in_and_shows_keys_as_text() {
     let target = Target::start(Kind::Stoa(2), &["--bcrypt-cost=4"]).unwrap();
     let markup = "<img src=x onerror=\"document.title='run'\">";

@@ -186,7 +186,7 @@ fn restored_members_are_compared_by_their_data_and_not_by_their_files() {
 
 /// Each member of 3.4 hashed a password for itself, and an upgrade keeps these hashes.
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn members_with_3_4_password_hashes_form_cluster() {
     let [new, old] = ["3.5", "3.4"].map(|release| peer::require("etcd", release));
     let mut members = Target::cluster(&Kind::EtcdAt(old.path), 2, &[]).unwrap();

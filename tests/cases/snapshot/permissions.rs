@@ -39,7 +39,7 @@ fn rights(target: &Target) -> (Vec<String>, Vec<proto::authpb::Permission>) {
 }
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn ineffective_etcd_permissions_stay_ineffective() {
     let [etcdctl, etcdutl, newest] = tools(LEVEL);
     let etcd = peer::require("etcd", "3.4.23");

@@ -111,7 +111,7 @@ fn restore_works_after_old_data_is_moved() {
 
 /// After a 3.4 restore, the snapshot lists no voters and the database still has the old members.
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run release, with its programs"]
 fn etcdctl_3_4_restored_members_form_cluster() {
     let [etcd, etcdctl] = ["etcd", "etcdctl"].map(|name| peer::require(name, "3.4").path);
     members_that_were_restored_begin_a_cluster(Kind::EtcdAt(etcd), &etcdctl, &etcdctl);

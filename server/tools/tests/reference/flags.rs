@@ -7,7 +7,7 @@ use server::config::{self, Flags, Parsed};
 use crate::page::{Tables, markdown};
 
 #[test]
-fn the_page_of_flags_is_current() {
+fn the_manuals_page_of_flags_is_current() {
     let mut tables = Tables::default();
     for arg in Flags::command().get_arguments() {
         let (meaning, default) = meaning_and_default(arg);

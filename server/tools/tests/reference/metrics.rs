@@ -44,7 +44,7 @@ struct Metric<'a> {
 }
 
 #[test]
-fn the_page_of_metrics_is_current() {
+fn the_manuals_page_of_metrics_is_current() {
     let dir = tempfile::tempdir().unwrap();
     let backup = tools::backup::metrics::Metrics::new(dir.path());
     let text = member_with_every_series(dir.path()).render() + &backup.page();

@@ -9,7 +9,7 @@ use testkit::volume::Volume;
 use super::{Acknowledged, INSTALLED, SHARDS, caught_up, write_much};
 
 #[test]
-#[ignore = "tests/run release"]
+#[ignore = "tests/run system"]
 fn transfer_resumes_after_full_disk() {
     let volume = Volume::mount(64).unwrap();
     let mut targets = Target::prepare_cluster(&Kind::Stoa(SHARDS), 3).unwrap();
