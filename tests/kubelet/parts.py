@@ -16,7 +16,10 @@ def swap(cluster: Cluster) -> None:
     objects = cluster.write()
     cluster.stop_api()
     cluster.import_etcd()
-    cluster.follow(RECOVERY + "stop-the-member", MIGRATE + "undo", RECOVERY + "start-the-member")
+    cluster.follow(RECOVERY + "stop-the-member")
+    # The page has its reader source /opt/stoa/env first, which `sh` does for a plain script.
+    node.sh(cluster.pages["migrate#undo-a-migration"][0].text)
+    cluster.follow(MIGRATE + "undo", RECOVERY + "start-the-member")
     check(not node.runs_stoa(), "etcd runs after the undo")
     cluster.import_etcd()
     cluster.resume_on_stoa()
