@@ -29,7 +29,7 @@ impl DutyCycle {
         Duration::from_nanos(now_ns() - self.began_ns)
     }
 
-    /// Ends a step. If there have been `writes` since the last, it has the caller `pause`.
+    /// Ends a step. Calls `pause` if the count of `writes` has changed since the last step.
     pub async fn step(&mut self, writes: u64, pause: impl AsyncFnOnce(Duration)) {
         if std::mem::replace(&mut self.writes, writes) != writes {
             pause((self.took() * self.pause_times).min(PAUSE_MAX)).await;

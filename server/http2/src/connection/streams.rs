@@ -158,7 +158,7 @@ impl<S> Streams<S> {
         }
     }
 
-    /// Removes such a stream, unless it has been looked at.
+    /// Removes a fully sent stream, unless it has moved to the table.
     pub fn take_sent(&mut self, id: u32) -> Option<S> {
         self.awaiting.take(id).map(|sent| sent.user)
     }
