@@ -1,4 +1,4 @@
-//! Decides which requests may begin, and which wait. `docs/internals/admission.md` follows a put
+//! Decides which requests may begin, and which wait. `docs/internals/resources.md` follows a put
 //! and a list through it, and [`limits`] has all its numbers.
 //!
 //! A request is judged by its kind and by the bytes that its message or the index shows, and never
