@@ -1,6 +1,10 @@
 //! A damaged member of a cluster sets its store aside and rejoins as a member that has lost its
 //! disk (protocol.md, "Healing"). The process that finds the damage re-executes itself, so the
 //! files are moved before any core has opened them.
+//!
+//! The member writes its ID and its peers to `REJOIN` in the store, moves a separate WAL, and moves
+//! the store last. So a start that finds no store can join by the file in the store that was set
+//! aside. The new store's `JOINING` marker then lists the members for later starts.
 
 use std::sync::Arc;
 

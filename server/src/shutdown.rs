@@ -1,4 +1,6 @@
 //! Signal handling and service manager notifications. Used by `main.rs` and boot.
+//!
+//! `sd-notify` 0.5 is not used because it reaches no abstract socket, and may block.
 
 use std::io;
 use std::mem::MaybeUninit;

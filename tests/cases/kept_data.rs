@@ -1,4 +1,8 @@
 //! Every build must open the data directories that `tests/kept/make` saved from earlier builds.
+//!
+//! An archive that is named for a commit was written by that release: a4a6e5cd is 0.1.0, 7d54fb7b
+//! is 0.2.0, 18bbda9a is 0.3.0, 7b7b9d8c is 0.4.0, and b04de6ee is 0.5.0. The other archives, also
+//! those named for a version, are from development builds.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;

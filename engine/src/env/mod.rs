@@ -1,5 +1,8 @@
 //! One small trait per external resource, so that the same engine runs on real executors and in the
 //! simulator. All are bound at run time, so that it is compiled once.
+//!
+//! Rust compiles an `async fn` in each crate that awaits it, so the engine's large entry points,
+//! such as `prepare`, return a boxed future.
 
 pub mod activity;
 mod buffer;

@@ -1,4 +1,7 @@
 //! CRC32C for frames, stamps and pages, by the routine that is fastest for their length.
+//!
+//! Short inputs have a routine of their own on x86-64, because `crc32c` takes 117 instructions for
+//! a few bytes, and `crc-fast` takes as long.
 
 use crc_fast::{CrcAlgorithm, Digest};
 

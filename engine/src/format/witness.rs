@@ -4,6 +4,9 @@
 //! The file has two slots of equal size. Each holds a [document] with magic
 //! `STOAWTNS`, and the one with the higher sequence number counts. The slots are overwritten in
 //! turn, so a torn write leaves the one before, and a full disk has room for the next.
+//!
+//! The witness is created before the superblock asks for it, and in a downgrade removed after the
+//! superblock has ceased to ask. The store's ID lies where format 4 reads nothing, so the ID stays.
 
 use rkyv::{Archive, Deserialize, Serialize, rancor};
 

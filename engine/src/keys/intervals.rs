@@ -3,6 +3,8 @@
 //! It is a treap ordered by start, end and number. Each node knows the span that ends last in its
 //! subtree, and the lowest number there. Priorities are a hash of the nodes' ids, so the shape is
 //! deterministic.
+//!
+//! The `iset` crate needs bounds that are `Copy`, which keys are not.
 
 use std::cmp::Ordering;
 

@@ -1,5 +1,9 @@
 //! Which shards may have keys in a directory, so that a range within one need not visit the others.
 //! A key's directories are its prefixes that end in a slash.
+//!
+//! A key is listed before its revision is allocated. So a write that leaves shards out reads the
+//! last revision, looks here again, and allocates only the next revision: no key can then have
+//! entered its range unseen. A write that changes nothing looks again while it has its claims.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

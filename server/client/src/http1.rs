@@ -1,5 +1,8 @@
 //! Writes and reads HTTP/1 messages, for the short exchanges that need no server: with peers, and
 //! for metrics. `httparse` does the parsing.
+//!
+//! No client crate fits, because some exchanges block and others do not, and an upgrade must leave
+//! the stream unread.
 
 use std::io::{self, Read};
 use std::time::{Duration, Instant};

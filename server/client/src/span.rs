@@ -1,4 +1,7 @@
 //! Parses the durations of all flags, in Go's syntax as etcd does: `300ms`, `1h30m`, `1.5h`.
+//!
+//! No crate has that syntax: `humantime` refuses `.5s`, `+3m` and `1e3ms` and accepts `1d`, and
+//! `go-parse-duration` 0.1.1 panics on `1µs`.
 
 use std::time::Duration;
 

@@ -11,6 +11,9 @@
 //!
 //! Reads go through a per-core scratch buffer, so an idle connection holds no read buffer and one
 //! receive takes up to [`READ_BYTES`] however small the caller's buffer is.
+//!
+//! The ring only reports readiness, and ordinary system calls read and write. Sending through the
+//! ring would save under 2% of the CPU of a steady put or get.
 
 use std::cell::RefCell;
 use std::io::{self, IoSlice};

@@ -4,6 +4,9 @@
 //! 2. Once a majority has the same log, each that can apply it *pledges* it, durably. A member
 //!    that sees a pledge makes the same one.
 //! 3. Once a majority has pledged one log, all import it. One that cannot joins without data.
+//!
+//! A member gives up its pledge only for a majority's, or with its unfinished import. Changes of
+//! membership are never replayed, so all members that pledge one log have the same voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -5,6 +5,11 @@
 //! When it is full, lines are dropped and counted.
 //!
 //! `debug!` is compiled out. A line of the debug level is `info!(target: "debug", ..)`.
+//!
+//! With etcd's fields and truncation, `tracing-subscriber` would save only 40 lines.
+//! `tracing-appender` 0.2 cannot rotate by size, and blocks an exit on a stuck stdout.
+//! `file-rotate` 0.8 names files unlike etcd, and compresses on the writing thread. Both of those
+//! crates panic if they cannot start.
 
 mod line;
 mod rotation;

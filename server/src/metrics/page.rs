@@ -1,4 +1,7 @@
 //! Writer for the Prometheus text format: help, type and samples of each metric.
+//!
+//! No crate gives etcd's text: `prometheus` 0.14 refuses a metric without samples, and
+//! `prometheus-client` 0.26 writes small `le` labels with an exponent.
 
 use std::fmt::{Display, Write};
 

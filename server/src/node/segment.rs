@@ -1,5 +1,9 @@
 //! Takes the page cache's segments from the kernel. They alone get huge pages: the cache fills what
 //! it takes, whereas a heap in huge pages doubles in size.
+//!
+//! The kernel clears huge pages faster, and frees them faster after a crash, before it closes the
+//! sockets. For the heap they would save about 5% of a saturated member's CPU, and none at a steady
+//! load.
 
 use std::ops::Range;
 use std::ptr::{self, NonNull};

@@ -1,4 +1,6 @@
 //! Polls files and reloads them when they change.
+//!
+//! Polling follows replaced symbolic links, and waits out half-written files.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;

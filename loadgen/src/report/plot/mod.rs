@@ -1,6 +1,8 @@
 //! Renders plots for `html` as SVG, coloured by the page's style sheet.
 //!
-//! `docs/internals/dependencies.md` says why no plotting crate is used.
+//! `plotters` 0.3.7 is not used because it has no dark mode, `viewBox`, ARIA labels or tooltips.
+//! That crate also draws NaN, leaves short log axes unlabelled, and neither shortens names nor
+//! thins points.
 //!
 //! Each plot is rendered at desktop and at phone width, because scaled-down text is unreadable. The
 //! page shows whichever fits.

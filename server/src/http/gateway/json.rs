@@ -1,6 +1,10 @@
 //! Descriptor-driven conversion between protobuf and JSON: 64-bit integers as strings, bytes as
 //! base64, enums by name, `.proto` field names, and default values omitted. `read` follows Go's
 //! protobuf JSON mapping; `write` works incrementally.
+//!
+//! `prost-reflect` 0.16 does not parse as Go does: it refuses the integer `"4.0e0"` and wrapped
+//! base64, and accepts `"+1"`, `"01"` and duplicate fields. The writer here is also incremental, so
+//! that a large response blocks no core.
 
 mod read;
 mod write;

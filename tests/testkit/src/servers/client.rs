@@ -1,5 +1,7 @@
 //! A small gRPC client over one HTTP/2 connection, with unary and streaming calls. It returns
 //! errors exactly as the server sent them; etcd's client libraries would retry and rewrite them.
+//!
+//! The client runs on `h2`, so that an independent HTTP/2 tests the server's.
 
 use std::io;
 use std::marker::PhantomData;

@@ -3,6 +3,9 @@
 //! Checkpoints are not totally ordered: the one at the earlier revision may cover more of some log.
 //! A member cannot give up what its own covers, because it may have purged those entries. Nor can
 //! it wait for a better offer, because a restarted peer writes no checkpoint until a quorum serves.
+//!
+//! The merged membership, and with it the level, may come from another member than the files. A new
+//! format of pages or indexes must therefore be recorded in the manifest.
 
 use crate::format::manifest::{GroupImage, Manifest};
 

@@ -1,4 +1,8 @@
 //! Decides when a member without a leader campaigns.
+//!
+//! A candidate that suspected its leader wrongly can raise the term and yet lose, because the other
+//! members hear that leader again. The deposed leader therefore campaigns soon if it hears of no
+//! winner, and its own followers do not wait for its lease.
 
 use std::time::Duration;
 

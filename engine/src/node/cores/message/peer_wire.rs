@@ -23,6 +23,8 @@
 //! | 49 | lacks memory | |
 //! | 50 | standing | since protocol 8; see `format/standing.rs` |
 //! | 51 | went back | since protocol 8; process u64 |
+//!
+//! Released members speak this layout, so `prost` or `rkyv` would be a second codec.
 
 mod checks;
 
