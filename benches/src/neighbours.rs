@@ -1,5 +1,7 @@
 //! What a small steady client feels of each thing that another client or a member can do at scale.
-//! All servers stay up and take turns at each neighbour, so that noise affects them alike.
+//! All servers stay up and take turns at each neighbour, so that noise affects them alike. A
+//! virtual machine's speed can halve within a minute, so compare builds with many short `--turns`
+//! and eight or more `--rounds`.
 
 pub mod canary;
 mod neighbour;

@@ -1,6 +1,9 @@
 //! Shows how a lone member or a cluster scales with its executors. It times the real server under a
 //! light `load` on as many executors as there are CPUs, counts instructions, allocations and
 //! messages on more than that, and makes a `projection` from the counts.
+//!
+//! Count on an idle machine, since the server samples up to 64 requests a second on each core. A
+//! preloaded library slows the scheduler's clock, so a static build cannot be counted.
 
 mod apiserver;
 mod callgrind;
