@@ -117,7 +117,7 @@ struct Renewals {
     stoa: Hasty,
     /// One for each of etcd's endpoints.
     members: Vec<Hasty>,
-    etcd_cluster: u64,
+    etcd_cluster: Option<u64>,
     /// The leases that are alive in both clusters, each with its last renewal on Stoa.
     leases: RefCell<BTreeMap<i64, Option<Renewal>>>,
     /// Unless etcd answers again, it renews nothing after this time.
@@ -220,7 +220,7 @@ impl Renewals {
 
     async fn ask(&self, member: &Remote, ids: &[i64]) -> Result<(), Status> {
         member.connected().await?;
-        if member.cluster_id() != Some(self.etcd_cluster) {
+        if member.cluster_id() != self.etcd_cluster {
             member.forget_cluster();
             return Err(Status::new(Status::FAILED_PRECONDITION, "another cluster"));
         }

@@ -19,7 +19,7 @@ pub const WORD: &str = "renew";
 pub struct Orders {
     /// With the endpoints of all members.
     pub etcd: Options,
-    pub etcd_cluster: u64,
+    pub etcd_cluster: Option<u64>,
     pub stoa: Options,
     /// The process ID of the cut.
     pub cut: u32,
