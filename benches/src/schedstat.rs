@@ -6,7 +6,6 @@ use std::time::Duration;
 use std::{fs, io};
 
 use procfs::FromRead as _;
-use procfs::process::Schedstat;
 
 /// A thread's counters vanish with it. io_uring's workers idle for longer than this before they
 /// exit, so reading this often misses none of their work.
@@ -62,7 +61,7 @@ impl Schedstat {
 
 /// `None` if the thread has just exited.
 fn of_thread(dir: &Path) -> Option<Scheduled> {
-    let counts = Schedstat::from_file(dir.join("schedstat")).ok()?;
+    let counts = procfs::process::Schedstat::from_file(dir.join("schedstat")).ok()?;
     Some(Scheduled {
         cpu_ns: counts.sum_exec_runtime,
         wake_ups: counts.pcount,
