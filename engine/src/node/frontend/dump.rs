@@ -148,7 +148,7 @@ impl Dump {
             let batch = shard
                 .call(async move |shard| shard.dumps.read(id, values).await)
                 .await?;
-            self.shards.context.pressure.relieve();
+            self.shards.context.relief.relieve();
             self.feeds[place] = Feed {
                 batch,
                 ..Feed::default()

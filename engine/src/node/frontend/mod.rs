@@ -326,7 +326,7 @@ impl Core {
     /// Fits this core's caches and buffers to the ledger.
     fn free_memory(&self) {
         let context = &self.context;
-        context.pressure.note_freed();
+        context.relief.note_freed();
         // What the heap has freed goes back before anything that is cached.
         if context.memory.pressure() >= Pressure::Scarce {
             context.watching.with(Hub::forget_recent);
@@ -337,7 +337,7 @@ impl Core {
 
     /// Has caches give way if memory is scarce. Call it where memory grows outside the engine.
     pub fn relieve_memory(&self) {
-        self.context.pressure.relieve();
+        self.context.relief.relieve();
     }
 
     /// Task that has this core's groups repeat what may have been lost, and notice stalls. While

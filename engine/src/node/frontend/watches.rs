@@ -91,7 +91,7 @@ impl Watches {
                 CatchUp::Read(job) => self.read_history(job).await,
                 CatchUp::Again | CatchUp::Idle => {}
             }
-            self.context.pressure.relieve();
+            self.context.relief.relieve();
             yield_now().await;
         }
     }

@@ -321,7 +321,7 @@ impl Writes {
                 }
                 Err(Halt::Failed(refusal @ Error::NoMemoryToDelete { bytes })) => {
                     reserved.take();
-                    let room = self.context.pressure.reserve(bytes, refusal);
+                    let room = self.context.relief.reserve(bytes, refusal);
                     reserved = Some(Box::pin(room).await?);
                 }
                 Err(Halt::Failed(error)) => return Err(error),
@@ -344,7 +344,7 @@ async fn attempt_large(
 ) -> Result<Written, Error> {
     let context = &own.shards.context;
     context
-        .pressure
+        .relief
         .wait_for_room(estimate.bytes(), Error::NoMemoryForValues)
         .await?;
     attempt(own, txn).await

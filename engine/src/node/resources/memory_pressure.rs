@@ -26,8 +26,8 @@ pub(crate) trait Cores {
     fn check_running(&self) -> Result<(), Error>;
 }
 
-/// One per core.
-pub(crate) struct Pressure {
+/// Has the cores give memory back, and lets large work wait for that. One per core.
+pub(crate) struct Relief {
     memory: Arc<Ledger>,
     index_memory: Arc<IndexMemory>,
     clock: Rc<dyn Clock>,
@@ -36,7 +36,7 @@ pub(crate) struct Pressure {
     freed_at_ns: Cell<u64>,
 }
 
-impl Pressure {
+impl Relief {
     pub fn new(
         memory: &Arc<Ledger>,
         index_memory: &Arc<IndexMemory>,

@@ -110,7 +110,7 @@ impl ShardData {
             self.wake();
         }
         self.account();
-        self.context.pressure.relieve();
+        self.context.relief.relieve();
     }
 
     /// Retries what ran out of space. Also wakes a shard under backpressure: its staged data may

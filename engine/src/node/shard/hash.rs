@@ -15,7 +15,7 @@ const HASH_VERSION_BYTES: u64 = 64;
 pub(crate) async fn records(shard: &ShardData, ask: HashParams) -> Result<Vec<HashRecord>, Error> {
     let bytes = HASH_VERSION_BYTES * shard.store.borrow().index.stats().versions;
     let refusal = Error::NoMemoryFor("a hash");
-    let reserved = shard.context.pressure.reserve(bytes, refusal).await?;
+    let reserved = shard.context.relief.reserve(bytes, refusal).await?;
     let mut walk = HashWalk::new(ask);
     let (pages, mut scan) = (shard.pages(), Scan::default());
     loop {

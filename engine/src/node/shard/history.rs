@@ -132,7 +132,7 @@ async fn wait_for_room(shard: &ShardData, wanted: &History, past: &Past) -> Resu
         // The watcher tries again, with a smaller step.
         false => Error::Timeout,
     };
-    shard.context.pressure.wait_for_room(all, refusal).await
+    shard.context.relief.wait_for_room(all, refusal).await
 }
 
 /// The number of an event, and whether its previous value is meant.

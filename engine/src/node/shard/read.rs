@@ -79,7 +79,7 @@ pub(crate) async fn wait_for_lease_keys(
         Err(bytes) => {
             shard
                 .context
-                .pressure
+                .relief
                 .wait_for_room(bytes, refusal.clone())
                 .await?
         }

@@ -47,7 +47,7 @@ use crate::node::cores::shared::Shared;
 use crate::node::options::LoadMax;
 use crate::node::options::layout::Layout;
 use crate::node::resources::in_flight::Load;
-use crate::node::resources::memory_pressure::{Cores, Pressure};
+use crate::node::resources::memory_pressure::{Cores, Relief};
 use crate::node::startup::NodeOptions;
 use crate::request::budget::{Budget, Caller};
 
@@ -108,7 +108,7 @@ pub struct CoreContext {
     pub(crate) group_traffic: Notify,
     /// This core's metrics counters.
     pub counts: Rc<Counts>,
-    pub(crate) pressure: Rc<Pressure>,
+    pub(crate) relief: Rc<Relief>,
     /// Held by the rewrite of a page file, unless the shards of this core may rewrite at once.
     pub(crate) rewriting: futures::lock::Mutex<()>,
     /// Held by the shard that reloads its evicted values.
@@ -144,8 +144,8 @@ impl CoreContext {
         let member_view = Rc::new(MemberView::new(MemberId(superblock.member), members));
         let watching = Rc::new(Watching::new(options.watch, core, shared));
         let metas = state.map(|it| Rc::new(Metas::new(it, shared, clock, &mailbox, &member_view)));
-        let pressure = Pressure::new(&shared.memory, &shared.index_memory, clock, mailbox.clone());
-        let pressure = Rc::new(pressure);
+        let relief = Relief::new(&shared.memory, &shared.index_memory, clock, mailbox.clone());
+        let relief = Rc::new(relief);
         Self {
             core,
             cores,
@@ -173,7 +173,7 @@ impl CoreContext {
             other_caller: RefCell::new(Caller::UNLIMITED),
             group_traffic: Notify::default(),
             counts,
-            pressure,
+            relief,
         }
     }
 
@@ -241,7 +241,7 @@ impl CoreContext {
     /// Ends a step of background work, which may have taken memory. It `is_urgent` as in
     /// [`turn::hurry`].
     pub(crate) async fn pace(&self, is_urgent: bool) {
-        self.pressure.relieve();
+        self.relief.relieve();
         if is_urgent {
             turn::hurry();
         }

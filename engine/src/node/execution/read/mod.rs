@@ -310,7 +310,7 @@ impl RangeRead<'_> {
             needed -= turn.iter().map(Run::shared_bytes).sum::<usize>() as u64;
             pace().await;
         }
-        let reserved = context.pressure.reserve(needed, Error::NoMemoryToRead);
+        let reserved = context.relief.reserve(needed, Error::NoMemoryToRead);
         memory.reserved = Some(Box::pin(reserved).await?.into());
         Ok(memory)
     }

@@ -64,7 +64,7 @@ pub(crate) async fn pick(shards: &Shards, ask: &PickPairs) -> Result<Option<Box<
             reserved.take();
             let room = shards
                 .context
-                .pressure
+                .relief
                 .reserve(picker.step_bytes(), Error::NoMemoryToRead);
             reserved = Some(Box::pin(room).await?);
             budget = turn;
@@ -99,7 +99,7 @@ pub(crate) async fn encode(shards: &Shards, ask: &EncodePairs) -> Result<Vec<Run
         }
     }
     if ask.reserved.is_some() && encoder.lacking_shared_bytes > 0 {
-        let pressure = &shards.context.pressure;
+        let pressure = &shards.context.relief;
         let reserved = pressure.reserve(encoder.lacking_shared_bytes, Error::NoMemoryToRead);
         encoder.reserved = Some(Box::pin(reserved).await?);
     }

@@ -110,7 +110,7 @@ impl<'a> Evaluator<'a> {
             self.shards.own(*id).store.borrow().pages.bytes_of(pages)
         };
         let (context, bytes) = (&self.shards.context, missing.iter().map(bytes).sum());
-        let reserved = context.pressure.reserve(bytes, Error::NoMemoryForValues);
+        let reserved = context.relief.reserve(bytes, Error::NoMemoryForValues);
         Box::pin(reserved).await.map(Some)
     }
 }

@@ -83,7 +83,7 @@ impl Dumps {
             let refusal = Error::NoMemoryFor("a snapshot");
             self.data
                 .context
-                .pressure
+                .relief
                 .wait_for_room(4 * DUMP_BYTES as u64, refusal)
                 .await?;
             let open = self.walk(id)?;

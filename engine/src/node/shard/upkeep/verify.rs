@@ -71,7 +71,7 @@ pub(crate) async fn digest(shard: &ShardData, ask: DigestShard) -> Result<Digest
         let refusal = Error::NoMemoryFor("a hash");
         shard
             .context
-            .pressure
+            .relief
             .wait_for_room(PAGE_RUN_BYTES as u64, refusal)
             .await?;
     }
