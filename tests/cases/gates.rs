@@ -1,6 +1,6 @@
 //! `.ci/run` and `tests/run` resume a release's gates. They run here in a repository of their own,
 //! with made-up steps and tests that only leave a trace.
-#![allow(clippy::unwrap_used)]
+#![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 use testkit::process::done;
+use tests::snapshots::text;
 
 /// `slow` has tests, of which each leaves its name in the trace.
 const STEPS: &str = r#"
@@ -86,8 +87,8 @@ impl Repository {
         run.args(["-c", "RUNNER=$$ exec bash .ci/run $0", words]);
         let output = run.current_dir(dir).env_clear().env("PATH", path).output();
         let output = output.unwrap();
-        println!("{}", String::from_utf8_lossy(&output.stdout));
-        println!("{}", String::from_utf8_lossy(&output.stderr));
+        // Shown if the test fails.
+        print!("{}", text(&output));
         let trace = fs::read_to_string(dir.join("target/trace")).unwrap();
         let mut names = Vec::from_iter(trace.lines());
         names.sort_unstable();
