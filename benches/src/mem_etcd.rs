@@ -1,7 +1,6 @@
 //! Sets a lone member beside mem_etcd, which serves Kubernetes' part of etcd's API from memory.
 //! Both sync their log before they answer.
 
-use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
