@@ -1,6 +1,9 @@
 //! The small blocks that an executor has just freed, for its next allocations. mimalloc hands out
 //! the blocks of a page in turn, so under load each has left the CPU's cache, and reading the link
 //! to the next one stalls. These are still in the cache, and their list is not stored in them.
+//!
+//! Measured alone, on three members with 1,152 calls in flight, the spares save 2 to 4% of the CPU
+//! of a put, a get and a swap.
 
 use std::cell::Cell;
 use std::ptr::{NonNull, null_mut};
