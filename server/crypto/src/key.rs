@@ -5,19 +5,16 @@ use std::sync::Arc;
 use rustls::Error;
 use rustls::crypto::KeyProvider;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
-use rustls::pki_types::{AlgorithmIdentifier, PrivateKeyDer, alg_id};
+use rustls::pki_types::{PrivateKeyDer, alg_id};
 use rustls::sign::SigningKey;
 use x509_parser::asn1_rs::{Any, Class, Tag};
 
 use crate::der::{encode, fields, trim_zeros};
 use crate::rsa::RsaKey;
-use crate::x509::WITHOUT_PARAMETERS;
+use crate::x509::{CURVES, WITHOUT_PARAMETERS};
 
 const SEQUENCE: u8 = 0x30;
 const OCTET_STRING: u8 = 0x04;
-
-const CURVES: [AlgorithmIdentifier; 3] =
-    [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ECDSA_P521];
 
 /// Length of the encoded `ecPublicKey`, which precedes the curve in an algorithm identifier.
 const EC_PUBLIC_KEY_LEN: usize = 9;

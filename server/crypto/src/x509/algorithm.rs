@@ -5,6 +5,10 @@ use x509_parser::oid_registry as oids;
 use x509_parser::signature_algorithm::RsaSsaPssParams;
 use x509_parser::x509;
 
+/// The ECDSA keys that can sign and verify.
+pub const CURVES: [AlgorithmIdentifier; 3] =
+    [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ECDSA_P521];
+
 /// The algorithms whose identifier has no parameters, and names both their keys and signatures.
 pub const WITHOUT_PARAMETERS: [AlgorithmIdentifier; 4] = [
     alg_id::ED25519,

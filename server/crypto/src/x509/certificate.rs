@@ -109,8 +109,8 @@ fn key_algorithm(key: &SubjectPublicKeyInfo<'_>) -> Option<Vec<u8>> {
     let is_valid = if key.algorithm.algorithm == OID_PKCS1_RSAENCRYPTION {
         *algorithm == *alg_id::RSA_ENCRYPTION
     } else if key.algorithm.algorithm == OID_KEY_TYPE_EC_PUBLIC_KEY {
-        let curves = [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ECDSA_P521];
-        let is_known = curves.iter().any(|it| **it == *algorithm) || algorithm.ends_with(P224);
+        let is_known =
+            super::CURVES.iter().any(|it| **it == *algorithm) || algorithm.ends_with(P224);
         let is_uncompressed = key.subject_public_key.data.first() == Some(&4);
         is_known && is_uncompressed
     } else {

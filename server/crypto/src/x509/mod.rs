@@ -10,7 +10,7 @@ mod names;
 mod policy;
 mod signature;
 
-pub(crate) use algorithm::WITHOUT_PARAMETERS;
+pub(crate) use algorithm::{CURVES, WITHOUT_PARAMETERS};
 pub use certificate::Certificate;
 pub use chain::verify;
 pub use extensions::Role;
