@@ -16,12 +16,21 @@ core id\t\t: 0\nflags\t\t: fpu vme\n\nprocessor\t: 1\nmodel name\t: Fast CPU 900
 physical id\t: 0\ncore id\t\t: 0\nflags\t\t: fpu vme\n\nprocessor\t: 2\n\
 physical id\t: 1\ncore id\t\t: 0\n";
 
+/// The fields beside `MemTotal` without which `procfs` refuses the file.
+const MEMINFO_FIELDS: &str = "MemFree Buffers Cached SwapCached Active Inactive SwapTotal \
+SwapFree Dirty Writeback Mapped Slab Committed_AS VmallocTotal VmallocUsed VmallocChunk";
+
 #[test]
 fn bare_metal_machine_is_described() {
     let root = tempfile::tempdir().unwrap();
     let root = root.path();
     put(root, "proc/cpuinfo", CPU);
-    std::fs::copy("/proc/meminfo", root.join("proc/meminfo")).unwrap();
+    let others = MEMINFO_FIELDS.replace(' ', ": 1 kB\n") + ": 1 kB\n";
+    put(
+        root,
+        "proc/meminfo",
+        &format!("MemTotal: 16384 kB\n{others}"),
+    );
     let stat = "cpu 1 2 3 4\nctxt 5\nbtime 1700000000\nprocesses 6\n";
     put(root, "proc/stat", stat);
     put(
@@ -38,7 +47,7 @@ fn bare_metal_machine_is_described() {
     let machine = Machine::read_below(root);
     assert_eq!(machine.cpu_model.as_deref(), Some("Fast CPU 9000"));
     assert_eq!((machine.cpus_online, machine.cores), (Some(3), Some(2)));
-    assert!(machine.memory_bytes > Some(64 << 20));
+    assert_eq!(machine.memory_bytes, Some(16 << 20));
     assert_eq!(machine.system.as_deref(), Some("Some Linux 1"));
     assert_eq!(machine.is_virtual, Some(false));
     assert_eq!(machine.product.as_deref(), Some("Maker Model 7"));
