@@ -70,7 +70,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `devices` has a line with a colon for each network interface.
+/// `devices` are the names of the network interfaces.
 fn check_isolated<'a>(devices: impl IntoIterator<Item = &'a str>) -> Result<(), String> {
     match devices.into_iter().find(|name| *name != "lo") {
         None => Ok(()),

@@ -3,10 +3,9 @@
 //! Every batch passes several queues and watches, so those use `Rc` and `Cell`. The one-shot and
 //! the mutex come from `futures`. None wakes its waiters at random, so simulations repeat.
 //!
-//! Every batch passes several of these channels, so they are no crate's. By callgrind, a message to
-//! a waiting task takes 240 instructions, and 850 with `flume` 0.12. A watched change takes 230,
-//! and 610 with `see` 0.1.2. Also, `flume` keeps messages after their receiver is dropped, and
-//! `see` misses a dropped sender's last change.
+//! By callgrind, a message to a waiting task takes 240 instructions, and 850 with `flume` 0.12. A
+//! watched change takes 230, and 610 with `see` 0.1.2. Also, `flume` keeps messages after their
+//! receiver is dropped, and `see` misses a dropped sender's last change.
 
 mod mpsc;
 mod watch;
