@@ -145,7 +145,7 @@ def main() -> None:
             os.execv(binary_of(None), ["stoa"])
         case ["cargo", "test", *_]:
             command_line = " ".join(sys.argv[1:])
-            lines = (REPOSITORY / ".ci/run").read_text().splitlines()
+            lines = (REPOSITORY / ".ci/steps").read_text().splitlines()
             if not any(f"{command_line} " in line.split("#")[0] + " " for line in lines):
                 sys.exit(f"CI does not run `{command_line}`")
         case other:
