@@ -6,6 +6,7 @@ package main
 
 import (
 	"crypto/mldsa"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -50,7 +51,7 @@ func issue(dir string, parameters mldsa.Parameters) {
 		if issuer == nil {
 			issuer, issuerKey = subject, key
 		}
-		der := must(x509.CreateCertificate(nil, subject, issuer, key.Public(), issuerKey))
+		der := must(x509.CreateCertificate(rand.Reader, subject, issuer, key.Public(), issuerKey))
 		write(filepath.Join(dir, name+".pem"), "CERTIFICATE", der)
 		write(filepath.Join(dir, name+".key"), "PRIVATE KEY", must(x509.MarshalPKCS8PrivateKey(key)))
 	}
