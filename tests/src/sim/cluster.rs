@@ -423,6 +423,7 @@ impl Cluster {
             if self.has_stopped() {
                 self.heal_damaged();
                 self.undo_slips();
+                self.confirm_joins();
                 self.end_diverged();
                 self.end_failed();
                 self.start_replaced();

@@ -51,6 +51,8 @@ pub struct Slip {
     pub owed: RefCell<Vec<(ShardId, Option<LogId>)>>,
     /// Its peers have all known a later state of the store, so it must not serve.
     pub went_back: Cell<bool>,
+    /// The slip emptied its `JOINING` marker, so it may ask for `--initial-cluster-state existing`.
+    pub forgot_joining: Cell<bool>,
     /// The store that the member had before it was last wiped.
     pub former: RefCell<Files>,
 }

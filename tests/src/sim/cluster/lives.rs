@@ -97,6 +97,7 @@ impl Cluster {
                     member.is_wiped.set(false);
                 }
                 Err(_) if member.disk_fails.get() => member.has_failed.set(true),
+                Err(Error::Identity(_)) if member.slip.forgot_joining.get() => {}
                 Err(error) => book.check(Err(format!("node {id} stopped: {error}"))),
             }
         }));
@@ -177,6 +178,7 @@ impl Cluster {
         member.is_rotten.set(false);
         member.named.take();
         member.slip.went_back.set(false);
+        member.slip.forgot_joining.set(false);
         member.slip.undo.take();
         member.slip.owed.take();
         member

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use engine::env::{MemoryDisk, OpenMode};
+use engine::error::Error;
 use engine::format::superblock::{self, Superblock};
 use engine::format::witness;
 use engine::ids::MemberId;
@@ -140,7 +141,11 @@ impl Cluster {
             &member.slip.former.borrow(),
             &other.unwrap_or_default(),
         ];
+        let knew_members = joins_known_members(&files);
         self.alter(&mut files, sources, is_exact);
+        if knew_members && !joins_known_members(&files) {
+            member.slip.forgot_joining.set(true);
+        }
         self.start_with(member, &files);
         Ok(())
     }
@@ -244,6 +249,19 @@ impl Cluster {
             self.start_with(member, &files.expect("only a slip is undone"));
         }
     }
+
+    /// Gives `--initial-cluster-state existing` to the members that a slip made ask for it.
+    pub(super) fn confirm_joins(&self) {
+        for member in self.members() {
+            let is_asking = |it: &Error| matches!(it, Error::Identity(_));
+            if member.stopped().iter().any(is_asking) && member.slip.forgot_joining.take() {
+                self.book.reach_if(true, Rare::SlipRefused);
+                self.end(member, false);
+                member.joins.set(true);
+                self.start(member);
+            }
+        }
+    }
 }
 
 /// Checks that a member that has started has the entries with which it stopped.
@@ -296,6 +314,11 @@ fn superblock_of(files: &Files) -> Option<Superblock> {
 
 pub(super) fn has_witness(files: &Files) -> bool {
     superblock_of(files).is_some_and(|it| it.has_witness)
+}
+
+/// Whether `files` have a `JOINING` marker that lists the cluster's members.
+fn joins_known_members(files: &Files) -> bool {
+    files.iter().any(|it| it.0 == JOINING && !it.1.is_empty())
 }
 
 /// Whether `files` are those of a member that takes itself for whole.
