@@ -11,6 +11,7 @@
 
 mod mapping;
 mod padded;
+mod paged_slab;
 pub mod segments;
 
 use std::fmt::Debug;
@@ -21,6 +22,7 @@ use std::sync::atomic::Ordering::Relaxed;
 pub use self::mapping::Mapping;
 use self::mapping::OnHeap;
 pub(crate) use self::padded::Padded;
+pub(crate) use self::paged_slab::{PagedSlab, is_sparse};
 use crate::limits::PAGE_CACHE_BYTES_MIN;
 
 /// Stands for no limit, and leaves room for sums.
@@ -66,7 +68,7 @@ pub struct Ledger {
     /// When its age calls for the next measurement.
     stale_at_ns: AtomicU64,
     /// By [`Purpose`].
-    accounts: [AtomicU64; 5],
+    accounts: [AtomicU64; 6],
     refusals: AtomicU64,
 }
 
@@ -81,7 +83,9 @@ pub enum Purpose {
     Reserved,
     /// What large work waits for.
     Wanted,
-    /// Allocated for unread responses, as far as they lie within their connections' allowances.
+    /// Allocated for responses that clients have not read.
+    Unread,
+    /// The part of those that lies within their connections' allowances.
     Allowances,
 }
 

@@ -1,7 +1,7 @@
 //! One connection's responses. A response is admitted once, for the bytes that the engine's search
 //! has found, and waits only for others of its [`Class`].
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -19,7 +19,7 @@ use futures::FutureExt;
 use futures::future::{LocalBoxFuture, OptionFuture};
 
 use super::heavy::HeavyWork;
-use super::limits::{MEDIUM_BYTES_MAX, SMALL_BYTES_MAX, TINY_BYTES_MAX};
+use super::limits::{MEDIUM_BYTES_MAX, RETURNED_BYTES_MIN, SMALL_BYTES_MAX, TINY_BYTES_MAX};
 use super::pool::Pool;
 use super::requests::Held;
 use super::responses::Responses;
@@ -72,6 +72,8 @@ pub(crate) struct Account {
     meters: [Rc<Meter>; 6],
     /// The small responses that are admitted. Those count in `meters` only once they are queued.
     allowances: Rc<Meter>,
+    /// What the connection's last writes have returned. It rises at once and falls slowly.
+    returned_bytes: Cell<usize>,
     waiting: RefCell<BTreeMap<(Need, u32), Waker>>,
 }
 
@@ -86,6 +88,7 @@ impl Account {
             heavy: admission.heavy.clone(),
             meters: Default::default(),
             allowances: Meter::within(&admission.responses.allowances),
+            returned_bytes: Cell::new(0),
             waiting: RefCell::default(),
         })
     }
@@ -200,8 +203,13 @@ impl Account {
 
     /// Sets aside what a unary call that is about to begin `returns`.
     pub fn promise(&self, returns: Returns) -> Option<Reserved> {
-        let bytes = self.core.promise_bytes(returns);
-        (bytes > 0).then(|| self.meter(Class::Promised).reserve(bytes))
+        let least = match returns {
+            Returns::Nothing | Returns::Found => return None,
+            Returns::Values => RETURNED_BYTES_MIN,
+            Returns::Ranges => 4 * RETURNED_BYTES_MIN,
+        };
+        let bytes = self.returned_bytes.get().max(least);
+        Some(self.meter(Class::Promised).reserve(bytes))
     }
 
     /// The meter in which a unary call's response of `bytes` counts while it is queued.
@@ -216,7 +224,9 @@ impl Account {
         promise: Option<Reserved>,
         bytes: usize,
     ) -> Result<&Rc<Meter>, Error> {
-        promise.as_ref().inspect(|_| self.core.note_returned(bytes));
+        if promise.is_some() {
+            (self.returned_bytes).update(|last| bytes.clamp(last / 8 * 7, MEDIUM_BYTES_MAX));
+        }
         // Dropping a larger read would let the engine read the next while the allocator still holds
         // the pages.
         if promise.is_some() || bytes <= SMALL_BYTES_MAX {
@@ -240,14 +250,23 @@ impl Account {
             _ => Class::Large,
         };
         self.wait(Need::to_read(class), call, 0).await?;
-        self.take(class, bytes, None).await
+        // Within what its connection may always queue, a part waits for no other client's reading.
+        let is_assured = self.meter(class).bytes() <= self.core.limits.queued_bytes_max
+            && bytes <= MEDIUM_BYTES_MAX
+            && !self.core.would_ration();
+        let pool = match class {
+            Class::Large if is_assured => self.pool(Class::Medium),
+            _ => self.pool(class),
+        };
+        self.take(class, pool, bytes, None).await
     }
 
-    /// Counts a response for which the connection has room, and waits for the core's room and for a
-    /// `permit`. Connections that have lost fewer responses go first.
+    /// Counts a response for which the connection has room, and waits for the core's `pool` and for
+    /// a `permit`. Connections that have lost fewer responses go first.
     async fn take(
         &self,
         class: Class,
+        pool: Option<&Arc<Pool>>,
         bytes: usize,
         permit: Option<ReadCost>,
     ) -> Result<Admitted, Error> {
@@ -256,7 +275,7 @@ impl Account {
             _ => self.meter(class).reserve(bytes),
         });
         let flow @ (_, connection) = (self.unread.losses.get(), self.held.connection);
-        let share = self.pool(class).map(|it| it.take(flow, bytes));
+        let share = pool.map(|it| it.take(flow, bytes));
         let share = OptionFuture::from(share).await;
         let permit = self.heavy.permit(connection, permit).await?;
         let shares = Some(Box::new((share, permit)) as _);
@@ -277,7 +296,7 @@ impl Budget for Account {
         match self.pool(class) {
             _ if !has_window || !self.is_met(Need::to_read(class), call) => None,
             _ if self.core.is_short() => None,
-            Some(_) => self.take(class, bytes, None).now_or_never()?.ok(),
+            pool @ Some(_) => self.take(class, pool, bytes, None).now_or_never()?.ok(),
             None => Some(Admitted {
                 response: Some(self.allowances.reserve(bytes)),
                 shares: None,
@@ -302,7 +321,7 @@ impl Budget for Account {
             if is_found && class == Class::Medium {
                 self.core.check_room(bytes)?;
             }
-            let taken = self.take(class, bytes, demand.permit);
+            let taken = self.take(class, self.pool(class), bytes, demand.permit);
             self.held.keep_while(request_bytes, taken).await?
         })
     }

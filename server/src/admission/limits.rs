@@ -76,6 +76,10 @@ const OPERATION_BYTES: std::ops::RangeInclusive<u64> = 384..=1280;
 /// let in together are answered with one send.
 pub(super) const BURST_BYTES: usize = 64 << 10;
 
+/// A request waits until the other connections have each had as many bytes as it has, or about so
+/// many times the mean size of their requests.
+pub(super) const MEANS_AHEAD: usize = 4;
+
 // Heavy work. Its memory is `engine::limits::HEAVY_BYTES`.
 
 /// A member runs this many heavy reads at once, or one per core if that is more.
@@ -86,8 +90,9 @@ pub(super) const HEAVY_WAITING_MAX: usize = 4096;
 
 // Responses.
 
-/// Node-wide limit on response bytes that clients have not read, divided among the cores. Above it
-/// no large response starts, and stalled clients lose their queued responses.
+/// Node-wide budget for response bytes that clients have not read, divided among the cores. Above
+/// it a large response starts only while the member has memory to spare, and stalled clients lose
+/// their queued responses.
 pub const NODE_UNREAD_BYTES: usize = 384 << 20;
 
 /// A message up to this size, such as a lease's renewal, takes less memory than its call. It waits
@@ -262,7 +267,8 @@ impl Limits {
             cores,
             core_medium_bytes_max: self.core_medium_bytes_max.min(medium),
             core_partial_bytes_max: partial.max(2 * self.message_bytes_max),
-            core_unread_bytes_max: share(self.core_unread_bytes_max, CORE_BYTES),
+            core_unread_bytes_max: share(self.core_unread_bytes_max, CORE_BYTES)
+                .min(self.core_unread_bytes_max),
             core_waiting_writes_max: LoadMax::of_core(cores as u16),
             core_calls_max: (self.core_calls_max / cores).max(CORE_CALLS),
             ..self

@@ -1,8 +1,8 @@
 //! Decides which requests may begin, and which wait. `docs/internals/resources.md` follows a put
 //! and a list through it, and [`limits`] has all its numbers.
 //!
-//! A request is judged by its kind and by the bytes that its message or the index shows, and never
-//! by what its connection has done before. Where connections wait, they get equal bytes.
+//! A request is judged by its kind and by the bytes that its message or the index shows. Where
+//! connections wait, they get about equal bytes.
 //!
 //! | what is admitted | by | for |
 //! |---|---|---|

@@ -97,7 +97,7 @@ impl Pool {
     /// It wakes under the lock, so that no task can end and leave another thread its last waker.
     fn admit(&self, state: &mut State) {
         let State { taken, queue } = state;
-        while let Some((_, bytes, task)) = queue.pop_if(false, |it| (self.fits)(*taken, it)) {
+        while let Some((_, bytes, task)) = queue.pop_if(|it| (self.fits)(*taken, it)) {
             (taken.shares, taken.bytes) = (taken.shares + 1, taken.bytes + bytes);
             taken.shares_peak = taken.shares_peak.max(taken.shares);
             task.wake();

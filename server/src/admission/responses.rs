@@ -1,6 +1,6 @@
 //! A core's memory for responses. A response counts in a [`Pool`] while it is read from the store,
-//! and then as *unread* until its client has taken it. No large response begins while too much is
-//! unread, and if one waits for that, stalled connections and streams lose their responses.
+//! and then as *unread* until its client has taken it. No large response begins while unread ones
+//! take too much memory, and if one waits for that, stalled clients lose their responses.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,11 +14,7 @@ use engine::memory::{Charge, Purpose};
 use engine::request::connection::ConnectionId;
 use engine::request::meter::Meter;
 
-use super::Returns;
-use super::limits::{
-    CHARGE_STEP_BYTES, Limits, MEDIUM_BYTES_MAX, RETURNED_BYTES_MIN, STALL_SCAN_INTERVAL_NS,
-    TINY_BYTES_MAX,
-};
+use super::limits::{CHARGE_STEP_BYTES, Limits, STALL_SCAN_INTERVAL_NS, TINY_BYTES_MAX};
 use super::pool::Pool;
 use super::unread::Unread;
 
@@ -31,12 +27,11 @@ pub struct Responses {
     pub(super) large: Arc<Pool>,
     /// Only this core changes it. The rule of `large` reads it.
     unread_bytes: Arc<AtomicUsize>,
+    unread_charge: Charge,
     /// The part of `unread_bytes` that lies within [`Limits::queued_bytes_max`] on each connection.
     assured_bytes: Cell<usize>,
     assured_charge: Charge,
     is_rationing: Cell<bool>,
-    /// What the last writes have returned. It rises at once and falls slowly.
-    returned_bytes: Cell<usize>,
     readers: RefCell<BTreeMap<ConnectionId, Rc<Unread>>>,
     scanned_at_ns: Cell<u64>,
     /// How often a connection has lost its responses.
@@ -54,13 +49,17 @@ impl Responses {
             medium: Pool::new(move |taken, _| taken.bytes < medium_max),
             // One may always begin, whatever its size.
             large: Pool::new(move |taken, _| {
-                unread.load(Relaxed) + taken.bytes <= of_core.unread_max()
+                let (most, memory) = (of_core.unread_max(), &of_core.memory);
+                // Slow clients may hold the core's budget for long, so that alone stops nobody.
+                let all = || memory.balance(Purpose::Unread) as usize + taken.bytes;
+                unread.load(Relaxed) + taken.bytes <= most
+                    || taken.bytes <= most && all() + CHARGE_STEP_BYTES <= memory.spare_share()
             }),
             unread_bytes,
+            unread_charge: limits.memory.charge(Purpose::Unread, 0),
             assured_bytes: Cell::new(0),
             assured_charge: limits.memory.charge(Purpose::Allowances, 0),
             is_rationing: Cell::new(false),
-            returned_bytes: Cell::new(0),
             readers: RefCell::default(),
             scanned_at_ns: Cell::new(0),
             given_up: Cell::new(0),
@@ -73,6 +72,7 @@ impl Responses {
 
     fn set_unread(&self, bytes: usize) {
         self.unread_bytes.store(bytes, Relaxed);
+        set_in_steps(&self.unread_charge, bytes);
         self.large.reconsider();
     }
 
@@ -104,6 +104,11 @@ impl Responses {
         self.is_rationing.get()
     }
 
+    /// The same at this moment, and on any core.
+    pub(super) fn would_ration(&self) -> bool {
+        self.assured_exceeds(1)
+    }
+
     /// Whether unread responses take more memory than they leave.
     pub(super) fn is_short(&self) -> bool {
         self.assured_exceeds(2)
@@ -133,20 +138,6 @@ impl Responses {
         usize::from(self.unread() <= most / 2) * (most / 8)
     }
 
-    /// What to set aside for a call whose response is known only once it has been executed.
-    pub(super) fn promise_bytes(&self, returns: Returns) -> usize {
-        match returns {
-            Returns::Nothing | Returns::Found => 0,
-            Returns::Values => self.returned_bytes.get().max(RETURNED_BYTES_MIN),
-            Returns::Ranges => self.returned_bytes.get().max(4 * RETURNED_BYTES_MIN),
-        }
-    }
-
-    pub(super) fn note_returned(&self, bytes: usize) {
-        let lower = self.returned_bytes.get() / 8 * 7;
-        (self.returned_bytes).set(bytes.clamp(lower, MEDIUM_BYTES_MAX));
-    }
-
     /// Counts an HTTP/1 response of `bytes` as unread until the guard is dropped.
     pub fn track_unread(self: &Rc<Self>, bytes: usize) -> impl Drop + use<> {
         self.set_unread(self.unread() + bytes);
@@ -173,16 +164,15 @@ impl Responses {
         self.set_unread(self.unread() - before + after);
         let most = self.limits.queued_bytes_max;
         let assured = self.assured_bytes.get() - before.min(most) + after.min(most);
-        if self.assured_bytes.replace(assured) / CHARGE_STEP_BYTES != assured / CHARGE_STEP_BYTES {
-            (self.assured_charge).set((assured - assured % CHARGE_STEP_BYTES) as u64);
-        }
+        self.assured_bytes.set(assured);
+        set_in_steps(&self.assured_charge, assured);
     }
 
     /// Evicts the responses of stalled clients if others need the memory, or if the core is far
     /// over its budget.
     pub(crate) fn evict_stalled(&self, now_ns: u64) {
         let unread = self.unread();
-        let is_rationing = unread > 0 && self.assured_exceeds(1);
+        let is_rationing = unread > 0 && self.would_ration();
         self.is_rationing.set(is_rationing);
         let is_due = now_ns >= self.scanned_at_ns.get() + STALL_SCAN_INTERVAL_NS;
         if !(is_due && (is_rationing || self.is_contended() || self.is_far_over(unread))) {
@@ -203,6 +193,13 @@ impl Responses {
                 self.given_up.update(|count| count + 1);
             }
         }
+    }
+}
+
+fn set_in_steps(charge: &Charge, bytes: usize) {
+    let whole_steps = (bytes - bytes % CHARGE_STEP_BYTES) as u64;
+    if charge.bytes() != whole_steps {
+        charge.set(whole_steps);
     }
 }
 

@@ -9,7 +9,7 @@
 //! that makes it late may be that of a stall which has just ended.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -32,11 +32,6 @@ type Deadline = std::ops::Range<u64>;
 pub trait Cluster {
     /// What a write takes from this member if it meets no queue.
     fn base_latency_ns(&self) -> u64 {
-        0
-    }
-
-    /// Rises whenever another member takes over the writes.
-    fn leader_changes(&self) -> u64 {
         0
     }
 }
@@ -130,7 +125,8 @@ enum Stage {
     Ended,
 }
 
-/// A write's place in the queue, and then in the window.
+/// A write's place in the queue, and then in the window. Keep it until the write has ended, even if
+/// its caller has left.
 pub(crate) struct Ticket<'a> {
     core: &'a CoreWrites,
     pub bytes: usize,
@@ -164,22 +160,20 @@ impl Ticket<'_> {
         Poll::Ready(())
     }
 
-    /// A write whose ticket is dropped without this counts as abandoned.
+    /// Dropping the ticket frees its room too, but tells the window nothing.
     pub fn end(mut self, has_succeeded: bool, now_ns: u64, cluster: &impl Cluster) {
         if self.stage != Stage::Running {
             return;
         }
         self.stage = Stage::Ended;
         let state = &mut *self.core.member.state();
-        state.follow(now_ns, cluster);
+        state.now_ns = state.now_ns.max(now_ns);
         // One that ends within its first turn has needed neither a disk nor a link.
         if has_succeeded && now_ns > self.since_ns {
             state.succeeded_at_ns = state.now_ns;
             (state.window).note(self.since_ns, now_ns, || cluster.base_latency_ns());
-            state.forget_abandoned(self.since_ns);
         }
         state.release(self.bytes);
-        state.admit_waiting();
     }
 }
 
@@ -190,7 +184,7 @@ impl Drop for Ticket<'_> {
             Stage::Ended => {}
             Stage::Overdrawing => _ = member.overdrawn_bytes.fetch_sub(bytes, Relaxed),
             Stage::Queued(entry, deadline_ns) => member.state().withdraw(entry, deadline_ns, bytes),
-            Stage::Running => member.state().abandon(bytes, self.since_ns),
+            Stage::Running => member.state().release(bytes),
         }
     }
 }
@@ -236,31 +230,17 @@ struct State {
     window: WriteWindow,
     /// The number of writes in the window.
     running: usize,
-    /// Their bytes, and those of `abandoned`.
+    /// Their bytes.
     used_bytes: usize,
-    /// The starts and sizes of writes whose callers have left. Those go on, so they take up the
-    /// window until a later write has succeeded, or there is another leader.
-    abandoned: VecDeque<(u64, usize)>,
     queue: FairQueue<Waiting>,
     /// The writes that were late at their turns, by deadline, each with its bytes.
     late: BTreeMap<(u64, Entry), (usize, Waiting)>,
-    leader_changes: u64,
     /// The latest time at which a write has entered or ended, on any core.
     now_ns: u64,
     succeeded_at_ns: u64,
 }
 
 impl State {
-    /// A write that was abandoned under an earlier leader is committed or void by now.
-    fn follow(&mut self, now_ns: u64, cluster: &impl Cluster) {
-        self.now_ns = self.now_ns.max(now_ns);
-        let leader_changes = cluster.leader_changes();
-        if std::mem::replace(&mut self.leader_changes, leader_changes) != leader_changes {
-            self.forget_abandoned(u64::MAX);
-            self.admit_waiting();
-        }
-    }
-
     fn enter(
         &mut self,
         connection: ConnectionId,
@@ -268,7 +248,7 @@ impl State {
         (now_ns, deadline): (u64, Deadline),
         cluster: &impl Cluster,
     ) -> Stage {
-        self.follow(now_ns, cluster);
+        self.now_ns = self.now_ns.max(now_ns);
         if self.used_bytes == 0 {
             self.window.note_empty(cluster.base_latency_ns());
         }
@@ -287,9 +267,7 @@ impl State {
     }
 
     fn has_room(&self) -> bool {
-        // A write that was abandoned still runs.
-        let least = WRITES_MIN - usize::from(!self.abandoned.is_empty());
-        self.used_bytes < self.window.bytes() || self.running < least
+        self.used_bytes < self.window.bytes() || self.running < WRITES_MIN
     }
 
     fn admit(&mut self, bytes: usize) {
@@ -324,12 +302,10 @@ impl State {
         (self.running < WRITES_MIN).then(|| Some(self.late.pop_last()?.1))?
     }
 
-    /// The next write of the queue that is not late. Those before it are set aside. If abandoned
-    /// writes fill the window, it is the newest, since the oldest would be cancelled next.
+    /// The next write of the queue that is not late. Those before it are set aside.
     fn take_in_turn(&mut self) -> Option<(usize, Waiting)> {
-        let newest = !self.abandoned.is_empty() && self.used_bytes >= self.window.bytes();
         loop {
-            let (entry, bytes, write) = self.queue.pop_if(newest, |_| true)?;
+            let (entry, bytes, write) = self.queue.pop_if(|_| true)?;
             if self.now_ns + write.needed_ns(&self.window, self.now_ns) <= write.deadline.end {
                 return Some((bytes, write));
             }
@@ -342,7 +318,6 @@ impl State {
     fn withdraw(&mut self, entry: Entry, deadline_ns: u64, bytes: usize) {
         if self.queue.remove(entry).is_none() && self.late.remove(&(deadline_ns, entry)).is_none() {
             self.release(bytes);
-            self.admit_waiting();
         }
     }
 
@@ -350,23 +325,7 @@ impl State {
         let is_running = self.running > 0 && self.used_bytes >= bytes;
         assert!(is_running, "a write leaves the window once");
         (self.running, self.used_bytes) = (self.running - 1, self.used_bytes - bytes);
-    }
-
-    fn abandon(&mut self, bytes: usize, began_ns: u64) {
-        self.release(bytes);
-        // More would change nothing, and the list would grow for as long as none succeeds.
-        if self.used_bytes <= 2 * self.window.bytes().max(bytes) {
-            self.used_bytes += bytes;
-            self.abandoned.push_back((began_ns, bytes));
-        }
         self.admit_waiting();
-    }
-
-    /// Frees the room of the abandoned writes that began by `began_ns`.
-    fn forget_abandoned(&mut self, began_ns: u64) {
-        while let Some((_, bytes)) = self.abandoned.pop_front_if(|it| it.0 <= began_ns) {
-            self.used_bytes -= bytes;
-        }
     }
 }
 

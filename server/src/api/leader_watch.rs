@@ -13,6 +13,7 @@ use std::time::Duration;
 use engine::env::signal::Signal;
 use engine::env::task::sleep;
 use engine::error::Error;
+use engine::request::wait::Wait;
 use futures::future::{Either, select};
 
 use crate::Core;
@@ -39,6 +40,7 @@ impl LeaderWatch {
             Some(_) => Some(Ok(())),
             None => self.is_missing.get().then(|| Err(Error::NoLeader.into())),
         };
+        let _waiting = Wait::Election.begin();
         context.leader_changed.until(outcome).await
     }
 

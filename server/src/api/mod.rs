@@ -256,10 +256,6 @@ impl Cluster for Api {
     fn base_latency_ns(&self) -> u64 {
         runtime::seam::ns(self.core.leader.write_latency())
     }
-
-    fn leader_changes(&self) -> u64 {
-        self.core.context().status.leader_changes()
-    }
 }
 
 impl Service for Api {

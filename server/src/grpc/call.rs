@@ -21,7 +21,7 @@ use super::http_proxy;
 use super::message::Reply;
 use super::metadata::{Metadata, is_grpc_refusal};
 use super::method::{Kind, Method};
-use super::phases::Phases;
+use super::phases::{Phases, WritePhase};
 use super::receiving::Head;
 use super::service::Service;
 use super::status::{Code, Status, UNDECODABLE};
@@ -81,6 +81,12 @@ impl<S, T: Time> Context<S, T> {
         }
     }
 
+    /// Runs one poll of the call `id`, as which the engine then asks for memory.
+    pub(super) fn as_call<R>(&self, id: u32, poll: impl FnOnce() -> R) -> R {
+        let caller = Caller::new(self.link.account.clone(), id);
+        self.connection.enter(|| caller.enter(poll))
+    }
+
     /// Polls `work` until it completes, the client goes away, the deadline passes or, if
     /// it `is_open_ended`, the node starts draining or evicts its request.
     pub(super) async fn work<R>(
@@ -94,9 +100,7 @@ impl<S, T: Time> Context<S, T> {
         let drain = is_open_ended.then(|| self.drain.watch());
         poll_fn(|cx| {
             ready!(self.link.turn.poll_left(cx));
-            let caller = Caller::new(self.link.account.clone(), id);
-            let poll = || caller.enter(|| work.as_mut().poll(cx));
-            if let Poll::Ready(result) = self.connection.enter(poll) {
+            if let Poll::Ready(result) = self.as_call(id, || work.as_mut().poll(cx)) {
                 return Poll::Ready(result);
             }
             if self.link.poll_gone(id, cx).is_ready() {
@@ -137,12 +141,24 @@ async fn unary<S: Service, T: Time>(
     let answered = {
         let mut answer = pin!(answer(context, method, meta, id, &mut request, &phases));
         let phases = &phases;
-        let timed = poll_fn(move |cx| {
-            turn::name_call(method.name());
-            phases.poll(context.deadlines.now(), || answer.as_mut().poll(cx))
-        });
-        let timed = pin!(timed);
-        context.work(id, meta, method.waits(), timed).await
+        let answered = {
+            let mut answer = answer.as_mut();
+            let timed = pin!(poll_fn(move |cx| {
+                turn::name_call(method.name());
+                let polled = phases.poll(context.deadlines.now(), || answer.as_mut().poll(cx));
+                match phases.write.get() {
+                    WritePhase::Stalled => Poll::Ready(Err(context.node.service.timed_out(method))),
+                    WritePhase::Outside | WritePhase::Running => polled,
+                }
+            }));
+            context.work(id, meta, method.waits(), timed).await
+        };
+        match answered {
+            Err(status) if phases.is_writing() => {
+                Err(boxed(|| writes::outlast(context, id, status, phases, answer)).await)
+            }
+            answered => answered,
+        }
     };
     let (node, link) = (&context.node, &context.link);
     let checked = answered.and_then(|(reply, promise)| {
@@ -209,6 +225,8 @@ async fn answer<S: Service, T: Time>(
     if !context.link.account.is_met(need, id) {
         let room = || context.link.account.wait(need, id, request.message.len());
         boxed(|| unless_refused(&context.node.service, meta, room().err_into())).await?;
+        // The room may be that of the responses which a closed connection has dropped.
+        context.link.h2.borrow_mut().stream(id).ok_or(Gone)?;
     }
     let promise = context.link.account.promise(request.kind.returns);
     if method.waits() || method.hashes_password() {
@@ -230,12 +248,18 @@ async fn answer<S: Service, T: Time>(
         context.link.turn.look();
     }
     let mut answer = pin!((context.node.service).unary(method, request.message.clone(), meta));
-    // A write that stalls is abandoned, and so keeps its room in the window.
-    let answer = poll_fn(move |cx| match &mut queued {
-        Some(queued) => queued.unless_stalled(answer.as_mut().poll(cx), cx),
-        None => answer.as_mut().poll(cx).map(Ok),
+    if ticket.is_some() {
+        phases.write.set(WritePhase::Running);
+    }
+    let answer = poll_fn(move |cx| {
+        let polled = answer.as_mut().poll(cx);
+        if polled.is_pending() && queued.take_if(|it| it.poll_stall(cx).is_ready()).is_some() {
+            phases.write.set(WritePhase::Stalled);
+        }
+        polled
     })
-    .await?;
+    .await;
+    phases.write.set(WritePhase::Outside);
     if let Some((ticket, _)) = ticket {
         let now_ns = context.deadlines.now();
         ticket.end(answer.is_ok(), now_ns, &context.node.service);

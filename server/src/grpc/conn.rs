@@ -11,6 +11,7 @@ use std::time::Duration;
 use engine::env::prefetch::prefetched;
 use engine::env::turn;
 use engine::request::meter::Meter;
+use futures::future::join;
 use futures::stream::{FuturesUnordered, StreamExt};
 use http2::{Code as H2Code, Connection, ConnectionError, poll_send_paced};
 use runtime::seam::{Time, ns};
@@ -86,12 +87,40 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
         is_held_back: false,
         opened: Vec::new(),
     };
-    poll_fn(|cx| driver.poll_turn(cx)).await?;
-    // Cancel the open calls now, or they would keep their memory while the socket lingers.
+    let served = poll_fn(|cx| driver.poll_turn(cx)).await;
     let Driver { io, calls, .. } = driver;
-    drop(calls);
-    linger(io, &context.node.time, Rest::LITTLE, &context.drain).await;
-    Ok(())
+    let closed = async {
+        let io = io;
+        if served.is_ok() {
+            linger(io, &context.node.time, Rest::LITTLE, &context.drain).await;
+        }
+    };
+    join(closed, cancel(&context, calls)).await;
+    served
+}
+
+/// Cancels the open `calls` of a connection that has ended, and waits for the writes that go on.
+async fn cancel<S, T: Time>(context: &Context<S, T>, mut calls: FuturesUnordered<impl Future>) {
+    let (node, link, mut opened) = (&context.node, &context.link, Vec::new());
+    let mut incoming = Incoming::sending(&link.intake, &mut opened);
+    (link.h2.borrow_mut()).reset_all(H2Code::CANCEL, &mut incoming);
+    link.intake.held.count();
+    (node.admission.responses).count(&link.account.unread, node.time.now_ns());
+    let drain = context.drain.watch();
+    poll_fn(|cx| {
+        context.deadlines.set_now(node.time.now_ns());
+        link.turn.begin();
+        while !link.turn.is_over() {
+            match calls.poll_next_unpin(cx) {
+                Poll::Ready(Some(_)) => {}
+                Poll::Ready(None) => return Poll::Ready(()),
+                Poll::Pending => return drain.poll(cx),
+            }
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 fn has_read_enough(h2: &Connection<Receiving>) -> bool {

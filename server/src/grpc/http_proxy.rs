@@ -8,7 +8,7 @@ use std::rc::Rc;
 use bytes::BytesMut;
 use client::http1::Response;
 use futures::FutureExt;
-use futures::future::{Either, select};
+use futures::future::{Either, FusedFuture, select};
 use runtime::seam::Time;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 
@@ -32,9 +32,8 @@ pub(super) async fn run<S, T: Time>(context: &Context<S, T>, pages: &Pages, id: 
     link.turn.begun();
     let (near, far) = duplex(PIPE_BYTES);
     let (from, to) = split(near);
-    let served = pages(page.head, far);
-    // Completion is determined by the response, not by the handler returning.
-    let served = served.then(|()| pending());
+    let is_call = page.head.starts_with(b"POST /v3");
+    let mut served = pages(page.head, far).fuse();
     let inbound = Inbound::new(link.clone(), id);
     let asked = async {
         if page.has_body {
@@ -44,6 +43,8 @@ pub(super) async fn run<S, T: Time>(context: &Context<S, T>, pages: &Pages, id: 
     };
     let told = tell(from, link, id, page.wants_head);
     let answered = async {
+        // Completion is determined by the response, not by the handler returning.
+        let served = (&mut served).then(|()| pending());
         match select(pin!(told), select(pin!(served), pin!(asked))).await {
             Either::Left((told, _)) => told,
             Either::Right((ended, _)) => ended.factor_first().0,
@@ -51,9 +52,13 @@ pub(super) async fn run<S, T: Time>(context: &Context<S, T>, pages: &Pages, id: 
     };
     let meta = Metadata::default();
     let told: Result<(), Status> = context.work(id, &meta, false, pin!(answered)).await;
-    match told {
-        Ok(()) => link.pass_over(id),
-        Err(_) => link.abandon(id),
+    if told.is_ok() {
+        return link.pass_over(id);
+    }
+    link.abandon(id);
+    if is_call && !served.is_terminated() {
+        // It finds the pipe closed, and ends once its write has, if it has one.
+        served.await;
     }
 }
 

@@ -26,6 +26,16 @@ pub(super) struct Phases {
     /// Microseconds by [`Wait`]. Narrow, because every call's future holds them.
     spent_us: [Cell<u32>; NAMES.len()],
     wait: Cell<Wait>,
+    pub write: Cell<WritePhase>,
+}
+
+/// Whether a call is a write that has room in the window of writes, or in its overdraft.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WritePhase {
+    Outside,
+    Running,
+    /// It runs, but no write has succeeded for so long that its caller is to be told.
+    Stalled,
 }
 
 impl Phases {
@@ -34,7 +44,17 @@ impl Phases {
             begun_ns: Cell::new(now_ns),
             spent_us: Default::default(),
             wait: Cell::new(Wait::Client),
+            write: Cell::new(WritePhase::Outside),
         }
+    }
+
+    /// Whether the call is a write that would go on in the cluster if the call were dropped now.
+    pub fn is_writing(&self) -> bool {
+        let is_held_back = matches!(
+            self.wait.get(),
+            Wait::Client | Wait::Election | Wait::Permit
+        );
+        self.write.get() != WritePhase::Outside && !is_held_back
     }
 
     /// Starts over as the service takes the call: waiting for the client is no server latency.

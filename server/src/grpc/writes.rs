@@ -1,7 +1,7 @@
 //! Takes a unary write through the member's window of writes.
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll, ready};
 
@@ -11,6 +11,7 @@ use futures::future::{Either, select};
 use runtime::seam::{Time, ns};
 
 use super::context::{Context, Deadline};
+use super::phases::Phases;
 use super::service::Service;
 use super::transport::Gone;
 use super::{Metadata, Method, Status};
@@ -42,7 +43,6 @@ pub(super) fn enter<'a, S: Service, T>(
 /// A write that has had to queue, from then until its end.
 pub(super) struct Queued<'a, S, T> {
     context: &'a Context<S, T>,
-    method: Method,
     /// When it times out, unless another write succeeds before.
     stall: Deadline<'a>,
 }
@@ -63,40 +63,56 @@ impl<'a, S: Service, T: Time> Queued<'a, S, T> {
             .now()
             .checked_add(ns(node.service.write_timeout()));
         let stall = Deadline::new(deadlines, end_ns);
-        let mut queued = Box::new(Self {
-            context,
-            method,
-            stall,
-        });
+        let mut queued = Box::new(Self { context, stall });
         let turn = poll_fn(|cx| {
             if context.link.poll_gone(id, cx).is_ready() {
                 return Poll::Ready(Err(Gone.into()));
             }
             context.check_deadline(meta)?;
-            queued.unless_stalled(ticket.poll_begin(deadlines.now(), cx), cx)
+            if ticket.poll_begin(deadlines.now(), cx).is_ready() {
+                return Poll::Ready(Ok(()));
+            }
+            (queued.poll_stall(cx)).map(|()| Err(node.service.timed_out(method)))
         });
         unless_refused(&node.service, meta, turn).await?;
         Ok(queued)
     }
 
-    /// Takes each poll of the write. If none of the member succeeds for a request's timeout, the
-    /// write times out as it would have without its wait.
-    pub fn unless_stalled<R>(
-        &mut self,
-        polled: Poll<R>,
-        cx: &mut TaskContext<'_>,
-    ) -> Poll<Result<R, Status>> {
+    /// Ready once no write of the member has succeeded for a request's timeout. This one then times
+    /// out, as it would have without its wait.
+    pub fn poll_stall(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
         let (node, deadlines) = (&self.context.node, &self.context.deadlines);
-        while polled.is_pending() {
+        loop {
             ready!(self.stall.poll(cx));
             let end_ns = node.admission.writes.succeeded_at_ns() + ns(node.service.write_timeout());
             if end_ns <= deadlines.now() {
-                return Poll::Ready(Err(node.service.timed_out(self.method)));
+                return Poll::Ready(());
             }
             self.stall = Deadline::new(deadlines, Some(end_ns));
         }
-        polled.map(Ok)
     }
+}
+
+/// Fails the call `id` with `status`, and then waits for its `write`, which the cluster still has
+/// to commit. So the write keeps its room for as long as it runs. Returns the `status`.
+pub(super) async fn outlast<S, T: Time>(
+    context: &Context<S, T>,
+    id: u32,
+    status: Status,
+    phases: &Phases,
+    mut write: Pin<&mut impl Future>,
+) -> Status {
+    context.link.refuse(id, 200, &status);
+    poll_fn(|cx| {
+        ready!(context.link.turn.poll_left(cx));
+        let poll = || phases.poll(context.deadlines.now(), || write.as_mut().poll(cx));
+        match context.as_call(id, poll).is_pending() && phases.is_writing() {
+            true => Poll::Pending,
+            false => Poll::Ready(()),
+        }
+    })
+    .await;
+    status
 }
 
 /// Ends a `wait` early if the call would be refused after it anyway.

@@ -420,7 +420,17 @@ impl<S> Connection<S> {
     ) {
         let all = self.streams.all();
         let waits = all.filter(|(_, s)| !s.waiting.is_empty() && is_chosen(&s.user));
-        let ids: Vec<u32> = waits.map(|(id, _)| id).collect();
+        let ids = waits.map(|(id, _)| id).collect();
+        self.reset_each(ids, code, handler);
+    }
+
+    /// The same for all streams.
+    pub fn reset_all<H: Handler<Stream = S>>(&mut self, code: Code, handler: &mut H) {
+        let ids = self.streams.all().map(|(id, _)| id).collect();
+        self.reset_each(ids, code, handler);
+    }
+
+    fn reset_each<H: Handler<Stream = S>>(&mut self, ids: Vec<u32>, code: Code, handler: &mut H) {
         for id in ids {
             if let Some(stream) = self.take_out(id) {
                 handler.reset(id, stream.user, code, stream.waiting.len());

@@ -13,7 +13,7 @@ use crate::testing::*;
 /// Size of each response, in bytes.
 const ANSWER: usize = 1 << 20;
 
-/// Responds after 10 ms with an unusually large value.
+/// Responds after 10 ms: with an unusually large value if the request is empty, or else with that.
 struct Large;
 
 impl crate::admission::Cluster for Large {}
@@ -32,11 +32,14 @@ impl Service for Large {
         }
     }
 
-    async fn unary(&self, method: Method, _: Bytes, _: &Metadata) -> Result<Reply, Status> {
+    async fn unary(&self, method: Method, echo: Bytes, _: &Metadata) -> Result<Reply, Status> {
         let demand = Demand::response(usize::from(method == Method::KvRange) * ANSWER);
         let _grant = Caller::current().unwrap().admit(demand, 0).await?;
         tokio::time::sleep(Duration::from_millis(10)).await;
-        Ok(Reply::from_pieces([Bytes::from(vec![0; ANSWER])]))
+        Ok(Reply::from_pieces([match echo.is_empty() {
+            true => Bytes::from(vec![0; ANSWER]),
+            false => echo,
+        }]))
     }
 
     async fn stream(&self, _: Method, _: Inbound, _: Outbound, _: &Metadata) -> Result<(), Status> {
@@ -98,5 +101,18 @@ fn a_burst_of_writes_cannot_queue_more_than_twice_the_budget() {
         let served = call(&other, PUT, &[], framed(b"")).await.unwrap();
         assert_eq!(served.message().len(), ANSWER);
         drop(open);
+    });
+}
+
+#[test]
+fn large_values_that_one_connection_gets_back_throttle_no_other() {
+    run(async {
+        let server = Server::of(Large, Limits::default());
+        let (loser, other) = (server.client().await, server.client().await);
+        call(&loser, PUT, &[], framed(b"")).await.unwrap();
+        let began = tokio::time::Instant::now();
+        let updates = (0..100).map(|_| call(&other, PUT, &[], framed(b"small")));
+        futures::future::try_join_all(updates).await.unwrap();
+        assert!(began.elapsed() < Duration::from_millis(15));
     });
 }

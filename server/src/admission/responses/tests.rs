@@ -111,6 +111,8 @@ fn stalled_clients_are_evicted_under_pressure() {
     run(async {
         const MAX: usize = 20 << 20;
         let server = server(MAX);
+        // A quarter of the memory that is left is to spare.
+        (server.node.limits.memory).set_limit(5 * MAX as u64 - (2 << 20), 0);
         let mut idle = Vec::new();
         for _ in 0..20 {
             let client = server.client().await;

@@ -8,18 +8,14 @@ use crate::admission::limits::WINDOW_BYTES_MIN;
 const MS: u64 = 1_000_000;
 const MB: usize = 1_000_000;
 
-/// A base latency in ms, and the number of leader changes.
-struct Model(u64, u64);
+/// A base latency in ms.
+struct Model(u64);
 
-const NEAR: Model = Model(1, 0);
+const NEAR: Model = Model(1);
 
 impl Cluster for Model {
     fn base_latency_ns(&self) -> u64 {
         self.0 * MS
-    }
-
-    fn leader_changes(&self) -> u64 {
-        self.1
     }
 }
 
@@ -39,10 +35,6 @@ impl Client {
 
     fn put(&self, bytes: usize, now_ns: u64, cluster: &Model) -> Ticket<'_> {
         self.0.enter(self.1, (bytes, 20), (now_ns, None), cluster)
-    }
-
-    fn burst(&self, now_ns: u64) -> Vec<Ticket<'_>> {
-        (0..100).map(|_| self.put(100_000, now_ns, &NEAR)).collect()
     }
 }
 
@@ -67,7 +59,7 @@ fn flood_with(
     let (mut now, mut busy_until, mut longest) = (0, 0, 0);
     let mut done = vec![0; sizes.len()];
     while now < 30_000 * MS {
-        let cluster = Model(round_trip_ms(now), 0);
+        let cluster = Model(round_trip_ms(now));
         let begun = (now / (4000 * MS) + 1) as usize;
         for (at, own) in waiting.iter_mut().enumerate().take(begun) {
             own.resize_with(500, || clients[at].put(sizes[at], now, &cluster));
@@ -157,47 +149,16 @@ fn connections_get_equal_bytes_whatever_their_sizes() {
 }
 
 #[test]
-fn abandoned_writes_keep_their_room_until_a_later_one_succeeds() {
-    let client = Client::many(1).remove(0);
-    let window = admitted(&client.burst(0));
-    assert!(window > 2);
-    assert_eq!(admitted(&client.burst(MS)), 1);
-    client.put(MB, 2 * MS, &NEAR).end(true, 3 * MS, &NEAR);
-    assert!(admitted(&client.burst(4 * MS)) >= window);
-    assert_eq!(client.0.stats().running, 0);
-}
-
-#[test]
-fn client_that_cancels_its_oldest_write_again_and_again_begins_about_one_window() {
-    let client = Client::many(1).remove(0);
-    let (mut all, mut begun) = (VecDeque::from(client.burst(0)), 0);
-    while let Some(mut oldest) = all.pop_front() {
-        begun += usize::from(begins(&mut oldest, MS));
-    }
-    assert!(begun <= WINDOW_BYTES_MIN / 100_000 + 2, "{begun}");
-}
-
-#[test]
 fn more_large_transactions_run_at_once_between_zones() {
     let running = |base_ms| {
         let client = Client::many(1).remove(0);
         let bytes = Limits::default().write_weight(3000, 100, || base_ms * MS);
         admitted(&Vec::from_iter(
-            (0..64).map(|_| client.put(bytes, 0, &Model(base_ms, 0))),
+            (0..64).map(|_| client.put(bytes, 0, &Model(base_ms))),
         ))
     };
     assert_eq!(running(1), WINDOW_BYTES_MIN.div_ceil(131_500));
     assert!(running(20) > 40);
-}
-
-#[test]
-fn new_leader_frees_the_room_of_abandoned_writes() {
-    let client = Client::many(1).remove(0);
-    drop(client.burst(0));
-    let mut waiting = client.burst(MS);
-    assert!(!begins(&mut waiting[3], MS));
-    let _next = client.put(MB, MS, &Model(1, 1));
-    assert!(begins(&mut waiting[3], MS));
 }
 
 /// Begins a write of 33 KB with a deadline of 5 s so many times `per_s`, for 30 s. Its client

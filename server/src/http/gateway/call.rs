@@ -198,6 +198,14 @@ impl Call {
         }
     }
 
+    /// Cancels the call, and waits for its write if that goes on.
+    pub async fn cancel(self) {
+        drop(self.near);
+        if let Some(serve) = self.serve {
+            serve.await;
+        }
+    }
+
     /// Drives the call. Returns the next response message, or `None` after a successful end.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
         loop {

@@ -142,7 +142,10 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
             }
         });
         let written = match result.await {
-            None => return Ok(false),
+            None => {
+                call.cancel().await;
+                return Ok(false);
+            }
             Some(Err(status)) => Err(status),
             Some(Ok(message)) => translated(shape, message.unwrap_or_default()).await,
         };
