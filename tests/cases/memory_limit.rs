@@ -21,6 +21,7 @@ mod steps;
 pub(crate) mod streams;
 mod tmpfs;
 mod unequal;
+mod watchers;
 
 /// The least memory that a member supports, and so the cheapest to fill.
 const SMALL_MIB: u64 = 128;

@@ -8,15 +8,14 @@
 
 use std::cmp::Ordering;
 
-use slab::Slab;
-
 use super::KeyRange;
+use crate::memory::PagedSlab;
 
 const NONE: u32 = u32::MAX;
 
 #[derive(Debug)]
 pub(crate) struct Intervals {
-    nodes: Slab<Node>,
+    nodes: PagedSlab<Node>,
     root: u32,
     #[cfg(test)]
     pub visits: std::sync::atomic::AtomicU64,
@@ -41,7 +40,7 @@ struct Node {
 impl Default for Intervals {
     fn default() -> Self {
         Self {
-            nodes: Slab::new(),
+            nodes: PagedSlab::default(),
             root: NONE,
             #[cfg(test)]
             visits: 0.into(),

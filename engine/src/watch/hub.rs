@@ -5,11 +5,9 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use slab::Slab;
-
 use crate::error::Error;
 use crate::keys::KeyRange;
-use crate::memory::Ledger;
+use crate::memory::{Ledger, PagedSlab};
 use crate::watch::Settings;
 use crate::watch::budget::{self, Budget};
 use crate::watch::queue::{BehindQueue, Lag, State, WatcherKey};
@@ -39,8 +37,8 @@ pub struct Counts {
 #[derive(Debug)]
 pub struct Hub {
     pub(super) settings: Settings,
-    pub(super) streams: Slab<Stream>,
-    pub(super) watchers: Slab<Watcher>,
+    pub(super) streams: PagedSlab<Stream>,
+    pub(super) watchers: PagedSlab<Watcher>,
     pub(super) ranges: Ranges,
     pub(super) recent: Recent,
     pub(super) queue: BehindQueue,
@@ -99,8 +97,8 @@ impl Hub {
     pub fn new(settings: Settings, delivered: i64, compact_revision: i64) -> Self {
         Self {
             settings,
-            streams: Slab::new(),
-            watchers: Slab::new(),
+            streams: PagedSlab::default(),
+            watchers: PagedSlab::default(),
             ranges: Ranges::default(),
             recent: Recent::new(settings.recent_bytes, delivered + 1),
             queue: BehindQueue::default(),

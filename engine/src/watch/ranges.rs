@@ -7,14 +7,14 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
-use slab::Slab;
 use smallvec::SmallVec;
 
 use crate::keys::{Intervals, KeyRange};
+use crate::memory::{PagedSlab, is_sparse};
 
 #[derive(Debug, Default)]
 pub(super) struct Ranges {
-    entries: Slab<Entry>,
+    entries: PagedSlab<Entry>,
     /// Never iterated. The hasher is unseeded, to keep the engine deterministic.
     singles: HashMap<Bytes, u32, BuildHasherDefault<DefaultHasher>>,
     spans: Intervals,
@@ -55,6 +55,9 @@ impl Ranges {
             match &entry.range {
                 KeyRange::One(key) => {
                     self.singles.remove(key);
+                    if is_sparse(self.singles.len(), self.singles.capacity()) {
+                        self.singles.shrink_to_fit();
+                    }
                 }
                 range => {
                     let found = self.spans.find(range).expect("the span was added");
@@ -62,6 +65,9 @@ impl Ranges {
                 }
             }
             return None;
+        }
+        if is_sparse(entry.watchers.len(), entry.watchers.capacity()) {
+            entry.watchers.shrink_to_fit();
         }
         entry.watchers.get(place.at as usize).copied()
     }

@@ -14,6 +14,7 @@ use crate::env::task::spawn_as;
 use crate::event::Event;
 use crate::ids::CoreId;
 use crate::limits::WATCH_DRAIN_BYTES;
+use crate::memory::is_sparse;
 use crate::node::cores::shared::Shared;
 use crate::node::cores::shared::order::Order;
 use crate::node::cores::shared::watchers::{Interest, Watchers};
@@ -228,7 +229,11 @@ impl Watching {
     /// Closes a stream and all its watchers.
     pub fn close_stream(&self, stream: StreamId) {
         self.with(|hub| hub.close(stream));
-        self.streams.borrow_mut().remove(&stream);
+        let streams = &mut *self.streams.borrow_mut();
+        streams.remove(&stream);
+        if is_sparse(streams.len(), streams.capacity()) {
+            streams.shrink_to_fit();
+        }
     }
 
     /// Adds a watcher and queues the response on the stream. The inbox may gain unsettled events.
