@@ -5,7 +5,6 @@ use engine::env::activity::Activity;
 use engine::env::turn;
 use engine::error::Error;
 use engine::limits::RETRIES_MAX;
-use engine::mvcc::read::ENTRY_BYTES;
 use engine::node::frontend::range_stream::RangeStream;
 use engine::request::budget::Admitted;
 use engine::request::{Order, RangeReply, RangeRequest, SortTarget, check};
@@ -19,6 +18,9 @@ use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status, wire};
 const ENVELOPE_BYTES: usize = 18;
 
 const FIRST_PART_KEYS: usize = 10;
+
+/// With its header, a part fits the 4 MiB that gRPC's clients take by default.
+const PART_BYTES_MAX: usize = (4 << 20) - 1024;
 
 impl Api {
     pub(super) async fn range(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
@@ -144,17 +146,14 @@ impl Api {
                     read => read?,
                 };
             (caller.store(self, meta)?).check_read_locally(&request.range)?;
-            let bytes = part.kvs_bytes();
+            let (len, bytes) = (part.len, part.kvs_bytes());
             let part = wire::range_part(is_last.then(|| self.header(part.revision)), part);
             turn::enter(activity, || outbound.send_now(part))?;
             if is_last {
                 return Ok(());
             }
             outbound.read_ahead_of(bytes);
-            (keys, parts) = (
-                next_part_keys(keys, bytes, self.limits.bytes),
-                parts + 1_u64,
-            );
+            (keys, parts) = (next_part_keys(len, bytes, self.limits.bytes), parts + 1_u64);
         }
     }
 
@@ -180,7 +179,7 @@ async fn next_part(
     outbound: &Outbound,
 ) -> Result<(RangeReply, bool, Admitted), Error> {
     outbound.room().await;
-    let bytes = list.measure(keys).await? as usize + keys * ENTRY_BYTES;
+    let (keys, bytes) = list.measure(keys, PART_BYTES_MAX).await?;
     let room = outbound.admit(bytes).await?;
     let (part, is_last) = list.next(keys).await?;
     Ok((part, is_last, room))

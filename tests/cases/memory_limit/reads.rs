@@ -199,3 +199,31 @@ fn json_list(addr: SocketAddr, limit: u64) -> io::Result<String> {
     stream.read_to_string(&mut response)?;
     Ok(response)
 }
+
+/// The number of keys in a part has grown on the small values by the time that the large ones come.
+#[test]
+#[ignore = "tests/run system"]
+fn streamed_list_of_small_and_then_large_values_comes_in_small_parts() {
+    let cluster = Cluster::start(&[SMALL_MIB]);
+    let (small, large) = (Keys::new(b'a', 10, 300), Keys::new(b'b', 10, 500_000));
+    run(async {
+        steps::write(&cluster, small, 0..3000).await;
+        steps::write(&cluster, large, 0..250).await;
+        let client = Client::connect(cluster.members[0].addr).await.unwrap();
+        let all = pb::RangeRequest {
+            range_end: large.all().range_end,
+            ..small.all()
+        };
+        let path = "/etcdserverpb.KV/RangeStream";
+        let parts = client.server_stream::<_, pb::RangeStreamResponse>(path, &all);
+        let (mut parts, mut keys) = (parts.await.unwrap(), Vec::new());
+        while let Some(part) = parts.next().await.unwrap() {
+            let bytes = prost::Message::encoded_len(&part);
+            assert!(bytes <= 4 << 20, "a part of {bytes} bytes");
+            let kvs = part.range_response.unwrap().kvs;
+            keys.extend(kvs.iter().map(|it| it.key.to_vec()));
+        }
+        let written = (0..3000).map(|it| small.key(it));
+        assert!(written.chain((0..250).map(|it| large.key(it))).eq(keys));
+    });
+}

@@ -59,11 +59,21 @@ impl RangeStream {
         }
     }
 
-    /// The size of the keys and values of the next `pairs`, from the indexes alone.
+    /// How many of the next `pairs` make a part of at most `bytes_max`, and at most what size that
+    /// has, from the indexes alone. A part has one pair of any size, unless none is left.
     ///
     /// # Errors
     /// The revision has been compacted, or memory is short.
-    pub async fn measure(&mut self, pairs: usize) -> Result<u64, Error> {
+    pub async fn measure(
+        &mut self,
+        pairs: usize,
+        bytes_max: usize,
+    ) -> Result<(usize, usize), Error> {
+        self.find(pairs).await?;
+        Ok(self.cursor.fitting(pairs.min(self.left), bytes_max))
+    }
+
+    async fn find(&mut self, pairs: usize) -> Result<(), Error> {
         let pairs = pairs.min(self.left);
         // One more tells whether the part is the last.
         if self.cursor.known() <= pairs {
@@ -74,7 +84,7 @@ impl RangeStream {
                 .look_ahead(&self.source.read(), ahead + usize::from(pairs > 0))
                 .await?;
         }
-        Ok(self.cursor.bytes_of(pairs))
+        Ok(())
     }
 
     /// Reads the next `pairs`, and returns them with whether they are the last. As in etcd, a sort
@@ -83,7 +93,7 @@ impl RangeStream {
     /// # Errors
     /// The same, or a page is damaged.
     pub async fn next(&mut self, pairs: usize) -> Result<(RangeReply, bool), Error> {
-        self.measure(pairs).await?;
+        self.find(pairs).await?;
         let sort = match self.source.request.way() {
             ReadStrategy::ByKey => None,
             ReadStrategy::Cut(sort) | ReadStrategy::Sorted(sort) => Some(sort),

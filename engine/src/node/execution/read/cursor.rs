@@ -6,7 +6,7 @@ use crate::env::turn::pace;
 use crate::error::Error;
 use crate::keys::KeyRange;
 use crate::limits::{STEP_BYTES, STEP_KEYS};
-use crate::mvcc::read::{Place, Search, Sort, share};
+use crate::mvcc::read::{ENTRY_BYTES, Place, Search, Sort, share};
 
 /// The pairs that one search finds at most, on all shards.
 pub(crate) const WINDOW_PAIRS: usize = 16 << 10;
@@ -45,6 +45,20 @@ impl Cursor {
     pub fn bytes_of(&self, pairs: usize) -> u64 {
         let next = &self.ahead[..pairs.min(self.known())];
         next.iter().map(|it| u64::from(it.bytes)).sum()
+    }
+
+    /// How many of the next `pairs` among those fit `bytes_max` when encoded, and their size then.
+    /// The first always fits.
+    pub fn fitting(&self, pairs: usize, bytes_max: usize) -> (usize, usize) {
+        let (mut fitting, mut bytes) = (0, 0);
+        for place in self.ahead.iter().take(pairs) {
+            let more = bytes + ENTRY_BYTES + place.bytes as usize;
+            if fitting > 0 && more > bytes_max {
+                break;
+            }
+            (fitting, bytes) = (fitting + 1, more);
+        }
+        (fitting, bytes)
     }
 
     /// Finds the next `pairs`, or all that are left. Returns false if that needs a permit.
