@@ -11,6 +11,7 @@ mod leases;
 mod maintenance;
 pub mod meter;
 pub mod migration;
+pub mod presence;
 pub mod route;
 pub mod txn;
 pub mod wait;

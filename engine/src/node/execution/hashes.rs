@@ -9,6 +9,7 @@ use crate::node::cores::context::counts::Sample;
 use crate::node::execution::shards::Shards;
 use crate::node::shard::hash;
 use crate::request::HashKv;
+use crate::request::presence::Presence;
 
 /// Hash records folded in one step.
 const HASH_FOLD: usize = 1024;
@@ -72,7 +73,10 @@ async fn at(shards: &Shards, at: i64, compacting: bool) -> Result<HashKv, Error>
         keep_any: keeps.contains(&true),
     };
     let every = shards.every().limited(0);
-    let records = every.call(async move |shard| hash::records(&shard, params).await);
+    let presence = Presence::default();
+    let asker = presence.asker();
+    let records =
+        every.call(async move |shard| asker.while_present(hash::records(&shard, params)).await);
     let mut fold = HashFold::new(records.await?);
     let hash = loop {
         match fold.step(HASH_FOLD) {

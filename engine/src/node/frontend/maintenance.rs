@@ -16,7 +16,7 @@ use crate::node::cores::shared::alarms::{ALARM_CORRUPT, ALARM_NO_SPACE};
 use crate::node::execution::hashes;
 use crate::node::execution::shards::Shards;
 use crate::node::execution::usage;
-use crate::node::frontend::heavy::with_permit;
+use crate::node::frontend::heavy::{self, with_permit};
 use crate::request::HashKv;
 use crate::request::budget::{Demand, Grant};
 use crate::request::cost::ReadCost;
@@ -224,7 +224,14 @@ impl Maintenance {
         let cost = ReadCost::of_hash(self.context.space.live_bytes());
         let shards = self.shards.clone();
         let work = async move |_: &Grant| hashes::for_client(&shards, revision).await;
-        with_permit(&self.context, Demand::heavy(cost), 0, work).await
+        with_permit(
+            &self.context,
+            heavy::Kind::Read,
+            Demand::heavy(cost),
+            0,
+            work,
+        )
+        .await
     }
 
     /// Reports what the keys under `prefix` take on this member, and the revision of that.
@@ -245,6 +252,7 @@ impl Maintenance {
         };
         with_permit(
             &self.context,
+            heavy::Kind::Read,
             Demand::heavy(usage::cost(self.context.shards, rows_max)),
             request_bytes,
             work,

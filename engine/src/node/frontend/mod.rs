@@ -441,17 +441,17 @@ impl Core {
         match request {
             CoreRequest::Pick(ask) => {
                 let it = self.shards.clone();
-                let work = async move { own::pick(&it, &ask).await };
+                let work = async move { ask.asker.while_present(own::pick(&it, &ask)).await };
                 mailbox.respond_soon(responder, work);
             }
             CoreRequest::Encode(ask) => {
                 let it = self.shards.clone();
-                let work = async move { own::encode(&it, &ask).await };
+                let work = async move { ask.asker.while_present(own::encode(&it, &ask)).await };
                 mailbox.respond_soon(responder, work);
             }
             CoreRequest::Batch(ask) => {
                 let it = self.shards.clone();
-                let work = async move { shares::read(&it, &ask).await };
+                let work = async move { ask.asker.while_present(shares::read(&it, &ask)).await };
                 mailbox.respond_soon(responder, work);
             }
             CoreRequest::Txn(txn) => here::serve(self.shards.clone(), txn, responder),

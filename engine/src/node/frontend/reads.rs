@@ -17,7 +17,7 @@ use crate::node::cores::message::{GetInShard, size};
 use crate::node::execution::read::txn::TxnRead;
 use crate::node::execution::read::{Found, RangeRead, reply};
 use crate::node::execution::shards::Shards;
-use crate::node::frontend::heavy::with_permit;
+use crate::node::frontend::heavy::{self, with_permit};
 use crate::node::shard::read;
 use crate::request::budget::{Admitted, Demand, Grant};
 use crate::request::call_count::CallCount;
@@ -223,7 +223,14 @@ impl Reads {
                     let current = this.context.order.settled();
                     Ok((current, read(&this, current, grant).await))
                 };
-                Box::pin(with_permit(&self.context, demand, bytes, work)).await?
+                Box::pin(with_permit(
+                    &self.context,
+                    heavy::Kind::Read,
+                    demand,
+                    bytes,
+                    work,
+                ))
+                .await?
             };
             match found {
                 Ok(Ok(reply)) => return Ok(reply),

@@ -17,7 +17,7 @@ use crate::node::cores::message::{Reply, RunTxn, WaitForRoom, Written, size};
 use crate::node::execution::shards::Shards;
 use crate::node::execution::write::participant::Participant;
 use crate::node::execution::write::{across, here};
-use crate::node::frontend::heavy::with_permit;
+use crate::node::frontend::heavy::{self, with_permit};
 use crate::node::frontend::quota;
 use crate::node::frontend::reads::Reads;
 use crate::node::options::Limits;
@@ -296,7 +296,14 @@ impl Writes {
                     response_bytes: cost.bytes() as usize / 2,
                     permit: Some(cost),
                 };
-                Box::pin(with_permit(&self.context, demand, bytes, work)).await?
+                Box::pin(with_permit(
+                    &self.context,
+                    heavy::Kind::Write,
+                    demand,
+                    bytes,
+                    work,
+                ))
+                .await?
             } else {
                 let _waiting = Wait::Commit.begin();
                 attempt(&self.participant, txn).await?

@@ -10,6 +10,7 @@ use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search};
 use crate::request::TxnReply;
 use crate::request::cost::ReadCost;
+use crate::request::presence::Asker;
 use crate::request::route::ShardList;
 use crate::request::txn::job::{Evaluated, Halt, Job, WriteLimits};
 use crate::request::txn::plan::TxnPlan;
@@ -23,6 +24,7 @@ pub struct PickPairs {
     pub is_heavy: bool,
     /// Up to this many candidates may be encoded at once.
     pub encodes_max: usize,
+    pub asker: Asker,
 }
 
 #[derive(Debug)]
@@ -46,6 +48,7 @@ pub struct EncodePairs {
     pub shares: bool,
     /// The range, if the pairs are those of a long list in key order.
     pub list: Option<KeyRange>,
+    pub asker: Asker,
 }
 
 /// No more pairs than may be encoded without yielding.
@@ -64,6 +67,7 @@ pub struct ReadBatch {
     pub allowance: ReadCost,
     pub is_heavy: bool,
     pub held: HeldPages,
+    pub asker: Asker,
 }
 
 #[derive(Debug)]

@@ -22,6 +22,7 @@ use crate::node::cores::message::{BatchedRead, ReadBatch, Share, Shares, size};
 use crate::node::execution::shards::{ByCore, Shards};
 use crate::request::RangeRequest;
 use crate::request::cost::ReadCost;
+use crate::request::presence::Presence;
 use crate::request::route::ShardList;
 
 pub(crate) struct Batch<'a> {
@@ -124,7 +125,7 @@ impl Batch<'_> {
         cores: &ByCore,
         reads: &Arc<[BatchedRead]>,
     ) -> Result<Vec<Shares>, Error> {
-        let context = &self.shards.context;
+        let (context, presence) = (&self.shards.context, Presence::default());
         let ask = |(core, shards): &(CoreId, ShardList)| {
             let ask = ReadBatch {
                 reads: reads.clone(),
@@ -132,6 +133,7 @@ impl Batch<'_> {
                 allowance: ReadCost::TURN.divided(cores.len()),
                 is_heavy: self.is_heavy,
                 held: self.held.clone(),
+                asker: presence.asker_if(*core != context.core),
             };
             // The others are asked before this core begins its own share.
             match *core == context.core {
@@ -150,9 +152,10 @@ impl Batch<'_> {
         turns: Vec<Turns>,
         reads: usize,
     ) -> Result<Vec<Vec<Run>>, Error> {
-        let context = &self.shards.context;
+        let (context, presence) = (&self.shards.context, Presence::default());
         let ask = async |(core, turns): (CoreId, Turns)| {
-            let ask = turns.request(reads, self.is_heavy, self.held);
+            let mut ask = turns.request(reads, self.is_heavy, self.held);
+            ask.asker = presence.asker_if(core != context.core && !ask.turns.is_empty());
             match core == context.core || ask.turns.is_empty() {
                 true => own::encode(self.shards, &ask).await,
                 false => context.mailbox.ask_core(core, ask).await,

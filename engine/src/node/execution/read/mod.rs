@@ -30,6 +30,7 @@ use crate::mvcc::read::{Picks, Place, Run, Search, Sort, share};
 use crate::node::cores::message::{EncodePairs, PickPairs, Picked, Turn, size};
 use crate::node::execution::shards::Shards;
 use crate::request::budget::{Demand, Grant};
+use crate::request::presence::Presence;
 use crate::request::route::ShardList;
 use crate::request::{RangeReply, RangeRequest, ReadStrategy, SortTarget};
 
@@ -338,7 +339,7 @@ impl RangeRead<'_> {
         search: &Search,
         is_eager: bool,
     ) -> Result<Option<(Picks, Encoded)>, Error> {
-        let context = &self.shards.context;
+        let (context, presence) = (&self.shards.context, Presence::default());
         let ask = async |(core, shards): (CoreId, ShardList)| {
             let pick = PickPairs {
                 encodes_max: match self.request.limit() {
@@ -349,6 +350,7 @@ impl RangeRead<'_> {
                 shards,
                 search: search.clone(),
                 is_heavy: self.is_heavy,
+                asker: presence.asker_if(self.is_heavy && core != context.core),
             };
             let picked = match core == context.core {
                 true => own::pick(self.shards, &pick).await,
@@ -390,7 +392,7 @@ impl RangeRead<'_> {
             // What came with the picks is not divided by turn.
             encoded.clear();
         }
-        let reader = Reader(context.entropy.next_u64());
+        let (reader, presence) = (Reader(context.entropy.next_u64()), Presence::default());
         let ask = async |(core, turns): (CoreId, Vec<Vec<Place>>)| {
             let turn = |places| Turn {
                 places,
@@ -406,6 +408,7 @@ impl RangeRead<'_> {
                 reserved: memory.reserved.clone(),
                 shares: memory.shares,
                 list: is_list.then(|| self.request.range.clone()),
+                asker: presence.asker_if(core != context.core),
             };
             let runs = match core == context.core {
                 true => own::encode(self.shards, &encode).await,

@@ -10,6 +10,7 @@ use crate::mvcc::read::{Picker, Picks, Place, Search};
 use crate::node::cores::message::{BatchedRead, EncodePairs, ReadBatch, Share, Shares, Turn};
 use crate::node::execution::shards::Shards;
 use crate::request::cost::ReadCost;
+use crate::request::presence::Asker;
 
 /// See [`ReadBatch`].
 pub(crate) async fn read(shards: &Shards, ask: &ReadBatch) -> Result<Shares, Error> {
@@ -126,6 +127,7 @@ impl Turns {
             reserved: None,
             shares: false,
             list: None,
+            asker: Asker::default(),
         }
     }
 }

@@ -32,18 +32,20 @@ impl Budget for Counting {
 }
 
 #[test]
-fn work_keeps_its_permit_after_its_caller_is_cancelled() {
-    let ([node], admissions) = (cluster(), Rc::new(()));
-    let context = node.cores[1].context();
-    context.set_budget(Rc::new(Counting(admissions.clone())));
-    let permits = || Rc::strong_count(&admissions) - 2;
-    let (finish, finished) = oneshot::channel();
-    let work = async |_: &Grant| Ok(finished.await);
-    let call = with_permit(context, Demand::heavy(ReadCost::TURN), 0, work);
-    drop(waits_ms(0, call));
-    pass_ms(0);
-    assert_eq!(permits(), 1);
-    finish.send(()).unwrap();
-    pass_ms(0);
-    assert_eq!(permits(), 0);
+fn read_ends_with_its_caller_and_a_write_keeps_its_permit() {
+    for (kind, kept) in [(Kind::Read, 0), (Kind::Write, 1)] {
+        let ([node], admissions) = (cluster(), Rc::new(()));
+        let context = node.cores[1].context();
+        context.set_budget(Rc::new(Counting(admissions.clone())));
+        let permits = || Rc::strong_count(&admissions) - 2;
+        let (finish, finished) = oneshot::channel();
+        let work = async |_: &Grant| Ok(finished.await);
+        let call = with_permit(context, kind, Demand::heavy(ReadCost::TURN), 0, work);
+        drop(waits_ms(0, call));
+        pass_ms(0);
+        assert_eq!(permits(), kept);
+        assert_eq!(finish.send(()).is_ok(), kind == Kind::Write);
+        pass_ms(0);
+        assert_eq!(permits(), 0);
+    }
 }
