@@ -56,6 +56,15 @@ impl Vacancy {
         has_opened
     }
 
+    /// Call it when the process that was found unreachable has connected again. The next heartbeat
+    /// may come too late to keep this member from supporting one that loses the leader meanwhile.
+    pub fn note_reachable(&self, member: MemberId) {
+        if self.is_open() && self.replica.ballot().leader_id.member == member {
+            self.close();
+            self.replica.log.changed().notify();
+        }
+    }
+
     /// The last term for which this node has stood early, or 0.
     pub fn stood_for(&self) -> u64 {
         self.stood_for.get()

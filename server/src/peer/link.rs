@@ -95,6 +95,8 @@ pub(super) struct Link {
     paths: RefCell<[Option<Rc<Connection>>; 2]>,
     /// The run ID of the process that counts, or last counted, as the member.
     process: Cell<Option<u64>>,
+    /// That process, if it has been reported unreachable and has not connected since.
+    unreachable: Cell<Option<u64>>,
     /// The home of that process, once it has told.
     home: Cell<Option<u64>>,
     last_caller: Cell<Option<u64>>,
@@ -120,6 +122,7 @@ impl Link {
             connections: RefCell::default(),
             paths: RefCell::default(),
             process: Cell::new(None),
+            unreachable: Cell::new(None),
             home: Cell::new(None),
             last_caller: Cell::new(None),
             last_beat: Cell::new(None),
@@ -202,6 +205,7 @@ impl Link {
     /// Call it after a failed dial. A connection that the member has opened shows that it lives.
     pub fn report_if_unreachable(&self) {
         if self.find(|it| self.counts(it)).is_empty() {
+            self.unreachable.set(self.process.get());
             self.local.core.cluster.report_unreachable(self.hello.to);
         }
     }
@@ -255,6 +259,11 @@ impl Link {
         self.connections.borrow_mut().push(connection.clone());
         let _listed = Listed(self, connection);
         self.choose();
+        // A process that has replaced the leader's does not lead.
+        if self.unreachable.get() == Some(connection.run) {
+            self.unreachable.set(None);
+            self.local.core.cluster.report_reachable(self.hello.to);
+        }
         // In a task of its own, so that a frame does not poll all that watches over the link.
         let (link, open, mut calls) = (self.clone(), connection.clone(), None);
         let (task, running) = async move {

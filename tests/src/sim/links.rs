@@ -143,6 +143,22 @@ pub fn redial(net: &Rc<Network>, from: MemberId, to: MemberId) {
     }));
 }
 
+/// Has core 0 of `from` connect again to the process of `to`, which has not ended meanwhile.
+pub fn reconnect(net: &Rc<Network>, from: MemberId, to: MemberId) {
+    let (Some(member), Some(cores)) = (net.member(from), net.running(from)) else {
+        return;
+    };
+    let (net, life) = (net.clone(), net.member(to).map(|it| it.life.get()));
+    drop(spawn_in(member.life.get(), async move {
+        sleep(Duration::from_millis(10) + net.round_trip.get()).await;
+        let is_same = net.member(to).map(|it| it.life.get()) == life;
+        let is_cut = net.cut.borrow().contains(&(to, from));
+        if is_same && !is_cut && !net.refuses(from, CoreId(0), to) {
+            cores[0].cluster.report_reachable(to);
+        }
+    }));
+}
+
 struct PeerRoute {
     net: Rc<Network>,
     from: MemberId,

@@ -176,8 +176,12 @@ impl Network {
     }
 
     /// Ends all stalls. What waits is delivered late, or else lost as by a reconnect.
-    pub fn resume_connections(&self, delivers: bool) {
-        self.refused.take();
+    pub fn resume_connections(self: &Rc<Self>, delivers: bool) {
+        let refused = self.refused.take().into_iter();
+        for it in refused.filter(|it| it.core == CoreId(0) && it.is_urgent) {
+            super::links::reconnect(self, it.ends.0, it.ends.1);
+            super::links::reconnect(self, it.ends.1, it.ends.0);
+        }
         for (connection, held) in self.stalled.take().into_iter().filter(|_| delivers) {
             for (from, to, message) in held {
                 self.transmit(from, connection.core, to, message);

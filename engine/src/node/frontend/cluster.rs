@@ -109,6 +109,13 @@ impl Cluster {
         }
     }
 
+    /// Reports that the very process of `member` that was unreachable has a connection again.
+    pub fn report_reachable(&self, member: MemberId) {
+        if let Some(services) = &self.services {
+            (services.local.group.inbound.vacancy).note_reachable(member);
+        }
+    }
+
     /// The membership in group 0's log. `None` except on core 0.
     pub fn membership(&self) -> Option<Membership> {
         self.services.as_deref().map(|it| it.local.membership())

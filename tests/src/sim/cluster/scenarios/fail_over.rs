@@ -59,6 +59,30 @@ fn broken_links_to_one_follower_at_a_time_depose_no_leader() {
     });
 }
 
+/// The first link is back before the second breaks, and mostly no heartbeat lies between.
+#[test]
+fn links_that_break_in_turn_within_a_heartbeat_depose_no_leader() {
+    scenario(3, |cluster| {
+        let election_ms = 5000;
+        cluster.settings.update(|it| Settings { election_ms, ..it });
+        cluster.net.has_jitter.set(false);
+        cluster.start_all();
+        cluster.await_members().unwrap();
+        let [leader, one, other] = cluster.elected();
+        let before = term(leader);
+        for _ in 0..5 {
+            for follower in [one, other] {
+                cluster.refuse_connections(leader, follower, 0);
+                cluster.pass(Duration::from_millis(100)).unwrap();
+                cluster.resume_hosts();
+                cluster.pass(Duration::from_millis(50)).unwrap();
+            }
+            cluster.pass(Duration::from_millis(1800)).unwrap();
+        }
+        assert_eq!([leader, one, other].map(term), [before; 3]);
+    });
+}
+
 #[test]
 fn restart_of_a_proxy_between_all_members_deposes_no_leader() {
     scenario(3, |cluster| {
