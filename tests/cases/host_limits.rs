@@ -248,35 +248,34 @@ fn idle_node_rarely_wakes() {
 #[test]
 #[ignore = "tests/run system"]
 fn only_a_large_cache_gets_huge_pages() {
-    let target = Target::start(Kind::Stoa(1), &[]).unwrap();
-    // The size of all mappings that may have huge pages, in KiB.
-    let eligible = || {
-        let maps = format!("/proc/{}/smaps", target.process().pid());
-        let (maps, mut size, mut sum) = (std::fs::read_to_string(maps).unwrap(), 0, 0);
-        for line in maps.lines() {
-            match Vec::from_iter(line.split_whitespace())[..] {
-                ["Size:", kib, _] => size = kib.parse::<u64>().unwrap(),
-                ["THPeligible:", "1"] => sum += size,
-                _ => {}
+    let setting = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled").unwrap();
+    for no_huge_page_exception in [false, true] {
+        let launch = Launch {
+            no_huge_page_exception,
+            ..Launch::default()
+        };
+        let mut target = Target::prepare_as(Kind::Stoa(1), &[], launch).unwrap();
+        target.restart().unwrap();
+        let huge_mib = || {
+            let maps = format!("/proc/{}/smaps_rollup", target.process().pid());
+            let maps = std::fs::read_to_string(maps).unwrap();
+            let (_, rest) = maps.split_once("AnonHugePages:").unwrap();
+            let kib = rest.split_whitespace().next().unwrap();
+            kib.parse::<u64>().unwrap() >> 10
+        };
+        assert_eq!(huge_mib(), 0);
+        run(async {
+            let client = Client::connect(target.addr()).await.unwrap();
+            for number in 0..640 {
+                let key = format!("{number}");
+                client.put_pair(key, vec![1; 64 << 10]).await.unwrap();
             }
+        });
+        // With `always`, an older kernel cannot keep them from the heap, so there are none.
+        let deadline = Deadline::start();
+        while setting.contains("[madvise]") && huge_mib() == 0 {
+            deadline.check();
         }
-        sum
-    };
-    assert_eq!(eligible(), 0);
-    run(async {
-        let client = Client::connect(target.addr()).await.unwrap();
-        for number in 0..640 {
-            let key = format!("{number}");
-            client.put_pair(key, vec![1; 64 << 10]).await.unwrap();
-        }
-    });
-    let setting = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
-    let (has_any, deadline) = (
-        setting.is_ok_and(|it| it.contains("[madvise]")),
-        Deadline::start(),
-    );
-    while has_any && eligible() == 0 {
-        deadline.check();
+        assert!(huge_mib() < 48, "{} MiB", huge_mib());
     }
-    assert!(eligible() < 48 << 10, "{} KiB", eligible());
 }

@@ -301,6 +301,7 @@ impl Turn<'_> {
             peer_delay: self.settings.distance.map(|it| it.delay),
             peers_secured: false,
             no_io_uring: None,
+            no_huge_page_exception: false,
             no_ipv6: false,
             go_max_procs: self.settings.go_max_procs,
         };

@@ -35,10 +35,10 @@ pub fn refuse_unasked_huge_pages() {
     if unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, on, EXCEPT_ADVISED, unused, unused) } == 0 {
         return;
     }
-    if !std::fs::read_to_string(HOST_SETTING).is_ok_and(|it| it.contains("[madvise]")) {
-        // A sandbox may forbid it, and the ledger then counts what huge pages cost.
-        let _ = rustix::thread::disable_transparent_huge_pages(true);
-    }
+    // mimalloc has turned all of them off by now, so they are turned on again if that is safe. A
+    // sandbox may forbid either, and the ledger then counts what huge pages cost.
+    let must_ask = std::fs::read_to_string(HOST_SETTING).is_ok_and(|it| it.contains("[madvise]"));
+    let _ = rustix::thread::disable_transparent_huge_pages(!must_ask);
 }
 
 /// Hands out segments. To find a huge page the kernel may compact memory for a long time, so a

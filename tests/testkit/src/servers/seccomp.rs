@@ -4,26 +4,36 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+/// The number of one of a system call's arguments, from 0, and its value.
+type Argument = (u32, u32);
+
 /// Makes `io_uring_setup` fail with `errno` in the command's process and its descendants.
 pub fn refuse_io_uring(command: &mut Command, errno: i32) {
-    refuse_in(command, libc::SYS_io_uring_setup, None, errno);
+    refuse_in(command, libc::SYS_io_uring_setup, &[], errno);
 }
 
 /// Makes IPv6 sockets fail in the command's process, as on a kernel without IPv6.
 pub fn refuse_ipv6(command: &mut Command) {
-    let family = Some(libc::AF_INET6 as u32);
-    refuse_in(command, libc::SYS_socket, family, libc::EAFNOSUPPORT);
+    let family = [(0, libc::AF_INET6 as u32)];
+    refuse_in(command, libc::SYS_socket, &family, libc::EAFNOSUPPORT);
 }
 
-fn refuse_in(command: &mut Command, call: libc::c_long, argument: Option<u32>, errno: i32) {
-    // SAFETY: between fork and exec the closure makes two system calls and uses only copied values.
+/// Refuses `PR_THP_DISABLE_EXCEPT_ADVISED` in the command's process, as Linux does before 6.18.
+pub fn refuse_huge_page_exception(command: &mut Command) {
+    let flag = [(0, libc::PR_SET_THP_DISABLE as u32), (2, 1 << 1)];
+    refuse_in(command, libc::SYS_prctl, &flag, libc::EINVAL);
+}
+
+fn refuse_in(command: &mut Command, call: libc::c_long, arguments: &[Argument], errno: i32) {
+    let filter = filter(call as u32, arguments, errno);
+    // SAFETY: between fork and exec the closure makes two system calls and allocates nothing.
     unsafe {
-        command.pre_exec(move || refuse(call as u32, argument, errno));
+        command.pre_exec(move || install(&filter));
     }
 }
 
-/// Refuses the system call `call`: always, or if its first argument is `argument`.
-fn refuse(call: u32, argument: Option<u32>, errno: i32) -> io::Result<()> {
+/// A filter that refuses the system call `call` if it has all of the `arguments`.
+fn filter(call: u32, arguments: &[Argument], errno: i32) -> Vec<libc::sock_filter> {
     const fn step(code: u32, jt: u8, jf: u8, k: u32) -> libc::sock_filter {
         libc::sock_filter {
             code: code as u16,
@@ -34,25 +44,20 @@ fn refuse(call: u32, argument: Option<u32>, errno: i32) -> io::Result<()> {
     }
     const LOAD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
     const IF_EQUAL: u32 = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
-    // In `seccomp_data`, the call's number is at offset 0 and its first argument at 16.
-    let filter: [libc::sock_filter; 6] = [
-        step(LOAD, 0, 0, 0),
-        step(IF_EQUAL, 0, 3, call),
-        step(LOAD, 0, 0, 16),
-        step(
-            IF_EQUAL,
-            0,
-            argument.is_some().into(),
-            argument.unwrap_or(0),
-        ),
-        step(
-            libc::BPF_RET | libc::BPF_K,
-            0,
-            0,
-            libc::SECCOMP_RET_ERRNO | errno as u32,
-        ),
-        step(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ALLOW),
-    ];
+    const RETURN: u32 = libc::BPF_RET | libc::BPF_K;
+    // In `seccomp_data`, the call's number is at offset 0 and its arguments begin at 16.
+    let words = arguments.iter().map(|(at, value)| (16 + 8 * at, *value));
+    let mut filter = Vec::new();
+    for (done, (offset, value)) in [(0, call)].into_iter().chain(words).enumerate() {
+        let to_last = 2 * (arguments.len() - done) as u8 + 1;
+        filter.extend([step(LOAD, 0, 0, offset), step(IF_EQUAL, 0, to_last, value)]);
+    }
+    filter.push(step(RETURN, 0, 0, libc::SECCOMP_RET_ERRNO | errno as u32));
+    filter.push(step(RETURN, 0, 0, libc::SECCOMP_RET_ALLOW));
+    filter
+}
+
+fn install(filter: &[libc::sock_filter]) -> io::Result<()> {
     let program = libc::sock_fprog {
         len: filter.len() as u16,
         filter: filter.as_ptr().cast_mut(),

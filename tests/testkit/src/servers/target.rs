@@ -67,6 +67,8 @@ pub struct Launch {
     pub peers_secured: bool,
     /// Makes io_uring setup fail with this errno.
     pub no_io_uring: Option<i32>,
+    /// The kernel cannot limit a process's huge pages to where it asks for them.
+    pub no_huge_page_exception: bool,
     /// Makes IPv6 sockets fail, as on a kernel without them.
     pub no_ipv6: bool,
     /// The `GOMAXPROCS` of an etcd.
@@ -91,6 +93,7 @@ impl Default for Launch {
             peer_delay: None,
             peers_secured: false,
             no_io_uring: None,
+            no_huge_page_exception: false,
             no_ipv6: false,
             go_max_procs: None,
             limit: process::START_TIMEOUT,
@@ -258,6 +261,9 @@ impl Target {
         };
         if self.launch.is_bound {
             bind(&mut command);
+        }
+        if self.launch.no_huge_page_exception {
+            seccomp::refuse_huge_page_exception(&mut command);
         }
         if let Some(errno) = self.launch.no_io_uring {
             seccomp::refuse_io_uring(&mut command, errno);
