@@ -25,7 +25,7 @@ const OTHERS_BYTES_PER_SECOND: f64 = 1e9;
 /// With a lower limit, what the heap has freed goes back to the kernel promptly.
 const LITTLE_BYTES: u64 = 2 << 30;
 
-/// Without a memory limit, the page cache leaves 1/N of the host's memory available.
+/// The page cache leaves 1/N of the host's memory, or of its own limit, available on the host.
 const HOST_SPARE_PARTS: u64 = 4;
 
 /// How long the allocator keeps freed memory, with plenty of it and with little. With mimalloc's
@@ -88,7 +88,10 @@ pub fn tune_allocator(limit: u64) {
 /// The most that the page cache may take, whatever the ledger has left. On a `host` that is shared,
 /// that depends on others: `own` is what the cache has of it.
 fn cache_max(asked: Option<u64>, host: Option<Host>, own: u64) -> u64 {
-    let spare = |host: Host| (own + host.available).saturating_sub(host.total / HOST_SPARE_PARTS);
+    let spare = |host: Host| {
+        let left = (own + host.available).saturating_sub(host.total / HOST_SPARE_PARTS);
+        left.max(host.assured)
+    };
     host.map_or(u64::MAX, spare)
         .max(engine::limits::PAGE_CACHE_BYTES_MIN as u64)
         .min(asked.unwrap_or(u64::MAX))
@@ -185,6 +188,7 @@ mod tests {
             Some(Host {
                 total: 16 << 30,
                 available: gib << 30,
+                assured: 0,
             })
         };
         assert_eq!(cache_max(None, host(10), 3 << 30), 9 << 30);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
@@ -14,6 +15,8 @@ static MOUNTS: LazyLock<Vec<Mount>> = LazyLock::new(|| mounts(Path::new("/")));
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Limit {
     pub bytes: u64,
+    /// The cgroup lies above the container, so what else it holds cannot be seen.
+    pub is_hidden: bool,
     /// The cgroup, or the highest one that is visible below it.
     dir: PathBuf,
     version: Version,
@@ -37,7 +40,7 @@ struct Mount {
 /// The limits below `machine_bytes`. `None` if the cgroups cannot be read, as when descriptors have
 /// run out.
 pub(super) fn limits(machine_bytes: u64) -> Option<Vec<Limit>> {
-    Some(limits_of(&own()?, &MOUNTS, machine_bytes))
+    limits_of(&own()?, &MOUNTS, machine_bytes).ok()
 }
 
 /// The cgroups of this process, one in each hierarchy.
@@ -53,7 +56,7 @@ pub(super) fn parsed(text: &str) -> Vec<ProcessCGroup> {
 
 impl Limit {
     /// What the cgroup and those below it hold that the kernel cannot reclaim without swap.
-    pub fn held_bytes(&self) -> Option<u64> {
+    pub fn held_bytes(&self) -> io::Result<u64> {
         let names: &[&str] = match self.version {
             Version::One => &["total_rss", "total_shmem"],
             Version::Two => &[
@@ -65,8 +68,8 @@ impl Limit {
                 "pagetables",
             ],
         };
-        let stat = fs::read_to_string(self.dir.join("memory.stat")).ok()?;
-        Some(names.iter().filter_map(|name| field(&stat, name)).sum())
+        let stat = read(&self.dir.join("memory.stat"))?;
+        Ok(names.iter().filter_map(|name| field(&stat, name)).sum())
     }
 }
 
@@ -98,7 +101,11 @@ fn mounts(root: &Path) -> Vec<Mount> {
 }
 
 /// The limits of `groups` and of their ancestors.
-fn limits_of(groups: &[ProcessCGroup], mounts: &[Mount], machine_bytes: u64) -> Vec<Limit> {
+fn limits_of(
+    groups: &[ProcessCGroup],
+    mounts: &[Mount],
+    machine_bytes: u64,
+) -> io::Result<Vec<Limit>> {
     let mut limits = Vec::new();
     for group in groups {
         let version = match &group.controllers[..] {
@@ -112,11 +119,12 @@ fn limits_of(groups: &[ProcessCGroup], mounts: &[Mount], machine_bytes: u64) -> 
             let Some(below) = mount.place_of(Path::new(&group.pathname)) else {
                 continue;
             };
-            let found = below.ancestors().filter_map(|it| mount.limit_at(it));
-            limits.extend(found.filter(|it| it.bytes < machine_bytes));
+            for place in below.ancestors() {
+                limits.extend(mount.limit_at(place)?.filter(|it| it.bytes < machine_bytes));
+            }
         }
     }
-    limits
+    Ok(limits)
 }
 
 impl Mount {
@@ -132,29 +140,40 @@ impl Mount {
         below.or(is_above.then_some(Path::new("")))
     }
 
-    fn limit_at(&self, below: &Path) -> Option<Limit> {
+    fn limit_at(&self, below: &Path) -> io::Result<Option<Limit>> {
         let dir = self.dir.join(below);
-        let text = |file: &str| fs::read_to_string(dir.join(file)).ok();
         // A file that says `max` gives no number.
-        let number = |file: &str| text(file)?.trim().parse::<u64>().ok();
-        let limits = match self.version {
+        let number = |file: &str| read(&dir.join(file)).map(|it| it.trim().parse::<u64>().ok());
+        let (own, mut above) = match self.version {
             // Above `memory.high` the kernel throttles the process almost to a halt.
-            Version::Two => [number("memory.max"), number("memory.high")],
-            Version::One => {
-                // Only the hierarchy's true root has this file, and no ancestor that is hidden.
-                let hides_ancestors =
-                    below.as_os_str().is_empty() && !dir.join("release_agent").exists();
-                let stat = hides_ancestors.then(|| text("memory.stat")).flatten();
-                let above = stat.and_then(|it| field(&it, "hierarchical_memory_limit"));
-                [number("memory.limit_in_bytes"), above]
-            }
+            Version::Two => ([number("memory.max")?, number("memory.high")?], None),
+            Version::One => ([number("memory.limit_in_bytes")?, None], None),
         };
-        Some(Limit {
-            bytes: limits.into_iter().flatten().min()?,
+        // Only the hierarchy's true root has `release_agent`, and no ancestor that is hidden.
+        let is_top = self.version == Version::One && below.as_os_str().is_empty();
+        if is_top && !dir.join("release_agent").exists() {
+            above = field(
+                &read(&dir.join("memory.stat"))?,
+                "hierarchical_memory_limit",
+            );
+        }
+        let own = own.into_iter().flatten().min();
+        Ok(own.into_iter().chain(above).min().map(|bytes| Limit {
+            bytes,
+            is_hidden: own != Some(bytes),
             dir,
             version: self.version,
-        })
+        }))
     }
+}
+
+/// The text of a cgroup's file. It is empty if there is no such file for this process. Any other
+/// failure may pass, and says nothing about the limit.
+fn read(file: &Path) -> io::Result<String> {
+    fs::read_to_string(file).or_else(|error| match error.kind() {
+        ErrorKind::NotFound | ErrorKind::PermissionDenied => Ok(String::new()),
+        _ => Err(error),
+    })
 }
 
 /// A number of `memory.stat`.

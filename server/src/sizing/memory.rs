@@ -18,15 +18,21 @@ use super::cgroups;
 /// The ledger leaves more than that unused.
 const OWN_KERNEL_PARTS: u64 = 64;
 
+/// The page cache may always take 1/N of a limit whose other users cannot be seen.
+const HIDDEN_LIMIT_PARTS: u64 = 8;
+
 /// `/proc/self/statm`, which stays open since descriptors may run out.
 static STATM: LazyLock<Option<File>> = LazyLock::new(|| File::open("/proc/self/statm").ok());
 
 /// The size of the memory-backed file system that this process fills, or 0.
 static FILE_SYSTEM_BYTES: AtomicU64 = AtomicU64::new(0);
 
+/// The least of the limits when they could last be read, or 0.
+static LAST_TOTAL_BYTES: AtomicU64 = AtomicU64::new(0);
+
 /// The memory for everything but files, if no other process takes any of it.
 pub fn usable() -> u64 {
-    without_files(total().unwrap_or_else(machine))
+    without_files(total())
 }
 
 /// What other processes leave of [`usable`] now.
@@ -52,7 +58,6 @@ pub struct Budget {
     pub usable: u64,
     /// The part of `usable` that is lost to other processes under the same limits.
     pub others: u64,
-    /// The machine's memory, unless a limit sets some aside for this process.
     pub host: Option<Host>,
 }
 
@@ -64,21 +69,21 @@ impl Budget {
         let (usable, mut left) = (without_files(total), total);
         for limit in &limits {
             let before = resident();
-            let held = limit.held_bytes().unwrap_or(0);
+            let held = limit.held_bytes().ok()?;
             let own = before.max(resident()) + (total - usable) + total / OWN_KERNEL_PARTS;
             left = left.min(limit.bytes.saturating_sub(held.saturating_sub(own)));
         }
         Some(Self {
             usable,
             others: (total - left).min(usable),
-            host: limits.is_empty().then(Host::read).flatten(),
+            host: Host::read(&limits),
         })
     }
 }
 
 /// What files on tmpfs may take. The kernel charges them to the process that writes them.
 pub fn for_files() -> u64 {
-    total().unwrap_or_else(machine) / 2
+    total() / 2
 }
 
 /// From now on leaves memory to the files in `dir` and `wal`, if they are on tmpfs.
@@ -116,18 +121,27 @@ impl FileLimit {
     }
 }
 
-/// The machine's memory, in bytes.
+/// What this process shares with processes that no cgroup's figures show, in bytes.
 #[derive(Clone, Copy)]
 pub struct Host {
+    /// The machine's memory, or the least limit.
     pub total: u64,
+    /// What is sure to be left.
     pub available: u64,
+    /// What the page cache may take even so, since `available` may be far too low.
+    pub assured: u64,
 }
 
 impl Host {
-    fn read() -> Option<Self> {
+    fn read(limits: &[cgroups::Limit]) -> Option<Self> {
+        let available = Meminfo::current().ok()?.mem_available?;
+        // Any process of the machine may be under a hidden limit.
+        let hidden = limits.iter().filter(|it| it.is_hidden).map(|it| it.bytes);
+        let (hidden, used) = (hidden.min(), machine().saturating_sub(available));
         Some(Self {
-            total: machine(),
-            available: Meminfo::current().ok()?.mem_available?,
+            total: least(limits),
+            available: hidden.map_or(available, |it| it.saturating_sub(used)),
+            assured: hidden.map_or(0, |_| least(limits) / HIDDEN_LIMIT_PARTS),
         })
     }
 }
@@ -136,8 +150,14 @@ fn without_files(total: u64) -> u64 {
     total - FILE_SYSTEM_BYTES.load(Relaxed).min(total / 2)
 }
 
-fn total() -> Option<u64> {
-    cgroups::limits(machine()).map(|limits| least(&limits))
+fn total() -> u64 {
+    if let Some(limits) = cgroups::limits(machine()) {
+        LAST_TOTAL_BYTES.store(least(&limits), Relaxed);
+    }
+    match LAST_TOTAL_BYTES.load(Relaxed) {
+        0 => machine(),
+        bytes => bytes,
+    }
 }
 
 fn least(limits: &[cgroups::Limit]) -> u64 {

@@ -104,11 +104,12 @@ impl Drop for Container {
     }
 }
 
+/// The neighbour is in the cgroup that has the limit, which the container cannot see.
 #[test]
 #[ignore = "tests/run release"]
-fn limit_above_the_container_is_kept() {
+fn limit_above_the_container_is_kept_beside_an_unseen_neighbour() {
     const MOUNT: &str = "/sys/fs/cgroup/memory";
-    let mut cluster = Cluster::prepare(&[256], 2, &["--cores=2"]);
+    let mut cluster = Cluster::prepare(&[384], 2, &["--cores=2"]);
     let parent = cluster.members[0].cgroup.dir();
     assert!(
         parent.starts_with(MOUNT),
@@ -128,6 +129,8 @@ fn limit_above_the_container_is_kept() {
     fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).unwrap();
     cluster.targets[0].set_program(script);
     cluster.targets[0].restart().unwrap();
+    let mut neighbour = Neighbour::start(&cluster);
+    neighbour.take(160);
     run(async {
         let client = Client::connect(cluster.targets[0].addr()).await.unwrap();
         for batch in LARGE.batches(0..LARGE.count_in(300)) {
@@ -140,7 +143,8 @@ fn limit_above_the_container_is_kept() {
     });
     assert_eq!(
         cluster.members[0].metric("stoa_memory_limit_bytes"),
-        Some(256 << 20)
+        Some(384 << 20)
     );
+    assert_eq!(neighbour.0.try_wait().unwrap(), None);
     cluster.targets[0].kill();
 }

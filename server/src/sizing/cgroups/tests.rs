@@ -30,7 +30,7 @@ fn host(root: &str, files: &[(&str, &str)]) -> Host {
 impl Host {
     fn limits(&self, groups: &str) -> Vec<Limit> {
         assert!(self.0.path().exists());
-        limits_of(&parsed(groups), &self.1, 1 << 30)
+        limits_of(&parsed(groups), &self.1, 1 << 30).unwrap()
     }
 
     fn lowest(&self, groups: &str) -> Option<u64> {
@@ -96,6 +96,13 @@ fn limit_above_the_container_is_seen_in_version_1() {
         ],
     );
     assert_eq!(host.lowest("3:memory:/pod/abc\n"), Some(7000));
+    assert!(host.limits("3:memory:/pod/abc\n")[0].is_hidden);
+}
+
+#[test]
+fn limit_that_cannot_be_read_now_does_not_count_as_none() {
+    let host = host("/", &[("v 2/a/memory.max/is a directory", "")]);
+    assert!(limits_of(&parsed("0::/a\n"), &host.1, 1 << 30).is_err());
 }
 
 #[test]
@@ -115,6 +122,6 @@ fn cached_files_are_not_held() {
             ),
         ],
     );
-    assert_eq!(host.limits("3:memory:/a/b\n")[0].held_bytes(), Some(320));
-    assert_eq!(host.limits("0::/a/b\n")[0].held_bytes(), Some(324));
+    assert_eq!(host.limits("3:memory:/a/b\n")[0].held_bytes().unwrap(), 320);
+    assert_eq!(host.limits("0::/a/b\n")[0].held_bytes().unwrap(), 324);
 }
