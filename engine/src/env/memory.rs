@@ -57,6 +57,9 @@ pub type SyncFilter = Rc<dyn Fn(&str, SyncKind) -> bool>;
 /// Makes a future that ends when a sync may go ahead.
 pub type SyncDelay = Rc<dyn Fn() -> LocalBoxFuture<'static, ()>>;
 
+/// Makes a future that ends when a read or a write of so many bytes at a path may go ahead.
+pub type Throttle = Rc<dyn Fn(OpKind, &str, usize) -> LocalBoxFuture<'static, ()>>;
+
 /// An in-memory disk with fault injection. Clones share its state.
 #[derive(Clone)]
 pub struct MemoryDisk {
@@ -142,6 +145,7 @@ struct World {
     ignored: Option<SyncFilter>,
     delay: Option<SyncDelay>,
     slow_path: Option<(String, SyncDelay)>,
+    throttle: Option<Throttle>,
     faults: Vec<(String, OpKind, ErrorKind)>,
 }
 
@@ -322,6 +326,11 @@ impl MemoryDisk {
     /// Makes each later operation on a path that begins with `prefix` wait for `delay` first.
     pub fn delay_path(&self, prefix: &str, delay: SyncDelay) {
         self.world.borrow_mut().slow_path = Some((prefix.to_owned(), delay));
+    }
+
+    /// Makes each later read, and each write that is not all zeros, wait for `throttle` first.
+    pub fn throttle(&self, throttle: Throttle) {
+        self.world.borrow_mut().throttle = Some(throttle);
     }
 
     /// A hash of all operations and their results so far, for checking determinism.

@@ -67,6 +67,17 @@ impl Backend {
         if let Some((_, delay)) = slow.filter(|(prefix, _)| path.starts_with(prefix)) {
             delay().await;
         }
+        let throttle = self.world.borrow().throttle.clone();
+        let turn = throttle.and_then(|throttle| match &op {
+            Op::Read { len, .. } => Some(throttle(OpKind::Read, path, *len)),
+            Op::Write { data, .. } if data.iter().any(|byte| *byte != 0) => {
+                Some(throttle(OpKind::Write, path, data.len()))
+            }
+            _ => None,
+        });
+        if let Some(turn) = turn {
+            turn.await;
+        }
         let slot = Rc::new(Slot::default());
         self.world.borrow_mut().submit(generation, path, op, &slot);
         slot

@@ -33,6 +33,7 @@ mod leases;
 mod liveness;
 mod members;
 mod mistakes;
+mod promises;
 mod queues;
 mod reads;
 mod resizes;

@@ -32,6 +32,8 @@ pub(super) struct Settings {
     pub quota_bytes: u64,
     pub token_ttl: Option<Duration>,
     pub put_weight_bytes: usize,
+    /// The budget of all cores together for unread responses.
+    pub unread_bytes_max: usize,
 }
 
 impl Default for Settings {
@@ -45,6 +47,7 @@ impl Default for Settings {
             quota_bytes: 0,
             token_ttl: None,
             put_weight_bytes: Limits::default().put_weight_bytes,
+            unread_bytes_max: Limits::default().core_unread_bytes_max,
         }
     }
 }
@@ -58,6 +61,7 @@ impl Settings {
     pub fn server_limits(self) -> Limits {
         Limits {
             put_weight_bytes: self.put_weight_bytes,
+            core_unread_bytes_max: self.unread_bytes_max,
             ..Limits::default()
         }
     }
