@@ -275,8 +275,11 @@ pub async fn observe(core: SimCore, book: Recorder) {
     let start = book.with(|model| model.shown_through()) + 1;
     let stream = core.watches.open(0);
     let request = CreateRequest::new(KeyRange::From("\0".into()), start);
-    if let Err(error) = stream.create(&request).await {
-        return book.check(Err(format!("the observer was refused: {error}")));
+    match stream.create(&request).await {
+        Ok(()) => {}
+        // The node's stop is judged by itself, and another observer follows.
+        Err(Error::Stopped) if book.is_of_cluster() => return,
+        Err(error) => return book.check(Err(format!("the observer was refused: {error}"))),
     }
     loop {
         for response in stream.next().await {
