@@ -240,6 +240,13 @@ fn stalled_handshakes_time_out_and_block_no_clients() {
     let addr = server.url.trim_start_matches("https://").to_owned();
     let rss = || server.target.process().usage().unwrap().rss_bytes;
     let before = rss();
+    assert!(runtime::descriptors::raise() > 4000, "too few descriptors");
+    let get = || {
+        let mut get = command(&etcdctl, &["--endpoints", &server.url, "get", "k"]);
+        get.args(["--dial-timeout=3m", "--command-timeout=3m", "--cacert"]);
+        let said = text(&get.arg(authority.file("ca.pem")).output().unwrap());
+        assert!(said.contains("k\nv"), "{said}");
+    };
     let mut silent: Vec<TcpStream> = Vec::new();
     for _ in 0..3000 {
         let mut stream = TcpStream::connect(&addr).unwrap();
@@ -247,13 +254,18 @@ fn stalled_handshakes_time_out_and_block_no_clients() {
         stream.write_all(&[0x16, 3, 1, 2, 0]).unwrap();
         silent.push(stream);
     }
-    assert!(gets(&etcdctl, &server, &authority, None));
+    get();
+    // A core keeps the last 1,024. So this one shows that the client has waited for no timeout.
+    let kept = silent.swap_remove(2000);
+    kept.set_nonblocking(true).unwrap();
+    let is_open = kept.peek(&mut [0]).map_err(|error| error.kind());
+    assert_eq!(is_open, Err(std::io::ErrorKind::WouldBlock));
     let grown_mb = rss().saturating_sub(before) >> 20;
     assert!(grown_mb < 200, "it grew by {grown_mb} MB");
     for stream in silent {
         testkit::raw::wait_closed(stream).unwrap();
     }
-    assert!(gets(&etcdctl, &server, &authority, None));
+    get();
 }
 
 #[test]
