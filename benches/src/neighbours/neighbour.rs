@@ -53,7 +53,7 @@ impl Neighbour {
             Self::Gets => ("2,000 gets in flight", "calls"),
             Self::Snapshots => ("snapshots", "MB"),
             Self::Hashes => ("hashes", "calls"),
-            Self::History => ("a watch from the first revision", "events"),
+            Self::History => ("6 watches from the first revision", "events"),
             Self::Watchers => ("5,000 watchers of one key", "events"),
             Self::Puts => ("2,000 puts of pods in flight", "calls"),
             Self::Connections => ("the same on 100 connections", "calls"),
@@ -116,6 +116,7 @@ impl Neighbour {
                 return Ok(args.pods.into());
             }
             Self::Lists | Self::Streams | Self::Sorts => (3, 3),
+            Self::History => (6, 6),
             Self::SmallPages => (16, 16),
             Self::Gets | Self::Puts => (1, 2000),
             Self::Connections => (100, 2000),

@@ -131,6 +131,11 @@ impl Account {
         self.meter(Class::Streamed).bytes() < self.core.plenty_bytes()
     }
 
+    /// See [`Responses::track_unread`].
+    pub fn track_unread(&self, bytes: usize) -> impl Drop + use<> {
+        self.core.track_unread(bytes)
+    }
+
     /// Whether the core is far over its budget, with what this connection has queued in this turn.
     fn is_far_over(&self) -> bool {
         let others = self.core.unread() - self.unread.counted_bytes.get();

@@ -138,7 +138,7 @@ impl Responses {
         usize::from(self.unread() <= most / 2) * (most / 8)
     }
 
-    /// Counts an HTTP/1 response of `bytes` as unread until the guard is dropped.
+    /// Counts `bytes` that lie in no HTTP/2 connection as unread, until the guard is dropped.
     pub fn track_unread(self: &Rc<Self>, bytes: usize) -> impl Drop + use<> {
         self.set_unread(self.unread() + bytes);
         scopeguard::guard(self.clone(), move |it| it.set_unread(it.unread() - bytes))

@@ -77,7 +77,7 @@ pub struct Api {
     leader_watch: Rc<leader_watch::LeaderWatch>,
     /// The batches of renewals in flight on this core.
     renewal_batches: Rc<Load>,
-    /// Held by the one stream that may encode in steps. No budget counts its response meanwhile.
+    /// Held by the one stream that may encode in steps, so that the others find shared events done.
     event_encoder: Rc<Mutex<()>>,
     metrics: Option<Arc<CoreMetrics>>,
     limits: RequestLimits,

@@ -126,8 +126,13 @@ impl Feed for Permitted<'_> {
     }
 
     async fn prepare(&self, response: &Response) {
-        // No other response may wait here, even for a turn: it would not count as unread yet.
-        if let Some(_only) = self.api.event_encoder.try_lock() {
+        let _unread = self.outbound.count_ahead(response.wire_bytes());
+        let only = match response.has_revisions() {
+            true => Some(self.api.event_encoder.lock().await),
+            // A watcher that keeps up does not wait for bulk work.
+            false => self.api.event_encoder.try_lock(),
+        };
+        if only.is_some() {
             turn::scope(activity_of(response), wire::encode_ahead(response)).await;
         }
     }

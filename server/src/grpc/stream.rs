@@ -162,6 +162,12 @@ impl Outbound {
         self.0.link.account.admit_part(self.0.id, bytes).await
     }
 
+    /// Counts a message of `bytes` that is yet to be encoded as unread, until the drop.
+    pub fn count_ahead(&self, bytes: usize) -> impl Sized + use<> {
+        let of_core = self.0.link.account.track_unread(bytes);
+        (self.0.meter.reserve(bytes), of_core)
+    }
+
     /// Sends without backpressure. Callers that send many messages must wait for `room` in between,
     /// to bound the memory used by a client that does not read.
     pub fn send_now(&self, reply: Reply) -> Result<(), Gone> {

@@ -179,6 +179,51 @@ fn watchers_that_keep_up_need_no_turn_of_bulk_work() {
     });
 }
 
+/// A response that was encoded at once would hold its core's short work for all its megabytes.
+#[test]
+fn history_of_several_watchers_is_encoded_only_as_bulk_work() {
+    let cluster = without_observer(1, 0, |it| it.segment_bytes = 1 << 20);
+    cluster.start_all();
+    let member = cluster.await_members().unwrap();
+    cluster.as_client(member, async |session| {
+        session.put(&put(0, 1)).await.unwrap();
+    });
+    cluster.fill(member, 100, 3000);
+    cluster.executor.starve(Class::Bulk);
+    let watch = create(pb::WatchCreateRequest {
+        key: "a/".into(),
+        range_end: "a0".into(),
+        start_revision: 1,
+        ..Default::default()
+    });
+    let served = Rc::new(Cell::new(0));
+    for _ in 0..6 {
+        let mut session = cluster.connect(member, 0).unwrap();
+        session.deadline = Duration::from_secs(60);
+        let (watch, served) = (watch.encode_to_vec(), served.clone());
+        drop(spawn_in(OUTSIDE, async move {
+            let mut stream = session.open(Method::Watch, &watch).await.unwrap();
+            for _ in ["created", "events"] {
+                session.next(Method::Watch, &mut stream.1).await.unwrap();
+            }
+            served.update(|count| count + 1);
+        }));
+    }
+    cluster.wait(1);
+    cluster.executor.resume();
+    let cores = cluster.net.serving(member.id).unwrap();
+    let counts = || cores[0].context().watching.with(|hub| hub.counts());
+    let is_read = || (counts().pending_events > 0).then_some(());
+    cluster.drive_until("the history", is_read).unwrap();
+    cluster.executor.starve(Class::Bulk);
+    cluster.wait(1);
+    let sent = |it: &Rc<crate::sim::member::Server>| it.clients.counters.sent_bytes.get();
+    assert!(member.servers.borrow().iter().map(sent).sum::<u64>() < 60_000);
+    cluster.executor.resume();
+    cluster.wait(1);
+    assert_eq!(served.get(), 6);
+}
+
 #[test]
 fn without_a_leader_a_queue_of_writes_delays_no_failure() {
     let cluster = with_heavy_writes(3);
