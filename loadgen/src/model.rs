@@ -115,7 +115,7 @@ impl Verb {
 }
 
 /// The other resources that kube-apiserver 1.34 lists and watches, below `/registry/`. The model
-/// leaves them empty. Service accounts have two caches.
+/// leaves them empty.
 const IDLE_RESOURCES: &str = "\
     apiextensions.k8s.io/customresourcedefinitions apiregistration.k8s.io/apiservices \
     certificatesigningrequests clusterrolebindings clusterroles configmaps controllerrevisions \
@@ -124,7 +124,7 @@ const IDLE_RESOURCES: &str = "\
     mutatingwebhookconfigurations namespaces networkpolicies persistentvolumeclaims \
     persistentvolumes poddisruptionbudgets podtemplates priorityclasses \
     prioritylevelconfigurations resourceclaims resourceclaimtemplates resourcequotas \
-    resourceslices rolebindings roles runtimeclasses secrets serviceaccounts serviceaccounts \
+    resourceslices rolebindings roles runtimeclasses secrets serviceaccounts \
     servicecidrs services/endpoints services/specs statefulsets storageclasses \
     validatingadmissionpolicies validatingadmissionpolicybindings validatingwebhookconfigurations \
     volumeattachments volumeattributesclasses";

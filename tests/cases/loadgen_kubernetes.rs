@@ -131,7 +131,7 @@ fn storms_leave_the_caches_consistent() {
         assert_eq!(sum(&json["caches"], "pods", "objects"), 2 * (180 + 6));
         let updates = sum(&json["by_resource"], "pods,update", "count");
         assert_eq!(updates, 4 * 6 + 2 * 180 / 3);
-        assert!(sum(&json["apiservers"], "", "lists") >= (2 + 1 + 2) * 62);
+        assert!(sum(&json["apiservers"], "", "lists") >= (2 + 1 + 2) * 61);
     }
 }
 
@@ -153,7 +153,7 @@ fn crashes_among_compactions_lose_no_events() {
         let json = played.end();
         assert_consistent(&json);
         expect(&json, json!({"exit": 5, "ended_early": true}), "UNAVAIL");
-        assert!(sum(&json["apiservers"], "", "resumes") >= 2 * 62);
+        assert!(sum(&json["apiservers"], "", "resumes") >= 2 * 61);
         assert!(sum(&json["apiservers"], "", "compactions") > 0);
     }
 }
@@ -172,7 +172,7 @@ fn apiservers_leave_a_dead_leader() {
     assert_consistent(&json);
     expect(&json, json!({"exit": 3}), "UNAVAILABLE");
     // Two starts and a restart. Broken watches go on without a list.
-    assert_eq!(sum(&json["apiservers"], "", "lists"), 3 * 62);
+    assert_eq!(sum(&json["apiservers"], "", "lists"), 3 * 61);
 }
 
 #[test]
@@ -270,7 +270,7 @@ fn play_answers_data_with_pings_as_the_go_client_does() {
     let json = Run::start(&relay.unwrap().to_string(), &flags).end();
     expect(&json, json!({"errors": 0}), "");
     // At least each cache's connection has had data.
-    assert!(pings.load(Ordering::Relaxed) >= 2 * 62);
+    assert!(pings.load(Ordering::Relaxed) >= 2 * 61);
 }
 
 #[test]

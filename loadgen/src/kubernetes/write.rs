@@ -9,7 +9,7 @@ use super::cluster::Cluster;
 use super::connection::{Connection, RETRY_DELAY, is_transient};
 use super::list::{Version, version};
 use crate::client::{CALL_LIMIT, Status};
-use crate::model::{Resource, Verb};
+use crate::model::{Release, Resource, Verb};
 
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
@@ -28,14 +28,22 @@ enum Attempt {
 }
 
 impl Write {
-    async fn attempt(&self, connection: &Connection, known: i64) -> Result<Attempt, Status> {
-        let request = api::write(self.verb, &self.key, &self.value, known, self.lease);
+    async fn attempt(
+        &self,
+        release: Release,
+        connection: &Connection,
+        known: i64,
+    ) -> Result<Attempt, Status> {
+        let mut request = api::write(self.verb, &self.key, &self.value, known, self.lease);
+        if self.verb == Verb::Delete && !release.reads_when_delete_fails() {
+            request.failure.clear();
+        }
         let answer = connection.txn(&request).await?;
-        let present = match self.verb {
+        let present = match &request.failure[..] {
             _ if answer.succeeded => {
                 return Ok(Attempt::Done(api::revision(answer.header.as_ref())));
             }
-            Verb::Create => connection
+            [] => connection
                 .range(&api::get(self.key.clone()))
                 .await?
                 .kvs
@@ -56,7 +64,7 @@ impl Write {
         // After an error the write may or may not have been applied.
         let (mut backoff, mut is_unsure) = (RETRY_DELAY, false);
         while due.elapsed() < CALL_LIMIT {
-            let attempt = self.attempt(connection, known).await;
+            let attempt = self.attempt(cluster.model.release, connection, known).await;
             let may_pass = attempt.as_ref().is_err_and(is_transient);
             let attempt = cluster.record().call(attempt);
             match attempt {

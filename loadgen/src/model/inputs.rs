@@ -36,7 +36,8 @@ impl Release {
         let newer = IDLE_RESOURCES_OF_1_37
             .split(' ')
             .filter(move |_| self.0 >= 37);
-        IDLE_RESOURCES.split(' ').chain(newer)
+        let second_cache = (self.0 < 38).then_some("serviceaccounts");
+        IDLE_RESOURCES.split(' ').chain(second_cache).chain(newer)
     }
 
     pub fn streams_lists(self) -> bool {
@@ -44,6 +45,11 @@ impl Release {
     }
 
     pub fn watches_previous_values(self) -> bool {
+        self.0 < 38
+    }
+
+    /// Whether a delete whose compare fails reads the object in the same transaction.
+    pub fn reads_when_delete_fails(self) -> bool {
         self.0 < 38
     }
 
