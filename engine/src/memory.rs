@@ -37,6 +37,9 @@ const NEGLIGIBLE_BYTES: u64 = 16 << 10;
 /// A busy member measures its memory this often.
 const MEASURE_INTERVAL_NS: u64 = 10_000_000;
 
+/// For so long, a wait for memory that has failed spares others theirs.
+const MISSED_NS: u64 = 1_000_000_000;
+
 /// The process's memory.
 pub trait Heap: Debug + Send + Sync {
     /// Bytes of the heap that are allocated and not freed. Cheap enough for every request.
@@ -70,6 +73,8 @@ pub struct Ledger {
     /// By [`Purpose`].
     accounts: [AtomicU64; 6],
     refusals: AtomicU64,
+    /// The bytes for which work has last waited in vain, and until when that speaks for others.
+    missed: (AtomicU64, AtomicU64),
 }
 
 /// What the allocator cannot tell.
@@ -120,6 +125,7 @@ impl Ledger {
             stale_at_ns: 0.into(),
             accounts: Default::default(),
             refusals: 0.into(),
+            missed: Default::default(),
         }
     }
 
@@ -303,6 +309,19 @@ impl Ledger {
     pub fn refuse<T>(&self, error: T) -> T {
         self.refusals.fetch_add(1, Relaxed);
         error
+    }
+
+    /// Records that work has waited for `bytes` in vain.
+    pub(crate) fn note_missed(&self, bytes: u64, now_ns: u64) {
+        self.missed.0.store(bytes, Relaxed);
+        self.missed.1.store(now_ns + MISSED_NS, Relaxed);
+    }
+
+    /// Whether a wait for about as many `bytes` has only just failed, and this one would too.
+    pub(crate) fn has_just_missed(&self, bytes: u64, now_ns: u64) -> bool {
+        now_ns < self.missed.1.load(Relaxed)
+            && bytes >= self.missed.0.load(Relaxed) / 2
+            && !self.could_fit(bytes)
     }
 
     pub fn refusals(&self) -> u64 {

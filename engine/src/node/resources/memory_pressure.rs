@@ -69,7 +69,8 @@ impl Relief {
         }
     }
 
-    /// Reserves `bytes`, and waits for them unless they can never fit.
+    /// Reserves `bytes`, and waits for them unless they can never fit or others have just waited in
+    /// vain. Heavy work waits under its permit, so the waits of its whole queue would add up.
     ///
     /// # Errors
     /// `refusal`, or the node is stopping.
@@ -80,14 +81,18 @@ impl Relief {
             if let Some(reserved) = memory.try_reserve(bytes) {
                 return Ok(reserved);
             }
-            if bytes.saturating_add(self.index_memory.bytes()) > memory.usable() {
-                break;
+            let never_fits = bytes.saturating_add(self.index_memory.bytes()) > memory.usable();
+            // Work that has begun to wait keeps its whole time.
+            if never_fits || wanted.is_none() && memory.has_just_missed(bytes, self.clock.now_ns())
+            {
+                return Err(memory.refuse(refusal));
             }
             wanted.get_or_insert_with(|| memory.charge(Purpose::Wanted, bytes));
             self.relieve();
             sleep(INTERVAL).await;
             self.cores.check_running()?;
         }
+        memory.note_missed(bytes, self.clock.now_ns());
         Err(memory.refuse(refusal))
     }
 
@@ -98,5 +103,31 @@ impl Relief {
             true => Ok(()),
             false => Box::pin(self.reserve(bytes, refusal)).await.map(drop),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::env::tests::{pass_ms, run, waits_ms};
+    use crate::node::tests::cluster;
+
+    #[test]
+    fn queue_for_memory_that_does_not_come_waits_once() {
+        let [node] = cluster();
+        let memory = &node.cores[0].context().memory;
+        memory.set_limit(1 << 30, 0);
+        let _all = memory.charge(Purpose::Reserved, memory.usable() - (8 << 20));
+        let reserve = |core: usize, mib: u64| {
+            let relief = &node.cores[core].context().relief;
+            relief.reserve(mib << 20, Error::NoMemoryToRead)
+        };
+        assert!(run(waits_ms(4900, reserve(0, 100))).is_err());
+        assert!(matches!(reserve(1, 100).now_or_never(), Some(Err(_))));
+        assert!(reserve(1, 10).now_or_never().is_none(), "it needs far less");
+        pass_ms(1000);
+        assert!(reserve(1, 100).now_or_never().is_none());
     }
 }
