@@ -62,7 +62,7 @@ impl Descriptor {
             Operation::Read { .. } | Operation::Write { .. } | Operation::WritePieces { .. }
         );
         let class = turn::activity().class();
-        let _place = if is_transfer && class.is_background() {
+        let place = if is_transfer && class.is_background() {
             Some(Box::pin(Place::wait(class)).await)
         } else {
             None
@@ -71,9 +71,11 @@ impl Descriptor {
             Self::Local(_) => {
                 let local = local::current();
                 let _urgent = (!class.is_background()).then(|| local.urgent_io.clone());
+                // The disk goes on if this future is dropped, so the operation keeps its place.
+                let held = (hold, self.clone(), place);
                 // SAFETY: the operation holds the memory and the descriptor.
-                let op = unsafe { local.driver.start(operation, (hold, self.clone())) };
-                let (result, (hold, _)) = op.await;
+                let op = unsafe { local.driver.start(operation, held) };
+                let (result, (hold, ..)) = op.await;
                 (result, hold)
             }
             // SAFETY: `hold` outlives the call. It is boxed to keep the other arm's future small.
