@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stderr)]
 
 mod disorder;
+mod impatient;
 
 use std::fs::File;
 use std::io;

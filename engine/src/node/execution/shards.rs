@@ -137,18 +137,20 @@ impl Shards {
     ) -> Result<R::Reply, Error> {
         let request = request.erase();
         let bytes = Some(request.reserved_bytes());
-        let receiver = match self.get(shard) {
+        let answer = match self.get(shard) {
             Some(own) => {
                 let (responder, receiver) = self.context.mailbox.local(bytes)?;
                 own.submit(request, responder);
-                receiver
+                receiver.await
             }
             None => {
                 let ask = Ask::Shard(shard, request);
-                self.context.mailbox.ask(self.owner(shard), ask, bytes)?
+                (self.context.mailbox)
+                    .ask_and_wait(self.owner(shard), ask, bytes)
+                    .await
             }
         };
-        R::Reply::restore(receiver.await?)
+        R::Reply::restore(answer?)
     }
 
     /// A shard on any core, to call it with a closure.

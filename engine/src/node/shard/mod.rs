@@ -11,6 +11,7 @@
 pub(crate) mod admission;
 mod applier;
 pub(crate) mod base;
+mod cold_gets;
 pub mod data;
 pub(crate) mod effort;
 pub(crate) mod evaluate;
@@ -52,6 +53,7 @@ use crate::node::cores::message::{NodeEvent, Reply, Responder, ShardRequest, Urg
 use crate::node::options::Limits;
 use crate::node::shard::applier::Applier;
 use crate::node::shard::base::Base;
+use crate::node::shard::cold_gets::ColdGets;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::effort::Stop;
 use crate::node::shard::group_owner::GroupOwner;
@@ -91,6 +93,7 @@ pub struct Shard {
     pub(crate) repairer: Rc<Repairer>,
     pub(crate) dumps: Dumps,
     parked: Parked,
+    cold_gets: ColdGets,
     /// Another round of `admit_parked` is scheduled.
     admits_soon: Cell<bool>,
 }
@@ -139,6 +142,7 @@ impl Shard {
             repairer: Rc::new(Repairer::new(&data)),
             dumps: Dumps::new(&data, &reclaimer),
             parked: Parked::default(),
+            cold_gets: ColdGets::default(),
             admits_soon: Cell::new(false),
             data,
             group,
@@ -252,17 +256,32 @@ impl Shard {
         request: ShardRequest,
         responder: Responder,
     ) {
+        let is_get = matches!(request, ShardRequest::Get(_));
+        let Some((request, responder)) = (match is_get {
+            true => (self.cold_gets).begin_load(&self.context.mailbox, (request, responder)),
+            false => Some((request, responder)),
+        }) else {
+            return;
+        };
         let shard = self.clone();
         spawn(async move {
-            if matches!(request, ShardRequest::Put(_)) {
+            if !is_get {
                 shard.writer.caught_up().await;
             }
-            match read::load(shard.pages(), &pages).await {
+            let loaded = read::load(shard.pages(), &pages).await;
+            if is_get {
+                shard.cold_gets.end_load();
+            }
+            let mailbox = &shard.context.mailbox;
+            match loaded {
                 Ok(page) => shard.submit_with(page, request, responder),
                 Err(error) => {
                     tracing::error!(%error, "failed to read page");
-                    shard.context.mailbox.respond(responder, Err(error));
+                    mailbox.respond(responder, Err(error));
                 }
+            }
+            while let Some((request, responder)) = shard.cold_gets.next(mailbox) {
+                shard.run(request, responder);
             }
         });
     }

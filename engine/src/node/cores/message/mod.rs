@@ -159,6 +159,8 @@ pub enum Message {
     },
     /// A one-way request to a core. Never rejected.
     Notify(Ask),
+    /// Nobody waits any more for the reply to a request to a shard.
+    Abandon { from: CoreId, token: usize },
     /// The reply to a request.
     Answer {
         /// The request's token.
