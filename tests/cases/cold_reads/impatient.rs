@@ -46,7 +46,7 @@ fn reads_that_are_given_up_do_not_pile_up_on_the_disk() {
             key: VALUES.key(number),
             ..Default::default()
         };
-        let gets = (0..COUNT).step_by(6).map(get).collect();
+        let gets = (0..COUNT).step_by(2).map(get).collect();
         let lists = (0..COUNT).step_by(60).map(|it| VALUES.page(it, 200));
         for (reads, at_once) in [(gets, 200), (Vec::from_iter(lists), 2)] {
             disk.limit_bytes(READ_RATE, 1 << 40).unwrap();

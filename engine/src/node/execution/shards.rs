@@ -145,9 +145,8 @@ impl Shards {
             }
             None => {
                 let ask = Ask::Shard(shard, request);
-                (self.context.mailbox)
-                    .ask_and_wait(self.owner(shard), ask, bytes)
-                    .await
+                let asking = (self.context.mailbox).ask_revocably(self.owner(shard), ask, bytes)?;
+                asking.await
             }
         };
         R::Reply::restore(answer?)

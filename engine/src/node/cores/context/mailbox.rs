@@ -3,7 +3,9 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{Context, Poll};
 
 use slab::Slab;
 
@@ -102,21 +104,20 @@ impl Mailbox {
     /// The same, and tells `core` if the result is dropped before the response has come.
     ///
     /// # Errors
-    /// As for [`Self::ask`], or the request has failed.
-    pub async fn ask_and_wait(
+    /// As for [`Self::ask`].
+    pub fn ask_revocably(
         &self,
         core: CoreId,
         ask: Ask,
         bytes: Option<usize>,
-    ) -> Result<Answer, Error> {
+    ) -> Result<impl Future<Output = Result<Answer, Error>>, Error> {
         let token = self.asked.borrow().vacant_key();
-        let mut asking = Asking {
+        Ok(Asking {
             receiver: self.ask(core, ask, bytes)?,
             mailbox: self,
             core,
             token,
-        };
-        (&mut asking.receiver).await
+        })
     }
 
     /// Notes a request that has to wait here, until [`Self::take_up`].
@@ -254,6 +255,14 @@ struct Asking<'a> {
     mailbox: &'a Mailbox,
     core: CoreId,
     token: usize,
+}
+
+impl Future for Asking<'_> {
+    type Output = Result<Answer, Error>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.receiver).poll(cx)
+    }
 }
 
 impl Drop for Asking<'_> {
