@@ -12,7 +12,7 @@ use crate::error::Error;
 #[derive(Default)]
 pub(crate) struct Presence(OnceCell<Arc<()>>);
 
-/// The other core's view of a [`Presence`]. By default the caller counts as always there.
+/// The other core's view of a `Presence`. By default the caller counts as always there.
 #[derive(Clone, Debug, Default)]
 pub struct Asker(Option<Weak<()>>);
 
