@@ -78,9 +78,6 @@ pub const WRITE_BYTES: usize = 1 << 20;
 /// Maximum number of concurrent page reads per caller.
 pub const PAGE_READS_MAX: usize = 16;
 
-/// The gets of one shard whose pages are being read at once.
-pub const COLD_GETS_MAX: usize = 32;
-
 /// Size at which a chunk of a checkpoint's index file is closed.
 pub const INDEX_CHUNK_BYTES: usize = 64 << 10;
 

@@ -13,6 +13,9 @@ use crate::memory_limit::keys::Keys;
 
 const VALUES: Keys = Keys::new(b'v', 10, 12_000);
 const COUNT: u64 = 6000;
+/// Too large for the short way of a get, and too small for bulk work.
+const LARGE: Keys = Keys::new(b'l', 10, 100_000);
+const LARGE_COUNT: u64 = 600;
 const READ_RATE: u64 = 1 << 20;
 const PATIENCE: Duration = Duration::from_millis(50);
 
@@ -41,14 +44,23 @@ fn reads_that_are_given_up_do_not_pile_up_on_the_disk() {
         for batch in VALUES.batches(0..COUNT) {
             client.txn(&VALUES.puts(batch)).await.unwrap();
         }
+        for batch in LARGE.batches(0..LARGE_COUNT) {
+            client.txn(&LARGE.puts(batch)).await.unwrap();
+        }
         client.defragment(&pb::DefragmentRequest {}).await.unwrap();
-        let get = |number| pb::RangeRequest {
-            key: VALUES.key(number),
+        let get = |key| pb::RangeRequest {
+            key,
             ..Default::default()
         };
-        let gets = (0..COUNT).step_by(2).map(get).collect();
-        let lists = (0..COUNT).step_by(60).map(|it| VALUES.page(it, 200));
-        for (reads, at_once) in [(gets, 200), (Vec::from_iter(lists), 2)] {
+        let gets = (0..COUNT).step_by(2).map(|it| get(VALUES.key(it)));
+        let large_gets = (0..LARGE_COUNT).map(|it| get(LARGE.key(it)));
+        let lists = |keys| (0..COUNT).step_by(10).map(move |it| VALUES.page(it, keys));
+        for (reads, at_once) in [
+            (Vec::from_iter(gets), 200),
+            (Vec::from_iter(large_gets), 8),
+            (Vec::from_iter(lists(10)), 8),
+            (Vec::from_iter(lists(200).step_by(6)), 2),
+        ] {
             disk.limit_bytes(READ_RATE, 1 << 40).unwrap();
             let (before, began) = (disk.read_bytes().unwrap(), Instant::now());
             for some in reads.chunks(at_once) {
@@ -62,7 +74,11 @@ fn reads_that_are_given_up_do_not_pile_up_on_the_disk() {
             // A read that was begun has ended before this one.
             client.range(&VALUES.page(COUNT - 9, 9)).await.unwrap();
             let read = disk.read_bytes().unwrap() - before;
-            assert!(read <= possible + BEGUN_BYTES, "{read} of {possible} bytes");
+            assert!(
+                read <= possible + BEGUN_BYTES,
+                "{read} of {possible} bytes, for reads like {:?}",
+                reads[0]
+            );
         }
     });
 }

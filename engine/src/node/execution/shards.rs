@@ -137,19 +137,18 @@ impl Shards {
     ) -> Result<R::Reply, Error> {
         let request = request.erase();
         let bytes = Some(request.reserved_bytes());
-        let answer = match self.get(shard) {
+        let receiver = match self.get(shard) {
             Some(own) => {
                 let (responder, receiver) = self.context.mailbox.local(bytes)?;
                 own.submit(request, responder);
-                receiver.await
+                receiver
             }
             None => {
                 let ask = Ask::Shard(shard, request);
-                let asking = (self.context.mailbox).ask_revocably(self.owner(shard), ask, bytes)?;
-                asking.await
+                self.context.mailbox.ask(self.owner(shard), ask, bytes)?
             }
         };
-        R::Reply::restore(answer?)
+        R::Reply::restore(receiver.await?)
     }
 
     /// A shard on any core, to call it with a closure.

@@ -271,7 +271,6 @@ impl Core {
                 });
             }
             Message::Notify(ask) => self.answer(ask, Responder::Nobody),
-            Message::Abandon { from, token } => self.context.mailbox.note_abandoned(from, token),
             Message::FreeMemory => self.free_memory(),
             Message::Answer { token, answer } => self.context.mailbox.answered(token, answer),
             Message::Append(append) => {

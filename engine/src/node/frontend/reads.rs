@@ -13,7 +13,7 @@ use crate::keys::KeyRange;
 use crate::limits::{GET_ALLOWANCE_BYTES, HELD_PAGES_BYTES, RETRIES_MAX};
 use crate::mvcc::pages::HeldPages;
 use crate::node::cores::context::{CoreContext, counts};
-use crate::node::cores::message::{GetInShard, size};
+use crate::node::cores::message::{GetInShard, ShardRun, size};
 use crate::node::execution::read::txn::TxnRead;
 use crate::node::execution::read::{Found, RangeRead, reply};
 use crate::node::execution::shards::Shards;
@@ -21,6 +21,7 @@ use crate::node::frontend::heavy::{self, with_permit};
 use crate::node::shard::read;
 use crate::request::budget::{Admitted, Demand, Grant};
 use crate::request::call_count::CallCount;
+use crate::request::presence::Presence;
 use crate::request::route::shard_of;
 use crate::request::txn::plan::TxnPlan;
 use crate::request::wait::Wait;
@@ -152,9 +153,13 @@ impl Reads {
             .shards
             .core_of(shard)
             .limited(size::alone(&request.range));
-        owner
-            .call(async move |shards| Self::new(&shards).get(shard, &request).await)
-            .await
+        let presence = Presence::default();
+        let asker = presence.asker();
+        let get = async move |shards| {
+            let reads = Self::new(&shards);
+            asker.while_present(reads.get(shard, &request)).await
+        };
+        owner.call(get).await
     }
 
     fn allowance(
@@ -174,30 +179,38 @@ impl Reads {
             }
             let at = self.read_revision(request, current)?;
             let _allowance = self.allowance(request).await?;
-            if let Some(Ok(it)) = self
-                .shards
-                .get(shard)
-                .map(|own| read::get(own, request, at, GET_ALLOWANCE_BYTES))
-            {
-                return Ok(reply(current, [it.run], false, it.count));
-            }
-            let found = self
-                .shards
-                .ask(
-                    shard,
-                    GetInShard {
-                        request: request.clone(),
-                        at,
-                        bytes_max: GET_ALLOWANCE_BYTES,
-                    },
-                )
-                .await;
+            let get = || GetInShard {
+                request: request.clone(),
+                at,
+                bytes_max: GET_ALLOWANCE_BYTES,
+            };
+            let cached = match self.shards.get(shard) {
+                Some(own) => read::get_cached(own, request, at, GET_ALLOWANCE_BYTES),
+                None => self.shards.ask(shard, get()).await,
+            };
+            let found = match cached.transpose() {
+                Some(found) => found,
+                None => boxed(|| self.get_from_disk(shard, get())).await,
+            };
             match found {
                 Err(Error::Compacted) if request.revision <= 0 => {}
                 found => return found.map(|it| reply(current, [it.run], false, it.count)),
             }
         }
         Err(Error::Timeout)
+    }
+
+    async fn get_from_disk(&self, shard: ShardId, get: GetInShard) -> Result<ShardRun, Error> {
+        let bytes = size::alone(&get.request.range);
+        if let Some(own) = self.shards.get(shard) {
+            let _held = self.context.mailbox.hold(bytes)?;
+            return read::get(own, &get).await;
+        }
+        let presence = Presence::default();
+        let asker = presence.asker();
+        (self.shards.at(shard).limited(bytes))
+            .call(async move |shard| asker.while_present(read::get(&shard, &get)).await)
+            .await
     }
 
     /// Runs `read`, which is given the current revision and its grant. It runs again if it needs a

@@ -11,7 +11,6 @@
 pub(crate) mod admission;
 mod applier;
 pub(crate) mod base;
-mod cold_gets;
 pub mod data;
 pub(crate) mod effort;
 pub(crate) mod evaluate;
@@ -53,7 +52,6 @@ use crate::node::cores::message::{NodeEvent, Reply, Responder, ShardRequest, Urg
 use crate::node::options::Limits;
 use crate::node::shard::applier::Applier;
 use crate::node::shard::base::Base;
-use crate::node::shard::cold_gets::ColdGets;
 use crate::node::shard::data::ShardData;
 use crate::node::shard::effort::Stop;
 use crate::node::shard::group_owner::GroupOwner;
@@ -93,7 +91,6 @@ pub struct Shard {
     pub(crate) repairer: Rc<Repairer>,
     pub(crate) dumps: Dumps,
     parked: Parked,
-    cold_gets: ColdGets,
     /// Another round of `admit_parked` is scheduled.
     admits_soon: Cell<bool>,
 }
@@ -142,7 +139,6 @@ impl Shard {
             repairer: Rc::new(Repairer::new(&data)),
             dumps: Dumps::new(&data, &reclaimer),
             parked: Parked::default(),
-            cold_gets: ColdGets::default(),
             admits_soon: Cell::new(false),
             data,
             group,
@@ -231,10 +227,10 @@ impl Shard {
     fn run(self: &Rc<Self>, request: ShardRequest, responder: Responder) {
         let (mailbox, settler) = (&self.context.mailbox, &self.context.settler);
         let stop = match &request {
-            ShardRequest::Get(get) => match read::get(self, &get.request, get.at, get.bytes_max) {
-                Ok(found) => return mailbox.respond(responder, Ok(found.erase())),
-                Err(stop) => stop,
-            },
+            ShardRequest::Get(get) => {
+                let found = read::get_cached(self, &get.request, get.at, get.bytes_max);
+                return mailbox.respond(responder, found.map(Reply::erase));
+            }
             _ if self.has_backpressure() => Stop::Behind,
             ShardRequest::WaitForRoom(_) => return mailbox.respond(responder, Ok(().erase())),
             ShardRequest::Put(put) => match self.writer.put(put) {
@@ -256,32 +252,15 @@ impl Shard {
         request: ShardRequest,
         responder: Responder,
     ) {
-        let is_get = matches!(request, ShardRequest::Get(_));
-        let Some((request, responder)) = (match is_get {
-            true => (self.cold_gets).begin_load(&self.context.mailbox, (request, responder)),
-            false => Some((request, responder)),
-        }) else {
-            return;
-        };
         let shard = self.clone();
         spawn(async move {
-            if !is_get {
-                shard.writer.caught_up().await;
-            }
-            let loaded = read::load(shard.pages(), &pages).await;
-            if is_get {
-                shard.cold_gets.end_load();
-            }
-            let mailbox = &shard.context.mailbox;
-            match loaded {
+            shard.writer.caught_up().await;
+            match read::load(shard.pages(), &pages).await {
                 Ok(page) => shard.submit_with(page, request, responder),
                 Err(error) => {
                     tracing::error!(%error, "failed to read page");
-                    mailbox.respond(responder, Err(error));
+                    shard.context.mailbox.respond(responder, Err(error));
                 }
-            }
-            while let Some((request, responder)) = shard.cold_gets.next(mailbox) {
-                shard.run(request, responder);
             }
         });
     }

@@ -6,26 +6,51 @@ use crate::error::{Class, Error};
 use crate::mvcc::pages::{Access, Pages, Pinned};
 use crate::mvcc::read::{ENTRY_BYTES, Run, listed};
 use crate::mvcc::{PageId, Value};
-use crate::node::cores::message::ShardRun;
+use crate::node::cores::message::{GetInShard, ShardRun};
 use crate::node::shard::data::ShardData;
-use crate::node::shard::effort::Stop;
 use crate::request::RangeRequest;
 use crate::request::cost::ReadCost;
 
-/// Reads the one key of `request` at revision `at`.
+/// Reads the one key of `request` at revision `at`, unless its value has to be loaded.
 ///
 /// # Errors
-/// The revision is compacted, the value's page has to be loaded, or the pair has to wait for
-/// memory, as one of over `bytes_max` does.
-pub(crate) fn get(
+/// The revision is compacted, or the pair has to wait for memory, as one of over `bytes_max` does.
+pub(crate) fn get_cached(
     shard: &ShardData,
     request: &RangeRequest,
     at: i64,
     bytes_max: usize,
-) -> Result<ShardRun, Stop> {
+) -> Result<Option<ShardRun>, Error> {
+    Ok(try_get(shard, request, at, bytes_max)?.ok())
+}
+
+/// Reads one key, and loads its value if need be.
+///
+/// # Errors
+/// As for [`get_cached`], or the page is damaged.
+pub(crate) async fn get(shard: &ShardData, get: &GetInShard) -> Result<ShardRun, Error> {
+    let mut _pinned = None;
+    loop {
+        match try_get(shard, &get.request, get.at, get.bytes_max)? {
+            Ok(found) => return Ok(found),
+            Err(page) => {
+                _pinned = (load(shard.pages(), &[page]).await)
+                    .inspect_err(|error| tracing::error!(%error, "failed to read page"))?;
+            }
+        }
+    }
+}
+
+/// The inner error is the page that has to be loaded first.
+fn try_get(
+    shard: &ShardData,
+    request: &RangeRequest,
+    at: i64,
+    bytes_max: usize,
+) -> Result<Result<ShardRun, PageId>, Error> {
     let (store, key) = (shard.store.borrow(), request.range.start());
     if store.index.compacted() > at {
-        return Err(Stop::Refused(0, Error::Compacted));
+        return Err(Error::Compacted);
     }
     let (version, mut run) = (store.index.at(key, at), Run::default());
     if let Some(version) = version
@@ -34,23 +59,23 @@ pub(crate) fn get(
     {
         let bytes = key.len() + usize::from(!request.keys_only) * version.value_len();
         if bytes > bytes_max || !shard.context.memory.fits(bytes as u64) {
-            return Err(Stop::Refused(0, Error::NoMemoryToRead));
+            return Err(Error::NoMemoryToRead);
         }
         let view = store.pages.view(Access::Get);
         let value = match &version.value {
             _ if request.keys_only => None,
             Value::Deleted => None,
             Value::Staged(value) => Some(&value[..]),
-            Value::Sealed(slot) => Some(
-                view.peek(slot)
-                    .ok_or_else(|| Stop::Missing(vec![slot.page]))?,
-            ),
+            Value::Sealed(slot) => match view.peek(slot) {
+                None => return Ok(Err(slot.page)),
+                cached => cached,
+            },
         };
         run.bytes = Vec::with_capacity(ENTRY_BYTES + key.len() + value.map_or(0, <[u8]>::len));
         run.push(&listed(key, version, value), &[]);
     }
     let count = i64::from(version.is_some());
-    Ok(ShardRun { run, count })
+    Ok(Ok(ShardRun { run, count }))
 }
 
 /// The keys of `leases`, or else the memory that they and their response lack.

@@ -5,6 +5,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::rc::Rc;
 use std::sync::{Arc, Once};
 
+use engine::env::activity::Class;
 use engine::env::turn;
 
 use super::alignment::use_page_cache;
@@ -62,10 +63,13 @@ impl Descriptor {
             Operation::Read { .. } | Operation::Write { .. } | Operation::WritePieces { .. }
         );
         let class = turn::activity().class();
-        let place = if is_transfer && class.is_background() {
-            Some(Box::pin(Place::wait(class)).await)
-        } else {
-            None
+        let queued_bytes = match operation {
+            Operation::Read { len, .. } if class == Class::Short => Some(len as usize),
+            _ => (is_transfer && class.is_background()).then_some(0),
+        };
+        let place = match queued_bytes {
+            Some(bytes) => Some(Box::pin(Place::wait(class, bytes)).await),
+            None => None,
         };
         let (result, hold) = match &**self {
             Self::Local(_) => {

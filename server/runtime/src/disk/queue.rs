@@ -1,6 +1,10 @@
-//! Where the reads and writes of bulk work and upkeep wait for the disk, so that the log and a
-//! get's page do not wait behind them. All cores share the disk, and so this queue. The two classes
-//! take turns, and so do the readers within each, however many operations one has waiting.
+//! Where operations wait for the disk, which cannot give one back once it has it. All cores share
+//! the disk, and so this queue.
+//!
+//! Bulk work and upkeep get little of the disk at a time, so that the log and a get's page do not
+//! wait behind them. The two classes take turns, and so do the readers within each, however many
+//! operations one has waiting. The reads of short calls wait only behind [`SHORT_BYTES_MAX`] of
+//! their own kind.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -19,6 +23,12 @@ use crate::timer::within;
 /// thus stops no others.
 const STALLED: Duration = Duration::from_millis(500);
 
+/// What short calls may have on the disk. It is read in vain if their clients leave.
+const SHORT_BYTES_MAX: usize = 4 << 20;
+
+/// The line of short calls, after those of bulk work and upkeep.
+const SHORT: usize = 2;
+
 static QUEUE: LazyLock<Mutex<Queue>> = LazyLock::new(Mutex::default);
 
 fn queue() -> MutexGuard<'static, Queue> {
@@ -28,13 +38,15 @@ fn queue() -> MutexGuard<'static, Queue> {
 #[derive(Default)]
 struct Queue {
     depth: Depth,
-    /// The operations that may run, and how many of them are on the disk.
+    /// The background operations that may run, and how many of them are on the disk.
     admitted: u64,
     running: u64,
-    admitted_at_ns: u64,
-    /// Bulk work and upkeep.
-    waiting: [Line; 2],
-    /// Which of the two lines was served last.
+    /// The bytes of the reads of short calls that may run.
+    short_bytes: usize,
+    /// When each of the two kinds was last admitted.
+    admitted_at_ns: [u64; 2],
+    waiting: [Line; SHORT + 1],
+    /// Which of the two background lines was served last.
     last_line: usize,
     last_number: u64,
 }
@@ -44,14 +56,15 @@ type Key = (Reader, u64);
 
 #[derive(Default)]
 struct Line {
-    waiting: BTreeMap<Key, Waker>,
+    /// Each operation with its bytes.
+    waiting: BTreeMap<Key, (usize, Waker)>,
     /// The reader that was served last.
     served: Option<Reader>,
 }
 
 impl Line {
     /// The first operation of the next reader in the circle.
-    fn pop(&mut self) -> Option<Waker> {
+    fn pop(&mut self) -> Option<(usize, Waker)> {
         let after = |served| self.waiting.range((served, u64::MAX)..).next();
         let (&key, _) = (self.served.and_then(after)).or_else(|| self.waiting.first_key_value())?;
         self.served = Some(key.0);
@@ -60,21 +73,30 @@ impl Line {
 }
 
 impl Queue {
-    fn admit(&mut self) {
-        self.admitted += 1;
-        self.admitted_at_ns = now_ns();
+    fn admit(&mut self, line: usize, bytes: usize) {
+        match line {
+            SHORT => self.short_bytes += bytes,
+            _ => self.admitted += 1,
+        }
+        self.admitted_at_ns[usize::from(line == SHORT)] = now_ns();
     }
 
     /// It wakes under the lock, so that no task can end and leave another thread its last waker.
     fn admit_waiting(&mut self) {
+        while self.short_bytes < SHORT_BYTES_MAX
+            && let Some((bytes, task)) = self.waiting[SHORT].pop()
+        {
+            self.admit(SHORT, bytes);
+            task.wake();
+        }
         while self.admitted < self.depth.get() {
             if !self.waiting[1 - self.last_line].waiting.is_empty() {
                 self.last_line = 1 - self.last_line;
             }
-            let Some(task) = self.waiting[self.last_line].pop() else {
+            let Some((bytes, task)) = self.waiting[self.last_line].pop() else {
                 return;
             };
-            self.admit();
+            self.admit(self.last_line, bytes);
             task.wake();
         }
     }
@@ -84,35 +106,48 @@ impl Queue {
 pub(super) struct Place {
     line: usize,
     key: Key,
-    /// When it began, and how many then ran.
+    bytes: usize,
+    /// When a background operation began, and how many then ran.
     begun: Option<(u64, u64)>,
 }
 
 impl Place {
-    /// Waits until an operation of a background class may begin.
-    pub async fn wait(class: Class) -> Self {
-        let mut place = Self::enter(usize::from(class == Class::Upkeep));
+    /// Waits until an operation may begin. `bytes` matters only for the read of a short call.
+    pub async fn wait(class: Class, bytes: usize) -> Self {
+        let mut place = Self::enter(class, bytes);
         while (within(STALLED, poll_fn(|cx| place.poll_admitted(cx))).await).is_none() {
             place.pass_if_stalled();
         }
-        let queue = &mut *queue();
-        queue.running += 1;
-        place.begun = Some((now_ns(), queue.running));
+        if place.line != SHORT {
+            let queue = &mut *queue();
+            queue.running += 1;
+            place.begun = Some((now_ns(), queue.running));
+        }
         place
     }
 
-    fn enter(line: usize) -> Self {
+    fn enter(class: Class, bytes: usize) -> Self {
+        let (line, reader) = match class {
+            // Short calls go in the order in which they came.
+            Class::Short => (SHORT, Reader(0)),
+            _ => (usize::from(class == Class::Upkeep), Reader::current()),
+        };
         let queue = &mut *queue();
         queue.last_number += 1;
-        let (key, begun) = ((Reader::current(), queue.last_number), None);
-        (queue.waiting[line].waiting).insert(key, Waker::noop().clone());
+        let key = (reader, queue.last_number);
+        (queue.waiting[line].waiting).insert(key, (bytes, Waker::noop().clone()));
         queue.admit_waiting();
-        Self { line, key, begun }
+        Self {
+            line,
+            key,
+            bytes,
+            begun: None,
+        }
     }
 
     fn poll_admitted(&self, cx: &Context<'_>) -> Poll<()> {
         let line = &mut queue().waiting[self.line];
-        let Some(task) = line.waiting.get_mut(&self.key) else {
+        let Some((_, task)) = line.waiting.get_mut(&self.key) else {
             return Poll::Ready(());
         };
         task.clone_from(cx.waker());
@@ -121,9 +156,10 @@ impl Place {
 
     fn pass_if_stalled(&self) {
         let queue = &mut *queue();
-        let is_stalled = Duration::from_nanos(now_ns() - queue.admitted_at_ns) >= STALLED;
+        let admitted_at_ns = queue.admitted_at_ns[usize::from(self.line == SHORT)];
+        let is_stalled = Duration::from_nanos(now_ns() - admitted_at_ns) >= STALLED;
         if is_stalled && queue.waiting[self.line].waiting.remove(&self.key).is_some() {
-            queue.admit();
+            queue.admit(self.line, self.bytes);
         }
     }
 }
@@ -134,7 +170,10 @@ impl Drop for Place {
         if queue.waiting[self.line].waiting.remove(&self.key).is_some() {
             return;
         }
-        queue.admitted -= 1;
+        match self.line {
+            SHORT => queue.short_bytes -= self.bytes,
+            _ => queue.admitted -= 1,
+        }
         if let Some((began_ns, depth)) = self.begun {
             queue.running -= 1;
             // One stall says little about the next operations.
@@ -154,7 +193,7 @@ mod tests {
         let mut line = Line::default();
         let add = |line: &mut Line, reader, number| {
             let key = (Reader(reader), number);
-            line.waiting.insert(key, Waker::noop().clone());
+            line.waiting.insert(key, (0, Waker::noop().clone()));
         };
         for number in 0..6 * 32 {
             add(&mut line, 2 * (number % 6), number);

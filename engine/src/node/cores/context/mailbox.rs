@@ -2,10 +2,7 @@
 //! that waits for it.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
-use std::pin::Pin;
 use std::rc::Rc;
-use std::task::{Context, Poll};
 
 use slab::Slab;
 
@@ -35,8 +32,6 @@ pub struct Mailbox {
     replies: Rc<Replies<Answer>>,
     /// The requests that went by mail, by token.
     asked: RefCell<Slab<Sender<Answer>>>,
-    /// The requests of other cores that are put off here and still awaited, by core and token.
-    awaited: RefCell<BTreeSet<(CoreId, usize)>>,
     /// Why the core takes no more requests.
     stopped: RefCell<Option<Error>>,
     on_stop: Signal,
@@ -59,7 +54,6 @@ impl Mailbox {
             counts,
             replies: Replies::new(),
             asked: RefCell::default(),
-            awaited: RefCell::default(),
             stopped: RefCell::default(),
             on_stop: Signal::default(),
         }
@@ -99,46 +93,6 @@ impl Mailbox {
             },
         );
         Ok(receiver)
-    }
-
-    /// The same, and tells `core` if the result is dropped before the response has come.
-    ///
-    /// # Errors
-    /// As for [`Self::ask`].
-    pub fn ask_revocably(
-        &self,
-        core: CoreId,
-        ask: Ask,
-        bytes: Option<usize>,
-    ) -> Result<impl Future<Output = Result<Answer, Error>>, Error> {
-        let token = self.asked.borrow().vacant_key();
-        Ok(Asking {
-            receiver: self.ask(core, ask, bytes)?,
-            mailbox: self,
-            core,
-            token,
-        })
-    }
-
-    /// Notes a request that has to wait here, until [`Self::take_up`].
-    pub fn put_off(&self, responder: &Responder) {
-        if let Responder::Remote { core, token } = responder {
-            self.awaited.borrow_mut().insert((*core, *token));
-        }
-    }
-
-    /// Ends the wait of a request, and returns whether its caller is still there.
-    pub fn take_up(&self, responder: &Responder) -> bool {
-        match responder {
-            Responder::Local(sender) => !sender.is_abandoned(),
-            Responder::Remote { core, token } => self.awaited.borrow_mut().remove(&(*core, *token)),
-            Responder::Nobody => false,
-        }
-    }
-
-    /// Takes a [`Message::Abandon`].
-    pub fn note_abandoned(&self, from: CoreId, token: usize) {
-        self.awaited.borrow_mut().remove(&(from, token));
     }
 
     /// Admits a request of `bytes` that this core runs itself.
@@ -247,31 +201,6 @@ impl Mailbox {
             ("requests in flight", self.load.requests()),
             ("abandoned reply slots", self.replies.abandoned()),
         ]
-    }
-}
-
-struct Asking<'a> {
-    receiver: Receiver,
-    mailbox: &'a Mailbox,
-    core: CoreId,
-    token: usize,
-}
-
-impl Future for Asking<'_> {
-    type Output = Result<Answer, Error>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.receiver).poll(cx)
-    }
-}
-
-impl Drop for Asking<'_> {
-    fn drop(&mut self) {
-        // Once the response has come, the token may be that of another request.
-        if self.receiver.is_waiting() {
-            let (from, token) = (self.mailbox.core, self.token);
-            (self.mailbox).send(self.core, Message::Abandon { from, token });
-        }
     }
 }
 

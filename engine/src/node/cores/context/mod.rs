@@ -35,7 +35,7 @@ use crate::group::types::Members;
 use crate::ids::{CoreId, MemberId};
 use crate::node::cores::context::claims::Claims;
 use crate::node::cores::context::counts::Counts;
-pub(crate) use crate::node::cores::context::mailbox::Mailbox;
+use crate::node::cores::context::mailbox::Mailbox;
 use crate::node::cores::context::metas::Metas;
 use crate::node::cores::context::remote::Remotes;
 use crate::node::cores::context::state::NodeState;

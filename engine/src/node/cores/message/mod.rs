@@ -104,7 +104,7 @@ requests! {
     ShardRequest:
     Put(PutRequest) -> PutReply,
     WaitForRoom(WaitForRoom) -> (),
-    Get(GetInShard) -> ShardRun,
+    Get(GetInShard) -> Option<ShardRun>,
 }
 
 requests! {
@@ -129,7 +129,7 @@ replies! {
     Put(PutReply),
     Written(Written),
     Step(StepResult),
-    Pair(ShardRun),
+    Pair(Option<ShardRun>),
     Picked(Option<Box<Picked>>),
     Runs(Vec<Run>),
     Shares(Shares),
@@ -159,8 +159,6 @@ pub enum Message {
     },
     /// A one-way request to a core. Never rejected.
     Notify(Ask),
-    /// Nobody waits any more for the reply to a request to a shard.
-    Abandon { from: CoreId, token: usize },
     /// The reply to a request.
     Answer {
         /// The request's token.

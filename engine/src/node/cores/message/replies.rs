@@ -25,12 +25,6 @@ enum Slot<A> {
     Answered(Result<A, Error>),
 }
 
-impl<A> Slot<A> {
-    fn is_abandoned(&self) -> bool {
-        matches!(self, Self::Waiting { has_receiver, .. } if !has_receiver)
-    }
-}
-
 /// Sends one reply. Dropping it sends [`Error::Stopped`].
 pub struct Sender<A> {
     /// `None` once the reply is sent.
@@ -74,10 +68,12 @@ impl<A> Replies<A> {
     /// The number of slots whose receiver is gone.
     #[cfg(any(test, feature = "testing"))]
     pub fn abandoned(&self) -> usize {
+        let is_abandoned =
+            |slot: &Slot<A>| matches!(slot, Slot::Waiting { has_receiver, .. } if !has_receiver);
         self.0
             .borrow()
             .iter()
-            .filter(|it| it.1.is_abandoned())
+            .filter(|it| is_abandoned(it.1))
             .count()
     }
 
@@ -106,19 +102,6 @@ impl<A> Sender<A> {
         if let Some(replies) = self.replies.take() {
             replies.answer(self.slot, reply);
         }
-    }
-
-    /// Whether its receiver is gone.
-    pub fn is_abandoned(&self) -> bool {
-        (self.replies.as_ref()).is_some_and(|it| it.0.borrow()[self.slot].is_abandoned())
-    }
-}
-
-impl<A> Receiver<A> {
-    /// Whether the reply has yet to arrive.
-    pub fn is_waiting(&self) -> bool {
-        let waits = |it: &Rc<Replies<A>>| matches!(it.0.borrow()[self.slot], Slot::Waiting { .. });
-        self.replies.as_ref().is_some_and(waits)
     }
 }
 

@@ -7,7 +7,7 @@ use crate::request::RangeRequest;
 #[derive(Clone, Debug)]
 pub struct WaitForRoom(pub usize);
 
-/// A read of one key at a settled revision.
+/// A read of one key at a settled revision. It finds `None` if the value is not cached.
 #[derive(Clone, Debug)]
 pub struct GetInShard {
     pub request: RangeRequest,
