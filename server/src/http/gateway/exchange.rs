@@ -9,6 +9,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use engine::env::activity::Activity;
+use engine::env::turn;
+use engine::limits::STEP_BYTES;
 use engine::request::meter::Reserved;
 use http::{HeaderName, HeaderValue, StatusCode};
 use runtime::seam::{Time, yield_now};
@@ -27,9 +30,6 @@ use crate::http::wire::{
     poll_fill, write, write_header,
 };
 use crate::net::drain::Drain;
-
-/// Bytes of JSON to produce before yielding.
-const STEP_BYTES: usize = 1 << 20;
 
 const AHEAD_BYTES_MAX: usize = 64 << 10;
 
@@ -234,13 +234,31 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
             .get_or_insert_with(|| Box::pin(time.sleep(UNWATCHED_MAX)));
         unseen.as_mut().poll(cx)
     }
+
+    /// Runs `work`, and returns `None` if the client leaves while it waits.
+    pub async fn while_present<R>(&mut self, work: impl Future<Output = R>) -> Option<R> {
+        let mut work = pin!(work);
+        poll_fn(|cx| match work.as_mut().poll(cx) {
+            Poll::Ready(done) => Poll::Ready(Some(done)),
+            Poll::Pending => self.poll_gone(cx).map(|()| None),
+        })
+        .await
+    }
 }
 
-/// Converts a unary response to JSON, yielding to other tasks between steps.
+/// Converts a response to JSON in steps, as bulk work if it is large.
 pub async fn translated(shape: &Shape, answer: Bytes) -> Result<Vec<u8>, Status> {
-    let mut writing = shape.writing(answer);
-    while writing.step(STEP_BYTES).map_err(status::internal)? {
-        yield_now().await;
-    }
-    Ok(writing.finish())
+    turn::scope(Activity::of_read(answer.len()), async {
+        let mut writing = shape.writing(answer);
+        while writing.step(STEP_BYTES).map_err(status::internal)? {
+            yield_now().await;
+        }
+        Ok(writing.finish())
+    })
+    .await
+}
+
+/// Converts a response of a stream to its line of JSON.
+pub async fn result_line(shape: &Shape, answer: Bytes) -> Result<Vec<u8>, Status> {
+    Ok([b"{\"result\":", &translated(shape, answer).await?[..], b"}"].concat())
 }

@@ -44,13 +44,14 @@ impl Shape {
         Ok(read::message(&self.input, json)?.encode_to_vec())
     }
 
-    pub fn write(&self, answer: Bytes) -> Result<Vec<u8>, String> {
+    #[cfg(test)]
+    fn write(&self, answer: Bytes) -> Result<Vec<u8>, String> {
         let mut writing = self.writing(answer);
         while writing.step(usize::MAX)? {}
         Ok(writing.finish())
     }
 
-    /// The incremental form of [`Shape::write`].
+    /// Begins to convert an encoded response to JSON.
     pub fn writing(&self, answer: Bytes) -> Writing {
         Writing::new(self.output.clone(), answer)
     }

@@ -17,7 +17,7 @@ use std::pin::pin;
 use std::task::Poll;
 
 use call::Call;
-use exchange::{GRPC, More, OVER_BUDGET, translated};
+use exchange::{GRPC, More, OVER_BUDGET, result_line, translated};
 use http::header::UPGRADE;
 use http::{HeaderMap, Method as HttpMethod, StatusCode};
 use input::{Input, Next as Received};
@@ -146,16 +146,20 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
                 call.cancel().await;
                 return Ok(false);
             }
-            Some(Err(status)) => Err(status),
-            Some(Ok(message)) => translated(shape, message.unwrap_or_default()).await,
+            Some(Err(status)) => Some(Err(status)),
+            Some(Ok(message)) => {
+                let writing = translated(shape, message.unwrap_or_default());
+                self.while_present(writing).await
+            }
         };
         match written {
-            Ok(body) => {
+            None => Ok(false),
+            Some(Ok(body)) => {
                 let mut response = Response::json(StatusCode::OK, body);
                 response.headers.extend([GRPC]);
                 self.respond(response).await
             }
-            Err(status) => self.fail(&status).await,
+            Some(Err(status)) => self.fail(&status).await,
         }
     }
 
@@ -195,7 +199,10 @@ impl<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S, T,
             let Some(next) = next.await else {
                 return Ok(false);
             };
-            let line = next.and_then(|message| status::result(shape, message));
+            let line = match next {
+                Ok(Some(message)) => result_line(shape, message).await.map(Some),
+                other => other.map(|_| None),
+            };
             let (line, is_last) = match line {
                 Ok(Some(line)) => (line, false),
                 Ok(None) => (Vec::new(), true),

@@ -11,7 +11,7 @@ use runtime::seam::Time;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::call::Call;
-use super::exchange::{Exchange, translated};
+use super::exchange::{Exchange, result_line, translated};
 use super::input::{Input, Next as Text};
 use super::json::Shape;
 use super::status;
@@ -111,11 +111,10 @@ fn failure(method: Method, status: &Status) -> Vec<u8> {
 impl Session<'_> {
     async fn line(&self, message: Option<Bytes>) -> Result<Vec<u8>, Status> {
         let message = message.unwrap_or_default();
-        if self.method.kind() == Kind::Unary {
-            return translated(self.shape, message).await;
+        match self.method.kind() {
+            Kind::Unary => translated(self.shape, message).await,
+            _ => result_line(self.shape, message).await,
         }
-        let line = status::result(self.shape, Some(message))?;
-        Ok(line.unwrap_or_default())
     }
 
     /// Responses take priority. The next client message is read once the previous one was

@@ -1,10 +1,8 @@
 //! The JSON for failures and for the messages of a stream, as etcd 3.7's gateway writes it.
 
-use bytes::Bytes;
 use http::StatusCode;
 use serde_json::json;
 
-use super::json::Shape;
 use crate::grpc::{Code, Kind, Status};
 
 /// The status for invalid JSON or a schema mismatch. etcd's gateway uses Unknown on bidirectional
@@ -59,12 +57,4 @@ pub fn stream_error(status: &Status) -> Vec<u8> {
         "http_status": http.canonical_reason().unwrap_or_default(),
     }});
     body.to_string().into_bytes()
-}
-
-pub fn result(shape: &Shape, message: Option<Bytes>) -> Result<Option<Vec<u8>>, Status> {
-    let Some(message) = message else {
-        return Ok(None);
-    };
-    let answer = shape.write(message).map_err(internal)?;
-    Ok(Some([b"{\"result\":", &answer[..], b"}"].concat()))
 }

@@ -179,3 +179,60 @@ fn incomplete_large_message_times_out() {
         assert!(ended.is_ok(), "it is still kept after an hour");
     });
 }
+
+/// Answers with 4 MiB, and says when the gateway has taken all of that.
+#[derive(Debug, Default)]
+struct Lavish(std::sync::Arc<tokio::sync::Notify>);
+
+struct Watched(Vec<u8>, std::sync::Arc<tokio::sync::Notify>);
+
+impl AsRef<[u8]> for Watched {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        self.1.notify_one();
+    }
+}
+
+impl crate::admission::Cluster for Lavish {}
+
+impl Service for Lavish {
+    async fn unary(&self, _: Method, _: Bytes, _: &Metadata) -> Result<Reply, Status> {
+        let pair = proto::mvccpb::KeyValue {
+            value: vec![b'v'; 4096].into(),
+            ..Default::default()
+        };
+        let response = proto::etcdserverpb::RangeResponse {
+            kvs: vec![pair; 1024],
+            ..Default::default()
+        };
+        let encoded = prost::Message::encode_to_vec(&response);
+        Ok(Bytes::from_owner(Watched(encoded, self.0.clone())).into())
+    }
+
+    async fn stream(&self, _: Method, _: Inbound, _: Outbound, _: &Metadata) -> Result<(), Status> {
+        pending().await
+    }
+}
+
+#[test]
+fn response_is_not_translated_for_a_client_that_has_left() {
+    run(async {
+        let server = Server::of(Lavish::default(), Limits::default());
+        let (mut io, _) = server.connect();
+        let request = "POST /v3/kv/range HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\n{}";
+        io.write_all(request.as_bytes()).await.unwrap();
+        let taken = server.node.service.0.clone();
+        // Only a spawned task takes turns with the server's.
+        let client = tokio::task::spawn_local(async move {
+            taken.notified().await;
+            io.shutdown().await.unwrap();
+            io.read_to_end(&mut Vec::new()).await.unwrap()
+        });
+        assert_eq!(client.await.unwrap(), 0);
+    });
+}
