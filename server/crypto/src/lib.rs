@@ -37,10 +37,16 @@ static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
 });
 
 /// The provider for the server and the load generator, with every cipher suite enabled.
+/// A client asks for AES-128 first, as Go's does. It takes a fifth less time than AES-256.
 pub fn provider() -> CryptoProvider {
-    CryptoProvider {
+    let mut provider = CryptoProvider {
         signature_verification_algorithms: *ALGORITHMS,
         key_provider: &key::KeyLoader,
         ..default_provider()
-    }
+    };
+    provider.cipher_suites.sort_by_key(|suite| {
+        let name = suite.suite().as_str().unwrap_or_default();
+        (suite.tls13().is_none(), !name.contains("AES_128"))
+    });
+    provider
 }
