@@ -79,6 +79,8 @@ type Server = (String, Kind, Option<PathBuf>);
 struct Cell {
     latencies: Latencies,
     rates: Vec<f64>,
+    /// The median of the small client's puts in each turn.
+    put_medians_ms: Vec<f64>,
     /// The members' CPU time, as a share of one CPU.
     loads: Vec<f64>,
 }
@@ -148,7 +150,10 @@ fn measure(
     cell.loads
         .push(side.cpu_ns().saturating_sub(cpu_ns) as f64 / 1e9 / took);
     side.slow_cpu(false)?;
-    cell.latencies.add(canary.stop()?);
+    let latencies = canary.stop()?;
+    let [put, ..] = latencies.percentiles_ms();
+    cell.put_medians_ms.extend(put.map(|[p50, _]| p50));
+    cell.latencies.add(latencies);
     cell.rates.push(done? / took);
     side.wait_until_quiet();
     Ok(())
@@ -166,10 +171,12 @@ fn table(servers: &[Server], cells: &BTreeMap<(Neighbour, usize), Cell>) -> Tabl
                 .map(|it| it.map_or_else(String::new, |[p50, p99]| format!("{p50:.1}, {p99:.1}"))),
         );
         let done = unit.map(|unit| format!("{} {unit}/s", number::plain(median(&cell.rates))));
-        let ratio = (at > 0 && unit.is_some())
-            .then(|| paired_ratio(&cells[&(neighbour, 0)].rates, &cell.rates));
+        let stoa = &cells[&(neighbour, 0)];
+        let ratio = (at > 0 && unit.is_some()).then(|| paired_ratio(&stoa.rates, &cell.rates));
+        let of_puts = (at > 0).then(|| paired_ratio(&stoa.put_medians_ms, &cell.put_medians_ms));
         row.extend([
             failures,
+            of_puts.unwrap_or_default(),
             done.unwrap_or_default(),
             ratio.unwrap_or_default(),
             format!("{:.2}", median(&cell.loads)),
@@ -186,6 +193,7 @@ fn table(servers: &[Server], cells: &BTreeMap<(Neighbour, usize), Cell>) -> Tabl
         event,
         heartbeat,
         "failed",
+        "times the put's p50 with Stoa",
         "the neighbour got",
         "times that with Stoa",
         "CPUs",
@@ -193,10 +201,10 @@ fn table(servers: &[Server], cells: &BTreeMap<(Neighbour, usize), Cell>) -> Tabl
     Table::new("", columns, cells.iter().map(row))
 }
 
-/// The geometric mean of the ratios of rates that were taken in the same turn, and its standard
+/// The geometric mean of the ratios of figures that were taken in the same turn, and its standard
 /// error. A machine's speed may drift by more than two servers differ.
-fn paired_ratio(rates: &[f64], others: &[f64]) -> String {
-    let logs = Vec::from_iter(rates.iter().zip(others).map(|(a, b)| (a / b).ln()));
+fn paired_ratio(figures: &[f64], others: &[f64]) -> String {
+    let logs = Vec::from_iter(figures.iter().zip(others).map(|(a, b)| (a / b).ln()));
     let count = logs.len() as f64;
     let mean = logs.iter().sum::<f64>() / count;
     let squares: f64 = logs.iter().map(|it| (it - mean).powi(2)).sum();
