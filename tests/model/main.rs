@@ -1,4 +1,4 @@
-//! Exhaustive searches, within bounds, of what Stoa adds to Raft (protocol.md, rules 3 to 13).
+//! Exhaustive searches, within bounds, of what Stoa adds to Raft (protocol.md, rules 3 to 13 and 15).
 //! Each model is searched with all its safeguards, and then without each one to show that it is
 //! needed.
 //!
@@ -8,6 +8,7 @@
 mod claims;
 mod confirmation;
 mod disk_loss;
+mod forwarding;
 mod levels;
 mod members;
 mod order;
