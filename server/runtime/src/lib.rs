@@ -23,6 +23,7 @@ mod monotonic;
 mod on_glommio;
 mod run_queues;
 pub mod seam;
+pub mod sentinel;
 mod task;
 pub mod tcp;
 mod time_slice;

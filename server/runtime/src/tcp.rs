@@ -83,6 +83,19 @@ pub struct CoalescedStream {
     sent: usize,
 }
 
+/// Aborts the connection if sent data or keepalive probes go unacknowledged for `patience`. By
+/// default that takes about 15 minutes.
+///
+/// # Errors
+/// A socket option cannot be set.
+pub fn set_dead_peer_timeout(socket: &impl AsFd, patience: Duration) -> io::Result<()> {
+    let ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
+    sockopt::set_tcp_user_timeout(socket, ms.max(1))?;
+    sockopt::set_tcp_keepidle(socket, Duration::from_secs(1))?;
+    sockopt::set_tcp_keepintvl(socket, Duration::from_secs(1))?;
+    Ok(sockopt::set_socket_keepalive(socket, true)?)
+}
+
 impl CoalescedStream {
     /// Wraps a connected non-blocking socket. Disables Nagle's algorithm, since this type does its
     /// own coalescing.
@@ -139,17 +152,12 @@ impl CoalescedStream {
         self.taken = 0;
     }
 
-    /// Aborts the connection if sent data or keepalive probes go unacknowledged for `patience`. By
-    /// default that takes about 15 minutes.
+    /// See [`set_dead_peer_timeout`].
     ///
     /// # Errors
     /// A socket option cannot be set.
     pub fn set_dead_peer_timeout(&self, patience: Duration) -> io::Result<()> {
-        let ms = u32::try_from(patience.as_millis()).unwrap_or(u32::MAX);
-        sockopt::set_tcp_user_timeout(&self.socket, ms.max(1))?;
-        sockopt::set_tcp_keepidle(&self.socket, Duration::from_secs(1))?;
-        sockopt::set_tcp_keepintvl(&self.socket, Duration::from_secs(1))?;
-        Ok(sockopt::set_socket_keepalive(&self.socket, true)?)
+        set_dead_peer_timeout(&self.socket, patience)
     }
 
     /// Returns the socket and any unread bytes, for handing the connection to another core.

@@ -78,7 +78,9 @@ fn probe(url: &str, tls: Option<&Tls>) -> Found {
     for to in url.destinations() {
         let is_ipv6 = matches!(to, Destination::Address(addr) if addr.is_ipv6());
         match connect_blocking((&url, &to), tls, SOCKET_TIMEOUT) {
-            Ok(stream) => answers.push(exchange(stream, url.authority()).unwrap_or_else(unknown)),
+            Ok((stream, _)) => {
+                answers.push(exchange(stream, url.authority()).unwrap_or_else(unknown))
+            }
             Err(error) if error.kind() == ErrorKind::ConnectionRefused => {
                 answers.push(Found::Nothing);
             }

@@ -153,17 +153,21 @@ pub async fn serve(local: Rc<Local>, links: Rc<Links>, accepted: Receiver<Accept
                 return;
             }
             // A member that was just added may have no link yet, and dials again.
-            if let Some(link) = links.get(hello.from) {
-                let error = crate::tls::go_errors::of(&serve_one(&link, io, &hello, version).await);
-                let peer = link.peer();
-                tracing::info!(
-                    member,
-                    name = peer.name,
-                    peer_urls = peer.peer_urls.join(","),
-                    %error,
-                    "incoming peer connection closed"
-                );
+            let Some(link) = links.get(hello.from) else {
+                return;
+            };
+            if hello.lane == Lane::Sentinel {
+                return link.watch_sentinel(hello.run, io).await;
             }
+            let error = crate::tls::go_errors::of(&serve_one(&link, io, &hello, version).await);
+            let peer = link.peer();
+            tracing::info!(
+                member,
+                name = peer.name,
+                peer_urls = peer.peer_urls.join(","),
+                %error,
+                "incoming peer connection closed"
+            );
         }));
     }
 }

@@ -50,7 +50,7 @@ pub fn one(url: &str, path: &str, tls: Option<&Tls>) -> io::Result<Vec<u8>> {
 }
 
 fn one_at(url: &Url, to: &Destination, path: &str, tls: Option<&Tls>) -> io::Result<Vec<u8>> {
-    let mut stream = stream::connect_blocking((url, to), tls, ANSWER_MAX)?;
+    let (mut stream, _) = stream::connect_blocking((url, to), tls, ANSWER_MAX)?;
     stream.write_all(&http1::get(url.authority(), path))?;
     stream.flush()?;
     let mut answer = Vec::new();

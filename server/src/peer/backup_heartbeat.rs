@@ -2,8 +2,10 @@
 //! million keys. Without them the peers would elect a new leader, the operation would be void, and
 //! every retry would fail the same way. A separate thread monitors core 0 and, when heartbeats are
 //! late, sends them over separate connections. Their acknowledgements never confirm a read.
+//! That thread also has a leader's sentinels opened.
 
 use std::io::{self, Write};
+use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -13,6 +15,7 @@ use engine::node::cores::shared::status::MemberStatus;
 
 use super::frame::{self, Kind};
 use super::hello::{Hello, Lane};
+use super::sentinel::Sentinels;
 use super::stream::{self, Blocking};
 use super::upgrade;
 use crate::config::Url;
@@ -36,6 +39,8 @@ const RARELY: u32 = 10;
 pub struct Other {
     pub hello: Hello,
     pub urls: Vec<Url>,
+    /// Whether the cluster's level shows that it knows [`Lane::Sentinel`].
+    pub takes_sentinels: bool,
 }
 
 /// The peer list, kept up to date by core 0.
@@ -64,12 +69,15 @@ pub fn watch(
 ) -> io::Result<()> {
     let watching = move || {
         runtime::affinity::unpin();
-        let (mut last, mut missed) = (0, 0);
+        let (mut last, mut missed, mut sentinels) = (0, 0, Sentinels::default());
         loop {
             let (term, beats) = status.pulse();
             missed = if beats == last { missed + 1 } else { 0 };
             last = beats;
             let is_alone = others.get().is_empty();
+            if term != 0 {
+                sentinels.replenish(&others.get(), tls.as_ref());
+            }
             if term != 0 && missed == MISSED && !is_alone {
                 tracing::info!(
                     term,
@@ -93,7 +101,7 @@ pub fn watch(
     named().spawn(watching).map(drop)
 }
 
-fn named() -> thread::Builder {
+pub(super) fn named() -> thread::Builder {
     thread::Builder::new().name("stoa-heartbeat".to_owned())
 }
 
@@ -105,7 +113,7 @@ fn send_to(
     interval: Duration,
 ) -> io::Result<()> {
     let pulse = status.pulse();
-    let mut io = connect(other, tls)?;
+    let (mut io, _) = connect(other, tls)?;
     let (lane, hello) = (Lane::Backup, other.hello);
     io.write_all(&Hello { lane, ..hello }.encode())?;
     let beat = peer_wire::encode(&PeerMessage::heartbeat(pulse.0));
@@ -121,13 +129,17 @@ fn send_to(
     Ok(())
 }
 
-fn connect(other: &Other, tls: Option<&Tls>) -> io::Result<Box<dyn Blocking>> {
+/// Opens a connection up to its hello, as [`stream::connect_blocking`] returns it.
+pub(super) fn connect(
+    other: &Other,
+    tls: Option<&Tls>,
+) -> io::Result<(Box<dyn Blocking>, OwnedFd)> {
     let open = |url: &Url, to| -> io::Result<_> {
-        let mut io = stream::connect_blocking((url, &to), tls, PATIENCE)?;
+        let (mut io, socket) = stream::connect_blocking((url, &to), tls, PATIENCE)?;
         io.write_all(&upgrade::request(url))?;
         io.flush()?;
         let head = client::http1::read_head(&mut io, PATIENCE)?;
-        upgrade::check_response(&head).map(|()| io)
+        upgrade::check_response(&head).map(|()| (io, socket))
     };
     let at = |url: &Url| {
         url.destinations()
@@ -156,6 +168,7 @@ mod tests {
         let others = Others::default();
         others.set(vec![Other {
             hello: OWN,
+            takes_sentinels: false,
             urls: vec![Url::parse(&url).expect("well formed")],
         }]);
         let status = Arc::new(MemberStatus::default());

@@ -10,6 +10,7 @@ use std::time::Duration;
 use engine::env::Peers;
 use engine::group::types::Members;
 use engine::ids::MemberId;
+use engine::level;
 use engine::node::cores::message::PeerMessage;
 use runtime::executor::spawn_scheduled;
 
@@ -78,6 +79,7 @@ impl Links {
             let other = |link: &Rc<Link>| Other {
                 hello: link.hello,
                 urls: link.urls.borrow().clone(),
+                takes_sentinels: members.level() >= level::WITNESSES,
             };
             others.set(links.values().map(other).collect());
         }

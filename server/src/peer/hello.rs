@@ -62,6 +62,8 @@ pub enum Lane {
     Urgent = 1,
     /// Backup heartbeats. Their sender reads nothing.
     Backup = 2,
+    /// Nothing. Its end tells of the sender's death. Since protocol 8.
+    Sentinel = 3,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,7 +185,7 @@ impl Hello {
             election_ms: fields.get_u32_le(),
             run: fields.get_u64_le(),
             oldest: fields.get_u16_le(),
-            lane: *[Lane::Bulk, Lane::Urgent, Lane::Backup]
+            lane: *[Lane::Bulk, Lane::Urgent, Lane::Backup, Lane::Sentinel]
                 .get(usize::from(fields.get_u16_le()))
                 .ok_or("unknown peer connection type")?,
         })

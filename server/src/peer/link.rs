@@ -23,6 +23,7 @@ use futures::FutureExt;
 use futures::future::{Either, select};
 use runtime::executor::spawn_scheduled;
 use runtime::timer::Sleep;
+use tokio::io::AsyncReadExt;
 
 use super::connection::Connection;
 use super::founders::Founder;
@@ -50,6 +51,9 @@ const SILENT_PINGS_MAX: u32 = 3;
 
 /// How long a process has to answer a ping when another one calls as the same member.
 const CHALLENGE_MAX: Duration = Duration::from_secs(1);
+
+/// How long a process whose sentinel has ended has to answer a ping, beyond two round trips.
+const DYING_SILENCE: Duration = Duration::from_millis(3);
 
 /// How long a bulk connection outlives its urgent one, for the last words of a member that exits.
 const LAST_WORDS_MAX: Duration = Duration::from_millis(500);
@@ -206,6 +210,23 @@ impl Link {
     pub fn report_if_unreachable(&self) {
         if self.find(|it| self.counts(it)).is_empty() {
             self.unreachable.set(self.process.get());
+            self.local.core.cluster.report_unreachable(self.hello.to);
+        }
+    }
+
+    /// Keeps a sentinel of the process `run` for as long as that has other connections. If the
+    /// sentinel ends, and those stay open but answer no ping, the process is dying.
+    pub async fn watch_sentinel(&self, run: u64, mut io: Stream) {
+        let is_gone = || self.find(|it| it.run == run).is_empty().then_some(());
+        let (mut byte, gone) = ([0], pin!(self.changed.until(is_gone)));
+        select(pin!(io.read(&mut byte)), gone).await;
+        let is_asked = |it: &Connection| it.run == run && self.counts(it) && it.lane == Lane::Urgent;
+        let (asked, asked_at) = (self.find(is_asked), self.micros());
+        asked.iter().for_each(|it| self.ping(it));
+        let round_trip = self.local.core.context().distances.to_peer(self.hello.to);
+        Sleep::new(DYING_SILENCE + 2 * round_trip.unwrap_or_default()).await;
+        let is_silent = |it: &Rc<Connection>| it.is_open() && it.last_pong.get() <= asked_at;
+        if !asked.is_empty() && asked.iter().all(is_silent) {
             self.local.core.cluster.report_unreachable(self.hello.to);
         }
     }

@@ -24,6 +24,7 @@ pub mod outbox;
 pub(crate) mod pages;
 mod redial;
 pub mod refusal;
+mod sentinel;
 pub mod split;
 pub(crate) mod stream;
 pub mod upgrade;

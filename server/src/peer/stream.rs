@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -66,31 +67,35 @@ pub async fn connect(
     })
 }
 
-/// Like [`connect`], for a thread that may block. `limit` applies to each socket operation.
+/// Like [`connect`], for a thread that may block. `limit` applies to each socket operation. Also
+/// returns a second descriptor of the socket.
 pub fn connect_blocking(
     (url, to): (&Url, &Destination),
     tls: Option<&Tls>,
     limit: Duration,
-) -> io::Result<Box<dyn Blocking>> {
-    let io: Box<dyn Blocking> = match to {
+) -> io::Result<(Box<dyn Blocking>, OwnedFd)> {
+    let (socket, io): (OwnedFd, Box<dyn Blocking>) = match to {
         Destination::Address(addr) => {
             let io = TcpStream::connect_timeout(addr, limit)?;
             io.set_nodelay(true)?;
             io.set_read_timeout(Some(limit))?;
             io.set_write_timeout(Some(limit))?;
-            Box::new(io)
+            (io.try_clone()?.into(), Box::new(io))
         }
         Destination::File(path) => {
             let io = UnixStream::from(connect_file(path)?);
             io.set_nonblocking(false)?;
             io.set_read_timeout(Some(limit))?;
             io.set_write_timeout(Some(limit))?;
-            Box::new(io)
+            (io.try_clone()?.into(), Box::new(io))
         }
     };
     Ok(match tls_for(url, tls)? {
-        Some(tls) => Box::new(tls.connect_blocking(io, url.server_name())?),
-        None => io,
+        Some(tls) => (
+            Box::new(tls.connect_blocking(io, url.server_name())?),
+            socket,
+        ),
+        None => (io, socket),
     })
 }
 
