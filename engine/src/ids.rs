@@ -62,6 +62,15 @@ id!(
     LeaseId(i64)
 );
 
+/// Tells one sending of a forwarded write from all others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WriteId {
+    /// Names the process and the core that sent it.
+    pub sender: u64,
+    /// Rises with each write of that sender.
+    pub number: std::num::NonZeroU64,
+}
+
 impl Epoch {
     /// The epoch of a term. The offset keeps it above early versions' epochs, which were log
     /// indexes.

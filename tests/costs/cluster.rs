@@ -13,6 +13,7 @@ use engine::ids::MemberId;
 use engine::limits;
 use engine::node::startup::NodeOptions;
 use engine::request::ChangeMembers;
+use engine::request::origin::Warrant;
 use engine::request::{Op, PutRequest, TxnRequest};
 use testkit::random::Random;
 use testkit::random::mix;
@@ -177,7 +178,7 @@ impl Cluster {
             })
         };
         self.run_in(self.leader(), async move {
-            core.leases.grant(1, 3600).await.unwrap();
+            core.leases.grant(1, 3600, None).await.unwrap();
             for first in (0..keys).step_by(1000) {
                 let success = (first..keys.min(first + 1000)).map(put).collect();
                 let plan = core
@@ -190,7 +191,10 @@ impl Cluster {
                         1000,
                     )
                     .unwrap();
-                core.writes.run(&plan.into(), 0).await.unwrap();
+                core.writes
+                    .run(&plan.into(), Warrant::default())
+                    .await
+                    .unwrap();
             }
         });
     }

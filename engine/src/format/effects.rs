@@ -19,8 +19,10 @@
 //! | 4 | large put: revision i64, part u32, parts u32, then a put without its tag and value |
 //! | 5 | the next piece of its value: revision i64, part u32, parts u32, length u32, bytes |
 //! | 6 | a change of users and roles: `after` i64, length u32, bytes |
+//! | 7 | no record, but the ID of the write that made the next one: sender u64, number u64 |
 //!
-//! A large put is one part, and each piece of its value is one; they follow each other.
+//! A large put is one part, and each piece of its value is one; they follow each other. A forwarded
+//! write has its ID before its change without a revision, or else before its first part.
 //!
 //! | tag | change |
 //! |---|---|
@@ -33,6 +35,7 @@ use thiserror::Error;
 pub use reader::{BatchReader, level_of};
 
 use crate::format::rope::Rope;
+use crate::ids::WriteId;
 use crate::level;
 
 pub const VERSION: u16 = 1;
@@ -50,6 +53,7 @@ const TAG_FENCE: u8 = 3;
 const TAG_LARGE: u8 = 4;
 const TAG_VALUE: u8 = 5;
 const TAG_AUTH: u8 = 6;
+const TAG_WRITE_ID: u8 = 7;
 const CHANGES_BYTES: usize = 1 + 8 + 4 + 4 + 4;
 const PUT_BYTES: usize = 1 + 4 + 8 + 8 + 8 + 4 + 4;
 pub const DELETE_BYTES: usize = 1 + 4 + 4;
@@ -211,6 +215,17 @@ impl BatchWriter {
 
     pub fn records(&self) -> usize {
         self.records as usize
+    }
+
+    /// Names the write that has made the next record, if it has an ID.
+    pub fn write_id(&mut self, id: Option<WriteId>) -> &mut Self {
+        if let Some(WriteId { sender, number }) = id {
+            self.level_min = level::WITNESSES;
+            self.bytes.put_u8(TAG_WRITE_ID);
+            self.bytes.put_u64_le(sender);
+            self.bytes.put_u64_le(number.get());
+        }
+        self
     }
 
     /// Adds one part of a transaction.

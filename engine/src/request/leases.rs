@@ -2,12 +2,13 @@
 
 use bytes::Bytes;
 
+use super::origin::Warrant;
+
 /// Revokes a lease and deletes its keys.
 #[derive(Clone, Debug)]
 pub struct RevokeLease {
     pub id: i64,
-    /// Version of the accounts that authorized the request, or 0 if it was not checked.
-    pub stamp: u64,
+    pub warrant: Warrant,
     /// The sorted keys that the caller is authorized to delete. `None` allows any.
     pub keys: Option<Vec<Bytes>>,
 }
@@ -17,7 +18,7 @@ impl RevokeLease {
     pub fn by_node(id: i64) -> Self {
         Self {
             id,
-            stamp: 0,
+            warrant: Warrant::default(),
             keys: None,
         }
     }

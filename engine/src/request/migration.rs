@@ -6,6 +6,7 @@ use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize, rancor};
 
 use crate::keys::KeyRange;
+use crate::request::origin::Warrant;
 use crate::request::txn::program::{FlatOp, Planned, ShardPlan};
 use crate::request::txn::range_reply::PENDING;
 use crate::request::{DeleteRequest, PutRequest};
@@ -102,7 +103,7 @@ impl CopiedChange {
             0 => FlatOp::Delete(DeleteRequest {
                 range: KeyRange::One(key),
                 prev_kv: false,
-                stamp: 0,
+                warrant: Warrant::default(),
             }),
             _ => FlatOp::Put(PutRequest {
                 key,

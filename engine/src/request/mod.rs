@@ -11,6 +11,7 @@ mod leases;
 mod maintenance;
 pub mod meter;
 pub mod migration;
+pub mod origin;
 pub mod presence;
 pub mod route;
 pub mod txn;
@@ -20,6 +21,7 @@ use bytes::Bytes;
 
 pub use self::leases::{Lease, RevokeLease};
 pub use self::maintenance::{Alarms, ChangeMembers, HashKv};
+use self::origin::Warrant;
 use crate::error::Error;
 use crate::event::KeyValue;
 use crate::format::rope::Rope;
@@ -183,10 +185,8 @@ pub struct PutRequest {
     pub ignore_value: bool,
     /// Keep the current lease.
     pub ignore_lease: bool,
-    /// Version of the accounts that authorized the request
-    /// ([`Permit::stamp`](crate::auth::Permit::stamp)). The request is rejected if they have
-    /// changed since. 0 skips the check.
-    pub stamp: u64,
+    /// Unused within a transaction.
+    pub warrant: Warrant,
 }
 
 /// Deletes keys, as etcd's `DeleteRangeRequest`.
@@ -196,8 +196,8 @@ pub struct DeleteRequest {
     pub range: KeyRange,
     /// Return the deleted key-value pairs.
     pub prev_kv: bool,
-    /// See `PutRequest::stamp`.
-    pub stamp: u64,
+    /// Unused within a transaction.
+    pub warrant: Warrant,
 }
 
 /// A transaction, as etcd's `TxnRequest`.

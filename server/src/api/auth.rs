@@ -66,7 +66,8 @@ impl Api {
     }
 
     async fn change_accounts(&self, change: Change, meta: &Metadata) -> Result<(), Status> {
-        Ok(self.store(meta).await?.change_accounts(change).await?)
+        let store = self.store(meta).await?;
+        Ok(store.change_accounts(change, meta.origin()).await?)
     }
 
     pub(super) async fn auth_enable(&self, body: Bytes, meta: &Metadata) -> Result<Reply, Status> {
@@ -225,7 +226,7 @@ impl Api {
             },
         };
         let change = Change::SetPassword(request.name, password);
-        store.change_accounts(change).await?;
+        store.change_accounts(change, meta.origin()).await?;
         let header = self.accounts_header();
         Ok(Reply::encode(&pb::AuthUserChangePasswordResponse {
             header,
@@ -301,7 +302,7 @@ impl Api {
         let permission = request.perm.ok_or(AuthError::NoPermissionGiven)?;
         let permission = permission::from_message(permission);
         let change = Change::GrantPermission(request.name, permission);
-        store.change_accounts(change).await?;
+        store.change_accounts(change, meta.origin()).await?;
         let header = self.accounts_header();
         Ok(Reply::encode(&pb::AuthRoleGrantPermissionResponse {
             header,

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use engine::error::Error;
 use engine::keys::KeyRange;
+use engine::request::origin::Warrant;
 use engine::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op, Order, PutRequest, RangeRequest,
     SortTarget, TxnRequest,
@@ -56,7 +57,7 @@ pub fn put(request: pb::PutRequest) -> PutRequest {
         prev_kv: request.prev_kv,
         ignore_value: request.ignore_value,
         ignore_lease: request.ignore_lease,
-        stamp: 0,
+        warrant: Warrant::default(),
     }
 }
 
@@ -64,7 +65,7 @@ pub fn delete(request: pb::DeleteRangeRequest) -> DeleteRequest {
     DeleteRequest {
         range: KeyRange::from_wire(request.key, request.range_end),
         prev_kv: request.prev_kv,
-        stamp: 0,
+        warrant: Warrant::default(),
     }
 }
 

@@ -10,6 +10,7 @@ use engine::ids::MemberId;
 use engine::node::cores::message::Position;
 use engine::node::cores::shared::alarms::ALARM_NO_SPACE;
 use engine::node::frontend::leader::LeaderCall;
+use engine::request::origin::{Logged, Origin};
 use futures::future::{Either, select};
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -33,6 +34,12 @@ pub(super) fn proposal_lost(method: Method, status: Status) -> Status {
     }
     let text = "etcdserver: request timed out, possibly due to previous leader failure";
     Status::new(Code::Unavailable, text)
+}
+
+/// Whether the call logs its origin with every change that must not be repeated. A login that is
+/// repeated leaves only an unused token. An alarm that is cleared twice is reported only once.
+pub(super) fn is_recoverable(method: Method) -> bool {
+    method.effect().is_proposal() && method != Method::Alarm
 }
 
 /// Whether the error depends on the contents of the store.
@@ -74,17 +81,27 @@ impl LeaderCall for Forwarded<'_> {
         }
     }
 
+    fn is_recoverable(&self) -> bool {
+        is_recoverable(self.method)
+    }
+
+    async fn recover(&self, logged: Logged) -> Option<Self::Reply> {
+        let reply = (self.api).recovered(self.method, self.message.clone(), logged);
+        Some((reply.await.ok()?, None))
+    }
+
     async fn run_here(&self) -> Answer {
         let answer = (self.api).dispatch_as_leader(self.method, self.message.clone(), self.meta);
         Ok((Box::pin(answer).await?, None))
     }
 
-    async fn send(&self, leader: MemberId) -> Option<Answer> {
+    async fn send(&self, leader: MemberId, origin: Option<Origin>) -> Option<Answer> {
         let (core, method) = (&self.api.core, self.method);
         let mut head = CallHead {
             method,
             credentials: self.api.credentials(self.meta),
             vouch: None,
+            origin,
         };
         if !method.effect().is_repeatable() {
             return self.links.call(leader, head, &self.message).await;
@@ -140,14 +157,19 @@ impl Api {
         }
     }
 
-    /// Handles a call on a follower or learner, forwarding it if it needs the leader.
+    /// Handles a call on a follower or learner, forwarding it if it needs the leader. The call
+    /// `was_here` if it has found this member deposed.
     pub(super) async fn route_as_follower(
         &self,
-        links: &Relay,
+        was_here: bool,
         method: Method,
         message: Bytes,
         meta: &Metadata,
     ) -> Result<Reply, Status> {
+        let links = self.links.as_ref().ok_or(Error::NoLeader)?;
+        if was_here {
+            self.core.leader.pause().await;
+        }
         if method != Method::Status {
             self.check_not_learner()?;
         }

@@ -39,7 +39,8 @@ impl Api {
 
     pub(super) async fn put(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let is_large = self.is_large(&message);
-        let request = convert::put(decode(message)?);
+        let mut request = convert::put(decode(message)?);
+        request.warrant.origin = meta.origin();
         if is_large {
             check::put(&request)?;
             return Err(self.refuse_large(meta).await.into());
@@ -50,7 +51,8 @@ impl Api {
 
     pub(super) async fn delete(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
         let is_large = self.is_large(&message);
-        let request = convert::delete(decode(message)?);
+        let mut request = convert::delete(decode(message)?);
+        request.warrant.origin = meta.origin();
         if is_large {
             check::delete(&request)?;
             return Err(self.refuse_large(meta).await.into());
@@ -73,7 +75,7 @@ impl Api {
         }?;
         let may_write = plan.may_write;
         let store = self.store(meta).await?;
-        let reply = store.txn(&plan.into()).await?;
+        let reply = store.txn(&plan.into(), meta.origin()).await?;
         if !may_write {
             self.recheck_token(&store, meta)?;
         }
@@ -107,7 +109,7 @@ impl Api {
         let revision = self
             .core
             .maintenance
-            .compact(request.revision, request.physical)
+            .compact(request.revision, request.physical, meta.origin())
             .await?;
         Ok(Reply::encode(&pb::CompactionResponse {
             header: self.pb_header(revision),

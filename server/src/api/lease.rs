@@ -16,7 +16,7 @@ impl Api {
         let lease = self
             .store(meta)
             .await?
-            .lease_grant(request.id, request.ttl)
+            .lease_grant(request.id, request.ttl, meta.origin())
             .await?;
         Ok(Reply::encode(&pb::LeaseGrantResponse {
             header: self.pb_header(lease.revision),
@@ -32,7 +32,8 @@ impl Api {
         meta: &Metadata,
     ) -> Result<Reply, Status> {
         let request: pb::LeaseRevokeRequest = decode(message)?;
-        let revision = self.store(meta).await?.lease_revoke(request.id).await?;
+        let store = self.store(meta).await?;
+        let revision = store.lease_revoke(request.id, meta.origin()).await?;
         Ok(Reply::encode(&pb::LeaseRevokeResponse {
             header: self.pb_header(revision),
         }))

@@ -25,6 +25,7 @@ mod migration;
 mod plain_write;
 mod queue;
 mod queue_watch;
+mod recovered;
 mod relay;
 pub mod removal;
 mod store;
@@ -365,34 +366,31 @@ impl Api {
         if method == Method::KvRange {
             return self.range(message, meta).await;
         }
-        if self.core.context().order.is_open() && plain_write::is_likely(self, method, &message) {
-            let staged = match plain_write::stage(self, method, &message) {
-                Some(Ok(staged)) => Some(staged),
-                None | Some(Err(Error::NoLeader)) => None,
-                Some(Err(error)) => return Err(error.into()),
+        // There are none at a sole member, and for a call that another member has forwarded.
+        let links = || self.links.as_ref().filter(|_| !self.is_alone());
+        let mut was_here = false;
+        if self.core.context().order.is_open() || links().is_none() {
+            let reign = self.core.context().status.reign();
+            let staged = plain_write::is_likely(self, method, &message)
+                .then(|| plain_write::stage(self, method, &message, None));
+            let answer = match staged.flatten() {
+                Some(Ok(staged)) => {
+                    let _waiting = Wait::Commit.begin();
+                    plain_write::respond(self, method, staged.await)
+                }
+                Some(Err(error)) => Err(error.into()),
+                None => boxed(|| self.dispatch_as_leader(method, message.clone(), meta)).await,
             };
-            if let Some(staged) = staged {
-                let _waiting = Wait::Commit.begin();
-                return plain_write::respond(self, method, staged.await);
+            if forward::is_recoverable(method) {
+                self.core.leader.count_own_write(reign, &answer);
             }
+            // After `NoLeader` the call has done nothing, so another member may run it.
+            if links().is_none() || !answer.as_ref().is_err_and(Status::is_no_leader) {
+                return answer.map_err(|it| proposal_lost(method, it));
+            }
+            was_here = true;
         }
-        let links = match &self.links {
-            Some(links) if !self.is_alone() => links,
-            // A sole member, or one that the sender of a forwarded call considers the leader.
-            _ => {
-                return boxed(|| self.dispatch_as_leader(method, message, meta))
-                    .await
-                    .map_err(|it| proposal_lost(method, it));
-            }
-        };
-        if self.core.context().order.is_open() {
-            match boxed(|| self.dispatch_as_leader(method, message.clone(), meta)).await {
-                // This node is not the leader and executed nothing, so a retry is safe.
-                Err(status) if status.is_no_leader() => {}
-                answer => return answer.map_err(|it| proposal_lost(method, it)),
-            }
-        }
-        prefetched(|| self.route_as_follower(links, method, message, meta))
+        prefetched(|| self.route_as_follower(was_here, method, message, meta))
             .await
             .map_err(|it| proposal_lost(method, it))
     }

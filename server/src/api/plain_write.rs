@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use engine::error::Error;
 use engine::node::frontend::writes::StagedPut;
+use engine::request::origin::{Origin, Warrant};
 use engine::request::{PutReply, TxnReply};
 
 use super::forward::proposal_lost;
@@ -26,20 +27,22 @@ pub(super) fn stage(
     api: &Api,
     method: Method,
     message: &Bytes,
+    origin: Option<Origin>,
 ) -> Option<Result<StagedPut, Error>> {
     let (writes, guard) = (&api.core.writes, &api.core.context().guard);
     let stamp = guard.permit_if_auth_disabled()?.stamp();
+    let warrant = Warrant { stamp, origin };
     if api.is_large(message) {
         return None;
     }
     if method == Method::KvPut {
         let mut request = convert::put(decode(message.clone()).ok()?);
-        request.stamp = stamp;
+        request.warrant = warrant;
         return writes.stage_put(&request);
     }
     let mut request = convert::txn(decode(message.clone()).ok()?);
     convert::copy_minor_values(&mut request, message.len());
-    writes.stage_swap(&writes.plan(request, api.limits.txn_ops).ok()?, stamp)
+    writes.stage_swap(&writes.plan(request, api.limits.txn_ops).ok()?, warrant)
 }
 
 /// The response to a call whose put has `ended`.

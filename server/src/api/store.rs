@@ -18,6 +18,7 @@ use engine::keys::KeyRange;
 use engine::limits::RETRIES_MAX;
 use engine::node::cores::message::Vouch;
 use engine::node::frontend::range_stream::RangeStream;
+use engine::request::origin::{Origin, Warrant};
 use engine::request::txn::plan::{FlatOp, TxnPlan};
 use engine::request::{
     DeleteReply, DeleteRequest, Lease, PutReply, PutRequest, RangeReply, RangeRequest, RevokeLease,
@@ -189,7 +190,7 @@ impl Store {
     pub async fn put(&self, mut request: PutRequest) -> Result<PutReply, Error> {
         for _ in 0..=RETRIES_MAX {
             let permit = self.permit();
-            request.stamp = permit.stamp();
+            request.warrant.stamp = permit.stamp();
             if !permit.is_auth_disabled() {
                 Box::pin(self.check_put(permit, &request)).await?;
             }
@@ -209,16 +210,13 @@ impl Store {
         Ok(())
     }
 
-    pub async fn delete(&self, request: DeleteRequest) -> Result<DeleteReply, Error> {
+    pub async fn delete(&self, mut request: DeleteRequest) -> Result<DeleteReply, Error> {
         for _ in 0..=RETRIES_MAX {
             let permit = self.permit();
             check::delete(&request)?;
             check_change(&permit, &request.range, request.prev_kv)?;
-            let request = DeleteRequest {
-                stamp: permit.stamp(),
-                ..request.clone()
-            };
-            match self.core.writes.delete(request).await {
+            request.warrant.stamp = permit.stamp();
+            match self.core.writes.delete(request.clone()).await {
                 Err(STALE_PERMIT) => {}
                 done => return done,
             }
@@ -226,13 +224,18 @@ impl Store {
         Err(STALE_TOO_OFTEN)
     }
 
-    pub async fn txn(&self, plan: &Arc<TxnPlan>) -> Result<TxnReply, Error> {
+    pub async fn txn(
+        &self,
+        plan: &Arc<TxnPlan>,
+        origin: Option<Origin>,
+    ) -> Result<TxnReply, Error> {
         for _ in 0..=RETRIES_MAX {
             let permit = match self.permit() {
                 permit if permit.is_auth_disabled() => permit,
                 _ => Box::pin(self.check_txn(plan)).await?,
             };
-            match self.core.writes.run(plan, permit.stamp()).await {
+            let stamp = permit.stamp();
+            match self.core.writes.run(plan, Warrant { stamp, origin }).await {
                 Err(STALE_PERMIT) => {}
                 // The engine does not check the stamp of a transaction that only reads.
                 Ok(reply) if !plan.may_write && !self.holds(&permit) => {
@@ -303,18 +306,24 @@ impl Store {
         Ok(Some(keys))
     }
 
-    pub async fn lease_grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
+    pub async fn lease_grant(
+        &self,
+        id: i64,
+        ttl_s: i64,
+        origin: Option<Origin>,
+    ) -> Result<Lease, Error> {
         self.check_authenticated()?;
-        self.core.leases.grant(id, ttl_s).await
+        self.core.leases.grant(id, ttl_s, origin).await
     }
 
-    pub async fn lease_revoke(&self, id: i64) -> Result<i64, Error> {
+    pub async fn lease_revoke(&self, id: i64, origin: Option<Origin>) -> Result<i64, Error> {
         for _ in 0..=RETRIES_MAX {
             let permit = self.permit();
             permit.check_authenticated()?;
+            let stamp = permit.stamp();
             let revoke = RevokeLease {
                 id,
-                stamp: permit.stamp(),
+                warrant: Warrant { stamp, origin },
                 keys: self.check_lease(&permit, Write, id).await?,
             };
             match self.core.leases.revoke(revoke).await {
@@ -366,9 +375,13 @@ impl Store {
     }
 
     /// Changes users and roles. The leader checks the caller's role.
-    pub async fn change_accounts(&self, change: Change) -> Result<(), Error> {
+    pub async fn change_accounts(
+        &self,
+        change: Change,
+        origin: Option<Origin>,
+    ) -> Result<(), Error> {
         let user = self.caller.as_ref().map(|caller| caller.user.clone());
-        self.core.accounts.change(change, user).await
+        self.core.accounts.change(change, user, origin).await
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use engine::node::cores::message::Vouch;
+use engine::request::origin::Origin;
 use http2::Field;
 
 use super::status::{Code, Status};
@@ -48,8 +49,8 @@ pub struct Metadata {
     pub certified: Option<Arc<str>>,
     /// The token's user and revision according to the forwarding member.
     pub session: Option<Box<(Arc<str>, u64)>>,
-    /// Boxed like the session, because it is rare and every call carries its metadata.
-    vouch: Option<Box<Vouch>>,
+    /// Boxed like the session, because every call carries its metadata.
+    forwarding: Option<Box<(Option<Vouch>, Option<Origin>)>>,
 }
 
 impl Metadata {
@@ -92,15 +93,21 @@ impl Metadata {
         meta
     }
 
+    /// Adds what the forwarding member has sent beside the credentials.
     #[must_use]
-    pub fn vouched(self, vouch: Option<Vouch>) -> Self {
-        let vouch = vouch.map(Box::new);
-        Self { vouch, ..self }
+    pub fn forwarded(self, vouch: Option<Vouch>, origin: Option<Origin>) -> Self {
+        let forwarding = (vouch.is_some() || origin.is_some()).then(|| Box::new((vouch, origin)));
+        Self { forwarding, ..self }
     }
 
     /// The forwarding member's word that it follows this one.
     pub fn vouch(&self) -> Option<Vouch> {
-        self.vouch.as_deref().copied()
+        self.forwarding.as_ref()?.0
+    }
+
+    /// The origin of a forwarded write.
+    pub fn origin(&self) -> Option<Origin> {
+        self.forwarding.as_ref()?.1
     }
 
     /// Parses request headers, using `now_ns` to turn `grpc-timeout` into a deadline. Rejects the

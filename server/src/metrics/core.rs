@@ -130,6 +130,15 @@ core_metrics! {
     proposals_applied: Gauge => sum "etcd_server_proposals_applied_total";
     /// Proposals that failed, as at a change of leader.
     proposals_failed: Counter => sum "etcd_server_proposals_failed_total";
+    /// Writes of this member's clients that lost their leader or their response, and were found to
+    /// have taken effect. Their clients got the response.
+    writes_recovered: Counter => sum "stoa_writes_recovered_total";
+    /// Writes of this member's clients that lost their leader or their response, and were found to
+    /// have done nothing. They went to the leader again, unless their client had left.
+    writes_resent: Counter => sum "stoa_writes_resent_total";
+    /// Writes of this member's clients that lost their leader or their response, and failed with an
+    /// unknown outcome.
+    writes_unknown: Counter => sum "stoa_writes_unknown_total";
     /// Requests that wait for a revision to be committed.
     proposals_pending: Gauge => sum "etcd_server_proposals_pending";
     /// Writes and ranges whose whole duration reached --warning-apply-duration.

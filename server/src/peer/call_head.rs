@@ -1,17 +1,22 @@
-//! The header of a forwarded call: the method, the caller's credentials and the sender's vouch.
+//! The header of a forwarded call: the method, the sender's vouch, a write's origin and the caller's
+//! credentials.
 
 use bytes::{Buf, BufMut, Bytes};
 use engine::ids::{MemberId, ShardId};
-use engine::node::cores::message::Vouch;
+use engine::node::cores::message::{Vouch, peer_wire};
+use engine::request::origin::Origin;
 
 use crate::grpc::{Credentials, Method};
 
 /// Set in the method's byte if a vouch follows it: a shard u16 and a term u64.
 const HAS_VOUCH: u8 = 0x80;
 
-const _: () = assert!(Method::ALL.len() <= HAS_VOUCH as usize);
+/// Set there if an origin follows any vouch. Since protocol 8.
+const HAS_ORIGIN: u8 = 0x40;
 
-/// By method, the header without a vouch or credentials.
+const _: () = assert!(Method::ALL.len() <= HAS_ORIGIN as usize);
+
+/// By method, the header without a vouch, an origin or credentials.
 static BARE_HEADS: [[u8; 2]; Method::ALL.len()] = {
     let (mut heads, mut method) = ([[0; 2]; _], 0);
     while method < heads.len() {
@@ -26,19 +31,24 @@ pub struct CallHead {
     pub method: Method,
     pub credentials: Credentials,
     pub vouch: Option<Vouch>,
+    pub origin: Option<Origin>,
 }
 
 impl CallHead {
-    /// One byte for the method, any vouch, and the credentials.
+    /// One byte for the method, any vouch, any origin, and the credentials.
     pub fn encode(&self) -> Bytes {
-        if self.vouch.is_none() && self.credentials == Credentials::None {
+        let flags = self.vouch.map_or(0, |_| HAS_VOUCH) | self.origin.map_or(0, |_| HAS_ORIGIN);
+        if flags == 0 && self.credentials == Credentials::None {
             return Bytes::from_static(&BARE_HEADS[self.method as usize]);
         }
         let mut head = Vec::with_capacity(self.encoded_len());
-        head.put_u8(self.method as u8 | self.vouch.map_or(0, |_| HAS_VOUCH));
+        head.put_u8(self.method as u8 | flags);
         if let Some(vouch) = self.vouch {
             head.put_u16_le(vouch.shard.0);
             head.put_u64_le(vouch.term);
+        }
+        if let Some(origin) = self.origin {
+            peer_wire::put_origin(&mut head, origin);
         }
         put_credentials(&mut head, &self.credentials);
         debug_assert!(head.len() <= self.encoded_len());
@@ -52,7 +62,7 @@ impl CallHead {
             Credentials::Certified(name) => 2 + name.len(),
             Credentials::Session { token, user, .. } => 8 + 2 + user.len() + 2 + token.len(),
         };
-        2 + self.vouch.map_or(0, |_| 2 + 8) + credentials
+        2 + self.vouch.map_or(0, |_| 2 + 8) + self.origin.map_or(0, |_| 3 * 8) + credentials
     }
 
     /// Consumes the header of a call from `member`. `None` if it is malformed.
@@ -66,8 +76,13 @@ impl CallHead {
                 term: payload.try_get_u64_le().ok()?,
             }),
         };
+        let origin = match first & HAS_ORIGIN {
+            0 => None,
+            _ => Some(peer_wire::read_origin(payload)?),
+        };
         Some(Self {
-            method: *Method::ALL.get(usize::from(first & !HAS_VOUCH))?,
+            method: *Method::ALL.get(usize::from(first & !(HAS_VOUCH | HAS_ORIGIN)))?,
+            origin,
             credentials: take_credentials(payload)?,
             vouch,
         })
@@ -131,6 +146,8 @@ fn take_text(payload: &mut Bytes) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use engine::ids::{Epoch, WriteId};
+
     use super::*;
 
     #[test]
@@ -151,7 +168,11 @@ mod tests {
                 shard,
                 term,
             });
+            let (epoch, sender, number) = (Epoch(5), 6, 7.try_into().unwrap());
+            let id = WriteId { sender, number };
+            let has_origin = !matches!(credentials, Credentials::Token(_));
             let call = CallHead {
+                origin: has_origin.then_some(Origin { id, epoch }),
                 method: Method::KvPut,
                 credentials,
                 vouch,

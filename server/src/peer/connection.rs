@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use engine::env::signal::Notify;
 use engine::error::{Error, check_response_size};
 use engine::format::standing::Standing;
 use engine::memory::{Charge, Ledger, Pressure, Purpose};
@@ -39,6 +40,7 @@ struct Awaited {
     position: Option<Position>,
     /// Makes the cache give way to the parts that may follow.
     wanted: Option<Charge>,
+    has_origin: bool,
 }
 
 pub struct Connection {
@@ -59,7 +61,9 @@ pub struct Connection {
     pub closed: Cell<Option<&'static str>>,
     /// What the other end has said of itself, until its process counts as the member.
     pub standing: Cell<Option<Box<Standing>>>,
-    /// Whether the other end's protocol version has standings.
+    /// Notified when a write with an origin is sent.
+    pub write_sent: Notify,
+    /// Whether the other end's protocol version has standings and origins.
     takes_standings: bool,
     /// Calls awaiting a response, by token.
     calls: RefCell<FxHashMap<u64, Awaited>>,
@@ -89,6 +93,7 @@ impl Connection {
             is_settled: Cell::new(false),
             last_pong: Cell::new(0),
             closed: Cell::new(None),
+            write_sent: Notify::default(),
             calls: RefCell::default(),
             last_token: Cell::new(frame::CALL_TOKEN_BITS),
         })
@@ -102,7 +107,9 @@ impl Connection {
     pub fn send_message(&self, message: PeerMessage) {
         let is_new = matches!(
             message,
-            PeerMessage::Standing(_) | PeerMessage::WentBack { .. }
+            PeerMessage::Standing(_)
+                | PeerMessage::WentBack { .. }
+                | PeerMessage::CloseWrites { .. }
         );
         if is_new && !self.takes_standings {
             return;
@@ -113,6 +120,10 @@ impl Connection {
 
     /// Forwards a call. `None` if it was not sent. Dropping the future cancels the remote call.
     pub async fn call(&self, head: CallHead, message: Bytes) -> Option<Answer> {
+        // After a downgrade, a member that lags may not know yet that the leader is of 0.5.0.
+        if head.origin.is_some() && !self.takes_standings {
+            return None;
+        }
         let token = self.last_token.get() + 1;
         self.last_token.set(token);
         if !self
@@ -130,8 +141,12 @@ impl Connection {
             bytes,
             position: None,
             wanted: None,
+            has_origin: head.origin.is_some(),
         };
         self.calls.borrow_mut().insert(token, awaited);
+        if head.origin.is_some() {
+            self.write_sent.notify();
+        }
         let _asked = CallGuard(self, token);
         // If the connection is lost, the outcome of the call is unknown.
         let lost = |_| Err(Error::LeaderChanged.into());
@@ -176,6 +191,11 @@ impl Connection {
 
     pub fn has_calls(&self) -> bool {
         !self.calls.borrow().is_empty()
+    }
+
+    /// Whether a write with an origin awaits its response.
+    pub fn has_writes(&self) -> bool {
+        self.calls.borrow().values().any(|call| call.has_origin)
     }
 
     /// Discards queued frames and fails all pending calls.

@@ -49,6 +49,11 @@ const PING_EVERY: Duration = Duration::from_secs(5);
 /// million keys is silent for seconds, and closing would lose the calls forwarded to it.
 const SILENT_PINGS_MAX: u32 = 3;
 
+/// While writes wait, a request's timeout is divided into so many intervals. The connection ends
+/// after some of them without a byte, which leaves the writes the rest to be sent again.
+const WRITE_INTERVALS: u32 = 14;
+const SILENT_WRITE_INTERVALS_MAX: u32 = 6;
+
 /// How long a process has to answer a ping when another one calls as the same member.
 const CHALLENGE_MAX: Duration = Duration::from_secs(1);
 
@@ -220,7 +225,8 @@ impl Link {
         let is_gone = || self.find(|it| it.run == run).is_empty().then_some(());
         let (mut byte, gone) = ([0], pin!(self.changed.until(is_gone)));
         select(pin!(io.read(&mut byte)), gone).await;
-        let is_asked = |it: &Connection| it.run == run && self.counts(it) && it.lane == Lane::Urgent;
+        let is_asked =
+            |it: &Connection| it.run == run && self.counts(it) && it.lane == Lane::Urgent;
         let (asked, asked_at) = (self.find(is_asked), self.micros());
         asked.iter().for_each(|it| self.ping(it));
         let round_trip = self.local.core.context().distances.to_peer(self.hello.to);
@@ -294,7 +300,12 @@ impl Link {
         .remote_handle();
         drop(spawn_scheduled(task));
         let closed = pin!(self.changed.until(|| connection.closed.get()));
-        match select(running, select(closed, pin!(self.watch(connection)))).await {
+        let (idle, busy) = (
+            pin!(self.watch(connection)),
+            pin!(self.watch_writes(connection)),
+        );
+        let silent = select(idle, busy).map(|why| why.factor_first().0);
+        match select(running, select(closed, silent)).await {
             Either::Left((error, _)) => error,
             Either::Right((why, _)) => io::Error::other(why.factor_first().0),
         }
@@ -387,9 +398,10 @@ impl Link {
         connection.is_settled.set(true);
         self.choose();
         let (mut silent, mut is_logged) = (0, connection.lane != Lane::Bulk);
+        let mut reads = 0;
         while silent < SILENT_PINGS_MAX {
             next_period(PING_EVERY, self.local.core.context().core).await;
-            let is_heard = connection.outbox.is_heard.take();
+            let is_heard = std::mem::replace(&mut reads, connection.outbox.reads.get()) != reads;
             silent = if is_heard { 0 } else { silent + 1 };
             self.ping(connection);
             if !self.counts(connection) && !std::mem::replace(&mut is_logged, true) {
@@ -403,6 +415,28 @@ impl Link {
             }
         }
         "peer stopped responding to pings"
+    }
+
+    /// Returns when a connection has gone silent while forwarded writes wait on it. Their outcome
+    /// can be found without it, so they need not wait for [`Link::watch`].
+    async fn watch_writes(&self, connection: &Connection) -> &'static str {
+        let interval = self.local.core.context().timing.request() / WRITE_INTERVALS;
+        let mut silent = 0;
+        while silent < SILENT_WRITE_INTERVALS_MAX {
+            while !connection.has_writes() {
+                silent = 0;
+                connection.write_sent.notified().await;
+            }
+            let reads = connection.outbox.reads.get();
+            Sleep::new(interval).await;
+            if connection.outbox.reads.get() == reads {
+                silent += 1;
+                self.ping(connection);
+            } else {
+                silent = 0;
+            }
+        }
+        "peer stopped responding while writes were waiting"
     }
 
     fn ping(&self, connection: &Connection) {

@@ -40,8 +40,8 @@ pub struct Outbox {
     pub counters: Arc<LinkCounters>,
     /// Whether a call has been sent, as in [`frame::take`].
     pub awaits_answers: Cell<bool>,
-    /// Set whenever bytes arrive.
-    pub is_heard: Cell<bool>,
+    /// How often bytes have arrived.
+    pub reads: Cell<u64>,
     queue: RefCell<FrameQueue>,
     /// The rest of the long responses, by token and in turn, and their size.
     long: RefCell<VecDeque<(u64, VecDeque<Bytes>)>>,
@@ -59,7 +59,7 @@ impl Outbox {
         Self {
             counters,
             awaits_answers: Cell::new(false),
-            is_heard: Cell::new(false),
+            reads: Cell::new(0),
             queue: RefCell::default(),
             long: RefCell::default(),
             long_bytes: Cell::new(0),
@@ -209,7 +209,7 @@ pub async fn run(
                     moved += bytes;
                 }
             }
-            outbox.is_heard.set(true);
+            outbox.reads.update(|reads| reads + 1);
         }
     })
     .await;

@@ -82,6 +82,15 @@ impl CallFailure for Status {
     fn is_no_leader(&self) -> bool {
         self.error() == Some(&Error::NoLeader)
     }
+
+    fn is_lost(&self) -> bool {
+        self.error() == Some(&Error::LeaderChanged)
+    }
+
+    /// Another member's status has only its code. A failed disk is an internal error.
+    fn is_unknown(&self) -> bool {
+        matches!(self.code, Code::Unavailable | Code::Internal) && !self.is_no_leader()
+    }
 }
 
 impl Status {

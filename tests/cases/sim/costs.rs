@@ -9,6 +9,7 @@ use std::time::Duration;
 use engine::env::MemoryDisk;
 use engine::keys::KeyRange;
 use engine::limits::PAGE_BYTES;
+use engine::request::origin::Warrant;
 use engine::request::route::shard_of;
 use engine::request::{RevokeLease, *};
 use futures::future::{join, join_all};
@@ -70,7 +71,7 @@ fn delete(name: &str) -> DeleteRequest {
     DeleteRequest {
         range: directory(name),
         prev_kv: true,
-        stamp: 0,
+        warrant: Warrant::default(),
     }
 }
 
@@ -164,7 +165,7 @@ fn small_prefix_and_revoke_leave_other_cores_alone() {
             sleep(SLOW).await;
             let answers = || [2, 3].map(|at: usize| cores[at].context().counts.mail.get());
             let before = answers();
-            let lease = core.leases.grant(7, 100).await.unwrap().id;
+            let lease = core.leases.grant(7, 100, None).await.unwrap().id;
             let list = RangeRequest::all(directory("a"));
             for shard in [0, 1] {
                 let put = Op::Put(PutRequest {
@@ -296,7 +297,7 @@ fn deletes_pass_transactions_that_wait_for_page_writes() {
         async |cores, disk| {
             let core = &cores[0];
             cool(core, &disk).await;
-            let lease = core.leases.grant(7, 100).await.unwrap().id;
+            let lease = core.leases.grant(7, 100, None).await.unwrap().id;
             core.writes
                 .put(&PutRequest {
                     lease,

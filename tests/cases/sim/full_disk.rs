@@ -55,7 +55,7 @@ fn full_for_a_while(seed: u64) -> usize {
                     // These may fail for lack of space, but must not hang.
                     let _ = core.maintenance.defragment().await;
                     let at = core.revision();
-                    let _ = core.maintenance.compact(at, true).await;
+                    let _ = core.maintenance.compact(at, true, None).await;
                 }
             }
             told.borrow_mut().2 += 1;

@@ -88,7 +88,7 @@ fn updates_write_no_more_on_ten_times_the_keys() {
             for _ in 0..12 {
                 fill(core, updated.by_ref().take(300), 1024).await;
                 core.maintenance
-                    .compact(core.revision(), true)
+                    .compact(core.revision(), true, None)
                     .await
                     .unwrap();
                 sleep(Duration::from_secs(2)).await;

@@ -84,7 +84,7 @@ fn put_many(world: &mut World, shape: Shape, value_bytes: usize) -> Vec<Error> {
                 let answer = core.writes.put(&put).await;
                 answers.borrow_mut().push(answer.map(|_| ()));
             }
-            let answer = core.leases.grant(0, 100).await;
+            let answer = core.leases.grant(0, 100, None).await;
             answers.borrow_mut().push(answer.map(|_| ()));
         }));
     }

@@ -35,7 +35,10 @@ fn busy_share((cores, shards): (u16, u16), beside: Beside) -> f64 {
         let running = count_operations(&disk);
         let upkeep = async {
             let maintenance = &core.maintenance;
-            maintenance.compact(core.revision(), false).await.unwrap();
+            maintenance
+                .compact(core.revision(), false, None)
+                .await
+                .unwrap();
             if beside.defragmentation {
                 maintenance.defragment().await.unwrap();
             }

@@ -7,6 +7,7 @@ use engine::env::MemoryDisk;
 use engine::format::segment::{Found, Header};
 use engine::keys::KeyRange;
 use engine::node::salvage::{Authentication, Preference, Salvage};
+use engine::request::origin::Warrant;
 use engine::request::{DeleteRequest, PutRequest};
 use tests::sim::node::{Shape, SimCore};
 use tests::sim::salvage::{Files, Keys, read, run};
@@ -41,7 +42,7 @@ async fn enable_authentication(core: &SimCore) {
         role,
         Change::Enable,
     ] {
-        core.accounts.change(change, None).await.unwrap();
+        core.accounts.change(change, None, None).await.unwrap();
     }
 }
 
@@ -55,7 +56,7 @@ fn store(segment_bytes: u64, enables_before: usize) -> Files {
     };
     on_node(shape, async move |cores, disk| {
         let core = &cores[0];
-        core.leases.grant(LEASE, 500).await.unwrap();
+        core.leases.grant(LEASE, 500, None).await.unwrap();
         core.writes.put(&put("gone", 10)).await.unwrap();
         for number in 0..SAVED + LOGGED {
             if number == enables_before {
@@ -67,12 +68,12 @@ fn store(segment_bytes: u64, enables_before: usize) -> Files {
                 let delete = DeleteRequest {
                     range,
                     prev_kv: false,
-                    stamp: 0,
+                    warrant: Warrant::default(),
                 };
                 core.writes.delete(delete).await.unwrap();
             } else if number == SAVED {
                 core.maintenance
-                    .compact(core.revision(), true)
+                    .compact(core.revision(), true, None)
                     .await
                     .unwrap();
                 core.maintenance.checkpoint_now().await.unwrap();

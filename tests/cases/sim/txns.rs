@@ -41,7 +41,7 @@ fn put_is_not_refused_in_a_branch_that_a_new_key_has_ruled_out() {
     for (lease, ignore_value) in [(0, true), (LEASE, false)] {
         on_node(shape(3, 16), async move |cores, disk| {
             let (core, key, cold) = (&cores[0], key_on(1, "k"), key_on(1, "cold"));
-            core.leases.grant(LEASE, 100).await.unwrap();
+            core.leases.grant(LEASE, 100, None).await.unwrap();
             let mut request = put(&key, 0);
             request.lease = LEASE;
             core.writes.put(&request).await.unwrap();
@@ -79,7 +79,7 @@ fn lease_is_found_by_a_transaction_that_sees_a_key_put_after_its_grant() {
         let follow = when([exists(one(&flag))], Op::Put(leased));
         let mut both = pin!(join(core.writes.txn(raise), core.writes.txn(follow)));
         assert!(timeout(SLOW / 4, both.as_mut()).await.is_err());
-        core.leases.grant(LEASE, 100).await.unwrap();
+        core.leases.grant(LEASE, 100, None).await.unwrap();
         let flags = core.reads.range(&RangeRequest::all(one(&flag))).await;
         assert_eq!(flags.unwrap().count, 0);
         assert_eq!(both.await.1.map(|it| it.succeeded), Ok::<_, Error>(true));

@@ -54,7 +54,7 @@ impl Store for SimCore {
     }
 
     async fn grant(&self, id: i64, ttl_s: i64) -> Result<Extended, Error> {
-        let lease = confirmed(self, self.leases.grant(id, ttl_s)).await?;
+        let lease = confirmed(self, self.leases.grant(id, ttl_s, None)).await?;
         Ok(Extended {
             revision: lease.revision,
             ttl_s: lease.ttl_s,
@@ -74,7 +74,7 @@ impl Store for SimCore {
     }
 
     async fn compact(&self, revision: i64, physical: bool) -> Result<(), Error> {
-        confirmed(self, self.maintenance.compact(revision, physical))
+        confirmed(self, self.maintenance.compact(revision, physical, None))
             .await
             .map(drop)
     }

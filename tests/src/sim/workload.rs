@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use engine::error::Error;
 use engine::keys::KeyRange;
+use engine::request::origin::Warrant;
 use engine::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op as TxnOp, PutRequest, RangeRequest,
     TxnRequest,
@@ -22,6 +23,9 @@ const CONTESTED: i64 = 1000 * LEASES_EACH;
 
 /// For [`Workload::draw_except`]: leaves puts, deletes and transactions that may write.
 pub const ALL_BUT_KEY_WRITES: u16 = !0b11;
+
+/// For [`Workload::draw_except`]: leaves all but compactions, checkpoints and defragmentations.
+pub const UPKEEP: u16 = 0b111 << 7;
 
 /// The errors that depend on the store's contents.
 pub const REFUSALS: [Error; 5] = [
@@ -294,7 +298,7 @@ impl Workload {
         DeleteRequest {
             range,
             prev_kv: self.random.one_in(2),
-            stamp: 0,
+            warrant: Warrant::default(),
         }
     }
 
@@ -394,7 +398,7 @@ impl Workload {
             TxnOp::Delete(DeleteRequest {
                 range,
                 prev_kv: false,
-                stamp: 0,
+                warrant: Warrant::default(),
             })
         };
         let is_empty = Compare {
@@ -449,7 +453,7 @@ impl Workload {
             4..6 => Some(TxnOp::Delete(DeleteRequest {
                 range: KeyRange::One(keys.pop()?),
                 prev_kv: self.random.one_in(2),
-                stamp: 0,
+                warrant: Warrant::default(),
             })),
             6 if depth < 2 => Some(TxnOp::Txn(Box::new(self.txn(keys, depth + 1)))),
             _ => {

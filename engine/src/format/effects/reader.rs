@@ -1,11 +1,14 @@
 //! Reads a batch of effects. Used when an entry is applied or replayed.
 
+use std::num::NonZeroU64;
+
 use bytes::Bytes;
 
 use super::{
     Broken, Change, DELETE_BYTES, Meta, Put, Record, TAG_AUTH, TAG_CHANGES, TAG_FENCE, TAG_LARGE,
-    TAG_META, TAG_VALUE, VERSION,
+    TAG_META, TAG_VALUE, TAG_WRITE_ID, VERSION,
 };
+use crate::ids::WriteId;
 
 /// Decodes a batch one record at a time. Keys and values are zero-copy slices of the batch.
 #[derive(Debug)]
@@ -15,6 +18,7 @@ pub struct BatchReader {
     left: u32,
     epoch: u64,
     level: u16,
+    write_id: Option<WriteId>,
 }
 
 /// The minimum release level required to read `batch`; 0 if any release can.
@@ -35,6 +39,7 @@ impl BatchReader {
             left: 0,
             epoch: 0,
             level: 0,
+            write_id: None,
         };
         let version = u16::from_le_bytes(reader.array("the format version")?);
         if version != VERSION {
@@ -74,6 +79,11 @@ impl BatchReader {
         self.left > 0 && self.bytes.get(self.at) == Some(&TAG_FENCE)
     }
 
+    /// The ID of the write that made the record that was read last.
+    pub fn write_id(&self) -> Option<WriteId> {
+        self.write_id
+    }
+
     /// Returns the next record, or `None` at the end of the batch.
     ///
     /// # Errors
@@ -86,6 +96,7 @@ impl BatchReader {
                 .ok_or(self.broken("the end of the batch"));
         }
         self.left -= 1;
+        self.write_id = self.read_write_id()?;
         let [tag] = self.array("a record tag")?;
         match tag {
             TAG_CHANGES => self.read_changes().map(Some),
@@ -115,6 +126,17 @@ impl BatchReader {
             }
             _ => Err(self.broken("a known record tag")),
         }
+    }
+
+    fn read_write_id(&mut self) -> Result<Option<WriteId>, Broken> {
+        if self.bytes.get(self.at) != Some(&TAG_WRITE_ID) {
+            return Ok(None);
+        }
+        self.at += 1;
+        let sender = u64::from_le_bytes(self.array("a sender")?);
+        let number = NonZeroU64::new(u64::from_le_bytes(self.array("a write's number")?));
+        let number = number.ok_or(self.broken("a write's number above 0"))?;
+        Ok(Some(WriteId { sender, number }))
     }
 
     fn read_part(&mut self) -> Result<(i64, u32, u32), Broken> {

@@ -119,7 +119,7 @@ pub(crate) async fn run(local: Rc<LocalMember>) {
         let physical = false;
         Reign::remote(context)
             .limited(0)
-            .call(async move |reign| reign.compact(revision, physical).await)
+            .call(async move |reign| reign.compact(revision, physical, None).await)
             .await
     };
     let mut compactor = Compactor::new(mode, order.settled(), now());

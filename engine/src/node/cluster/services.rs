@@ -27,6 +27,7 @@ use crate::node::cluster::local_member::LocalMember;
 use crate::node::cluster::markers;
 use crate::node::cluster::membership::Roster;
 use crate::node::cluster::membership::joining::Joining;
+use crate::node::cluster::reign::closing;
 use crate::node::cluster::scrubber::Scrubber;
 use crate::node::cluster::witnessing::Witnessing;
 use crate::node::cores::context::CoreContext;
@@ -217,7 +218,7 @@ impl Services {
                 ttl_s,
                 "granting a lost lease again"
             );
-            reign.leases.commit_grant(id, ttl_s)
+            reign.leases.commit_grant(id, ttl_s, None)
         };
         if let Err(error) = try_join_all(lost.into_iter().map(grant)).await {
             tracing::warn!(%error, "failed to grant the lost leases; the next start tries again");
@@ -265,6 +266,9 @@ impl Services {
             }
             PeerMessage::Admission { run, barriers } => self.joining.on_admission(run, barriers),
             PeerMessage::WentBack { process } => self.witnessing.on_went_back(from, process),
+            PeerMessage::CloseWrites { token, through } => {
+                reign().for_each(|reign| closing::answer(&reign.term, from, token, through));
+            }
             PeerMessage::LacksMemory => self.full_members.on_report(from),
             PeerMessage::AskMembers => self.roster.send_members(from),
             PeerMessage::Member(peer) => {

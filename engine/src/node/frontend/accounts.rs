@@ -7,6 +7,7 @@ use crate::auth::Change;
 use crate::node::cluster::reign::Reign;
 use crate::node::execution::shards::Shards;
 use crate::node::frontend::Error;
+use crate::request::origin::Origin;
 
 pub struct AccountRequests {
     shards: Rc<Shards>,
@@ -22,10 +23,15 @@ impl AccountRequests {
     ///
     /// # Errors
     /// This node is not the leader, the caller lacks the root role, or the change is invalid.
-    pub async fn change(&self, change: Change, user: Option<Arc<str>>) -> Result<(), Error> {
+    pub async fn change(
+        &self,
+        change: Change,
+        user: Option<Arc<str>>,
+        origin: Option<Origin>,
+    ) -> Result<(), Error> {
         Reign::remote(&self.shards.context)
             .limited(0)
-            .call(async move |reign| reign.accounts.change(change, user).await)
+            .call(async move |reign| reign.accounts.change(change, user, origin).await)
             .await
     }
 

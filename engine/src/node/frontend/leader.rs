@@ -1,6 +1,6 @@
-//! Gets a call to the leader, from whichever member took it. A call that may have executed is never
-//! retried: if the connection or the leadership is lost before the response, the outcome is
-//! unknown.
+//! Gets a call to the leader, from whichever member took it. A call is sent again only if it is
+//! known to have done nothing. If the connection or the leadership is lost before the response,
+//! `recovery` finds that out for a write. The outcome of any other call is then unknown.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -8,19 +8,21 @@ use std::time::Duration;
 
 use futures::future::{Either, select, try_join};
 
-use crate::env::task::{now_ns, sleep, within};
-use crate::error::Error;
+use super::recovery::{Fate, Recovery, Tracked};
+use crate::env::task::{boxed, now_ns, sleep, within};
+use crate::error::{Class, Error};
 use crate::ids::{Epoch, MemberId};
 use crate::node::cluster::reign::Reign;
-use crate::node::cores::context::CoreContext;
+use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::{Position, Vouch};
 use crate::node::execution::confirmation::Confirmation;
 use crate::node::execution::shards::Shards;
 use crate::request::connection::ConnectionId;
+use crate::request::origin::{Logged, Origin};
 use crate::request::wait::Wait;
 
 /// A call that was sent to a lost leader waits this long for another, as in etcd.
-const LEADER_MAX: Duration = Duration::from_secs(5);
+pub(super) const LEADER_MAX: Duration = Duration::from_secs(5);
 
 /// A response of the old leader may come this much later than the news of its successor, which
 /// takes another connection.
@@ -34,11 +36,25 @@ const LOOK_AGAIN_MAX: Duration = Duration::from_millis(20);
 pub trait CallFailure: From<Error> {
     /// Whether this is [`Error::NoLeader`], after which the call has done nothing.
     fn is_no_leader(&self) -> bool;
+
+    /// Whether this is [`Error::LeaderChanged`], which also stands for a lost connection.
+    fn is_lost(&self) -> bool;
+
+    /// Whether the call may have taken effect all the same.
+    fn is_unknown(&self) -> bool;
 }
 
 impl CallFailure for Error {
     fn is_no_leader(&self) -> bool {
         *self == Self::NoLeader
+    }
+
+    fn is_lost(&self) -> bool {
+        *self == Self::LeaderChanged
+    }
+
+    fn is_unknown(&self) -> bool {
+        matches!(self.class(), Class::Unknown | Class::Fatal)
     }
 }
 
@@ -52,6 +68,16 @@ pub trait LeaderCall {
         0
     }
 
+    /// Whether the call may be repeated unless the log has its origin.
+    fn is_recoverable(&self) -> bool {
+        false
+    }
+
+    /// The reply to a recoverable call that has taken effect, if it can still be made.
+    fn recover(&self, _logged: Logged) -> impl Future<Output = Option<Self::Reply>> {
+        std::future::ready(None)
+    }
+
     /// Runs the call on this node.
     fn run_here(&self) -> impl Future<Output = Result<Self::Reply, Self::Failure>>;
 
@@ -59,6 +85,7 @@ pub trait LeaderCall {
     fn send(
         &self,
         leader: MemberId,
+        origin: Option<Origin>,
     ) -> impl Future<Output = Option<Result<Self::Reply, Self::Failure>>>;
 
     /// Waits until this node's reads reflect a call that another has run.
@@ -68,17 +95,21 @@ pub trait LeaderCall {
     fn timed_out(&self) -> Self::Failure;
 }
 
+type Answer<C> = Result<<C as LeaderCall>::Reply, <C as LeaderCall>::Failure>;
+
 /// The cluster's leader as a core sees it. That may be this node.
 pub struct Leader {
     context: Rc<CoreContext>,
     confirmation: Rc<Confirmation>,
+    recovery: Rc<Recovery>,
 }
 
 impl Leader {
-    pub(super) fn new(shards: &Shards) -> Self {
+    pub(super) fn new(shards: &Rc<Shards>) -> Self {
         Self {
             context: shards.context.clone(),
             confirmation: shards.confirmation.clone(),
+            recovery: Recovery::new(shards),
         }
     }
 
@@ -155,10 +186,15 @@ impl Leader {
         let mut late = pin!(sleep(self.context.timing.request()));
         let mut interval = LOOK_AGAIN_MIN;
         loop {
-            if order.is_open() {
-                match call.run_here().await {
-                    Err(failure) if failure.is_no_leader() => {}
-                    answered => return answered,
+            let was_open = order.is_open();
+            if was_open {
+                let reign = self.context.status.reign();
+                let answer = call.run_here().await;
+                if call.is_recoverable() {
+                    self.count_own_write(reign, &answer);
+                }
+                if !answer.as_ref().is_err_and(CallFailure::is_no_leader) {
+                    return answer;
                 }
             }
 
@@ -167,22 +203,22 @@ impl Leader {
                 Some(_) => self.context.mailbox.hold(call.bytes())?,
                 None => None,
             };
-            if let Some(leader) = self.context.other_leader() {
+            if let Some(leader) = self.context.other_leader().filter(|_| !was_open) {
                 let _waiting = Wait::Leader.begin();
-                match select(pin!(call.send(leader)), pin!(self.given_up(leader))).await {
+                match self.forward(&call, leader).await {
                     // The target is no longer, or not yet, the leader.
-                    Either::Left((Some(Err(failure)), _)) if failure.is_no_leader() => {}
-                    Either::Left((Some(answer), _)) => {
+                    Some(Err(failure)) if failure.is_no_leader() => {}
+                    Some(answer) => {
                         if let Ok(reply) = &answer {
                             // A member that lags far behind responds anyway at the deadline.
                             select(pin!(call.wait_visible(reply)), late.as_mut()).await;
                         }
                         return answer;
                     }
-                    Either::Left((None, _)) => {}
-                    Either::Right((error, _)) => return Err(error.into()),
+                    None => {}
                 }
             }
+            // A call whose client has left ends in this wait, as in `pause`.
             let _waiting = Wait::Election.begin();
             let leader = self.context.status.leader();
             // A member that lags leaves the wait for a leader to the others.
@@ -200,6 +236,83 @@ impl Leader {
                 Either::Right(_) => return Err(call.timed_out()),
             };
         }
+    }
+
+    /// Waits before a call that did nothing here goes to another leader. A call whose client has
+    /// left, or whose deadline has passed, is dropped in this wait.
+    pub async fn pause(&self) {
+        let _waiting = Wait::Election.begin();
+        sleep(LOOK_AGAIN_MIN).await;
+    }
+
+    /// Counts how a write of this member's own client has ended, if it has outlasted `reign`.
+    pub fn count_own_write<T>(&self, reign: Option<u64>, answer: &Result<T, impl CallFailure>) {
+        if self.context.status.reign() == reign {
+            return;
+        }
+        let counts = &self.context.counts;
+        match answer {
+            Ok(_) => counts::add(&counts.writes_recovered, 1),
+            Err(failure) if failure.is_no_leader() => counts::add(&counts.writes_resent, 1),
+            Err(failure) => counts::add(&counts.writes_unknown, failure.is_unknown().into()),
+        }
+    }
+
+    /// Sends `call` once. `None` if it has done nothing, and never will.
+    async fn forward<C: LeaderCall>(&self, call: &C, leader: MemberId) -> Option<Answer<C>> {
+        let tracked = call.is_recoverable().then(|| self.recovery.track(leader));
+        let Some(write) = tracked.flatten() else {
+            let answer = pin!(call.send(leader, None));
+            let answer = match select(answer, pin!(self.given_up(leader))).await {
+                Either::Left((answer, _)) => answer?,
+                Either::Right((error, _)) => Err(error.into()),
+            };
+            let is_unknown =
+                call.is_recoverable() && answer.as_ref().is_err_and(C::Failure::is_lost);
+            counts::add(&self.context.counts.writes_unknown, is_unknown.into());
+            return Some(answer);
+        };
+        let ended = {
+            let answer = pin!(call.send(leader, Some(write.origin)));
+            match select(answer, pin!(write.fate_at_failover())).await {
+                Either::Left((Some(Err(failure)), _)) if failure.is_unknown() => {
+                    Either::Left(failure)
+                }
+                Either::Left((answer, _)) => return answer,
+                Either::Right((fate, _)) => Either::Right(fate),
+            }
+        };
+        boxed(|| self.recover(call, &write, ended)).await
+    }
+
+    /// Ends a write that has `ended` in a failure which leaves its outcome open, or at a failover.
+    async fn recover<C: LeaderCall>(
+        &self,
+        call: &C,
+        write: &Tracked<'_>,
+        ended: Either<C::Failure, Fate>,
+    ) -> Option<Answer<C>> {
+        let (failure, fate) = match ended {
+            Either::Left(failure) => (failure, write.fate().await),
+            Either::Right(fate) => (Error::LeaderChanged.into(), fate),
+        };
+        let counts = &self.context.counts;
+        let answer = match fate {
+            Ok(None) if failure.is_lost() || write.has_epoch_ended() => {
+                counts::add(&counts.writes_resent, 1);
+                return None;
+            }
+            // The leader stays, and would fail it again.
+            Ok(None) => return Some(Err(failure)),
+            Ok(Some(logged)) => call.recover(logged).await.ok_or(failure),
+            Err(error) if failure.is_lost() => Err(error.into()),
+            Err(_) => Err(failure),
+        };
+        match answer {
+            Ok(_) => counts::add(&counts.writes_recovered, 1),
+            Err(_) => counts::add(&counts.writes_unknown, 1),
+        }
+        Some(answer)
     }
 
     /// Resolves once no response from `leader` can be expected: soon after another member became

@@ -15,6 +15,7 @@ use crate::node::cores::message::Vouch;
 use crate::node::execution::shards::Shards;
 use crate::node::frontend::quota;
 use crate::request::budget::Demand;
+use crate::request::origin::Origin;
 use crate::request::{Lease, RevokeLease, check};
 
 /// What a lease takes in the response that lists all.
@@ -38,12 +39,12 @@ impl Leases {
     ///
     /// # Errors
     /// The TTL is too large, the id exists, or the store is out of space.
-    pub async fn grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
+    pub async fn grant(&self, id: i64, ttl_s: i64, origin: Option<Origin>) -> Result<Lease, Error> {
         quota::check(&self.shards, check::LEASE_COST_BYTES).await?;
         self.context.alarms.check_writable()?;
         Reign::remote(&self.context)
             .limited(0)
-            .call(async move |reign| reign.leases.grant(id, ttl_s).await)
+            .call(async move |reign| reign.leases.grant(id, ttl_s, origin).await)
             .await
     }
 

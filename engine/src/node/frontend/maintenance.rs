@@ -21,6 +21,7 @@ use crate::request::HashKv;
 use crate::request::budget::{Demand, Grant};
 use crate::request::cost::ReadCost;
 use crate::request::migration::{Piece, StandbyState};
+use crate::request::origin::Origin;
 
 /// etcd's `StatusResponse`, without versions.
 #[derive(Clone, Debug, Default)]
@@ -144,11 +145,26 @@ impl Maintenance {
     ///
     /// # Errors
     /// `revision` is already compacted or in the future.
-    pub async fn compact(&self, revision: i64, physical: bool) -> Result<i64, Error> {
+    pub async fn compact(
+        &self,
+        revision: i64,
+        physical: bool,
+        origin: Option<Origin>,
+    ) -> Result<i64, Error> {
         self.context.alarms.check_writable()?;
         Reign::remote(&self.context)
             .limited(0)
-            .call(async move |reign| reign.compact(revision, physical).await)
+            .call(async move |reign| reign.compact(revision, physical, origin).await)
+            .await
+    }
+
+    /// Waits as [`Maintenance::compact`] does, for a compaction that this member has applied.
+    ///
+    /// # Errors
+    /// Too many requests are in flight, or the node is stopping.
+    pub async fn wait_for_compaction(&self, revision: i64, physical: bool) -> Result<(), Error> {
+        self.services()
+            .call(async move |it| it.compactions.wait_for(revision, physical).await)
             .await
     }
 

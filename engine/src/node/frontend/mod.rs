@@ -16,6 +16,7 @@ mod obstacles;
 mod quota;
 pub mod range_stream;
 pub mod reads;
+mod recovery;
 pub mod watches;
 pub mod writes;
 

@@ -16,13 +16,14 @@ use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::{Reply, RunTxn, WaitForRoom, Written, size};
 use crate::node::execution::shards::Shards;
 use crate::node::execution::write::participant::Participant;
-use crate::node::execution::write::{across, here};
+use crate::node::execution::write::{across, here, replay};
 use crate::node::frontend::heavy::{self, with_permit};
 use crate::node::frontend::quota;
 use crate::node::frontend::reads::Reads;
 use crate::node::options::Limits;
 use crate::request::budget::{Demand, Grant};
 use crate::request::cost::{ReadCost, may_be_large};
+use crate::request::origin::Warrant;
 use crate::request::route::{ShardList, shard_of};
 use crate::request::txn::job::{Deletes, Halt, WriteLimits};
 use crate::request::txn::plan::{FlatOp, Invalid, TxnPlan};
@@ -42,6 +43,15 @@ impl Future for StagedPut {
         let answer = Pin::new(&mut self.0).poll(cx);
         answer.map(|answer| PutReply::restore(answer?))
     }
+}
+
+/// Why a plan is evaluated.
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// To take effect. `yields` is as in [`WriteLimits`].
+    Run { warrant: Warrant, yields: bool },
+    /// For the response alone. It has taken effect at this revision.
+    Replay(i64),
 }
 
 /// Runs the puts, deletes and transactions of a core's clients.
@@ -121,20 +131,22 @@ impl Writes {
     /// The errors of etcd; see [`Error`].
     pub async fn put(&self, request: &PutRequest) -> Result<PutReply, Error> {
         self.check_put(request).await?;
-        if self.follows_accounts(request.stamp) {
-            return Box::pin(self.put_as_txn(request)).await;
+        if self.follows_accounts(request.warrant.stamp) {
+            let (warrant, yields) = (request.warrant, true);
+            let purpose = Purpose::Run { warrant, yields };
+            return Box::pin(self.put_as_txn(request.clone(), purpose)).await;
         }
         let shard = shard_of(&request.key, self.context.shards);
         let _waiting = Wait::Commit.begin();
         self.shards.ask(shard, request.clone()).await
     }
 
-    async fn put_as_txn(&self, request: &PutRequest) -> Result<PutReply, Error> {
+    async fn put_as_txn(&self, request: PutRequest, purpose: Purpose) -> Result<PutReply, Error> {
         let plan = TxnPlan {
-            bytes: check::put_cost(request) as usize,
-            ..TxnPlan::of_ops([FlatOp::Put(request.clone())], self.context.shards)
+            bytes: check::put_cost(&request) as usize,
+            ..TxnPlan::of_ops([FlatOp::Put(request)], self.context.shards)
         };
-        let mut reply = self.change(&Arc::new(plan), request.stamp, true).await?;
+        let mut reply = self.change(&Arc::new(plan), purpose).await?;
         match reply.responses.pop() {
             Some(OpReply::Put(reply)) => Ok(reply),
             other => Err(Error::Internal(format!("a put ended in {other:?}"))),
@@ -159,14 +171,14 @@ impl Writes {
     pub fn stage_put(&self, request: &PutRequest) -> Option<Result<StagedPut, Error>> {
         check::put(request).ok()?;
         let cost = check::put_cost(request);
-        self.stage(None, request, request.stamp, (cost, cost as usize))
+        self.stage(None, request, request.warrant, (cost, cost as usize))
     }
 
     /// The same for a transaction that compares one key and puts it, if its compare holds.
     /// [`TxnReply::of_swap`] makes its reply.
-    pub fn stage_swap(&self, plan: &TxnPlan, stamp: u64) -> Option<Result<StagedPut, Error>> {
+    pub fn stage_swap(&self, plan: &TxnPlan, warrant: Warrant) -> Option<Result<StagedPut, Error>> {
         let (compare, put) = plan.as_swap()?;
-        let staged = self.stage(Some(compare), put, stamp, (plan.quota_bytes, plan.bytes))?;
+        let staged = self.stage(Some(compare), put, warrant, (plan.quota_bytes, plan.bytes))?;
         counts::add(&self.context.counts.txns, 1);
         Some(staged)
     }
@@ -175,7 +187,7 @@ impl Writes {
         &self,
         compare: Option<&Compare>,
         put: &PutRequest,
-        stamp: u64,
+        warrant: Warrant,
         (quota_bytes, bytes): (u64, usize),
     ) -> Option<Result<StagedPut, Error>> {
         let context = &self.context;
@@ -187,7 +199,7 @@ impl Writes {
             Ok(channel) => channel,
             Err(error) => return Some(Err(error)),
         };
-        match here::put_at_once(shard, compare, put, stamp)? {
+        match here::put_at_once(shard, compare, put, warrant)? {
             Ok(reply) => (context.settler).respond_at(reply.revision, responder, reply.erase()),
             Err(Error::KeyNotFound | Error::LeaseNotFound) => return None,
             Err(error) => return Some(Err(error)),
@@ -202,18 +214,22 @@ impl Writes {
     pub async fn delete(&self, request: DeleteRequest) -> Result<DeleteReply, Error> {
         check::delete(&request)?;
         self.context.alarms.check_writable()?;
-        let (bytes, stamp) = (size::alone(&request.range), request.stamp);
         let yields = matches!(request.range, KeyRange::One(_)) || self.context.shards == 1;
+        let warrant = request.warrant;
+        let purpose = Purpose::Run { warrant, yields };
+        self.delete_as_txn(request, purpose).await
+    }
+
+    async fn delete_as_txn(
+        &self,
+        request: DeleteRequest,
+        purpose: Purpose,
+    ) -> Result<DeleteReply, Error> {
         let plan = TxnPlan {
-            bytes,
+            bytes: size::alone(&request.range),
             ..TxnPlan::of_ops([FlatOp::Delete(request)], self.context.shards)
         };
-        match self
-            .change(&Arc::new(plan), stamp, yields)
-            .await?
-            .responses
-            .pop()
-        {
+        match self.change(&Arc::new(plan), purpose).await?.responses.pop() {
             Some(OpReply::Delete(reply)) => Ok(reply),
             other => Err(Error::Internal(format!("a delete ended in {other:?}"))),
         }
@@ -223,22 +239,64 @@ impl Writes {
     #[cfg(any(test, feature = "testing"))]
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnReply, Error> {
         match self.plan(request, self.txn_ops_max) {
-            Ok(plan) => self.run(&Arc::new(plan), 0).await,
+            Ok(plan) => self.run(&Arc::new(plan), Warrant::default()).await,
             Err(invalid) => Err(self.refuse(invalid).await),
         }
     }
 
-    /// Runs a transaction. If it may write, `stamp` is checked as that of a [`PutRequest`].
+    /// Runs a transaction. The `warrant` is checked only if it may write.
     ///
     /// # Errors
     /// The errors of etcd; see [`Error`].
-    pub async fn run(&self, plan: &Arc<TxnPlan>, stamp: u64) -> Result<TxnReply, Error> {
+    pub async fn run(&self, plan: &Arc<TxnPlan>, warrant: Warrant) -> Result<TxnReply, Error> {
         counts::add(&self.context.counts.txns, 1);
         if !plan.may_write {
             return Box::pin(self.reads.read_txn(plan.clone())).await;
         }
         self.check_txn(plan).await?;
-        self.change(plan, stamp, true).await
+        self.change(
+            plan,
+            Purpose::Run {
+                warrant,
+                yields: true,
+            },
+        )
+        .await
+    }
+
+    /// The reply to a transaction that has taken effect at the settled `revision`.
+    ///
+    /// # Errors
+    /// The revision before is compacted, or there is no memory for what the transaction read.
+    pub async fn replay(&self, plan: TxnPlan, revision: i64) -> Result<TxnReply, Error> {
+        self.change(&Arc::new(plan), Purpose::Replay(revision))
+            .await
+    }
+
+    /// The same for a put.
+    ///
+    /// # Errors
+    /// See [`Writes::replay`].
+    pub async fn replay_put(&self, request: PutRequest, revision: i64) -> Result<PutReply, Error> {
+        match request.prev_kv {
+            true => self.put_as_txn(request, Purpose::Replay(revision)).await,
+            false => Ok(PutReply {
+                revision,
+                prev: None,
+            }),
+        }
+    }
+
+    /// The same for a delete.
+    ///
+    /// # Errors
+    /// See [`Writes::replay`].
+    pub async fn replay_delete(
+        &self,
+        request: DeleteRequest,
+        revision: i64,
+    ) -> Result<DeleteReply, Error> {
+        self.delete_as_txn(request, Purpose::Replay(revision)).await
     }
 
     /// Estimates the cost of the reads within a write.
@@ -248,13 +306,11 @@ impl Writes {
         Ok(cost)
     }
 
-    /// `yields` is as in [`WriteLimits`].
-    async fn change(
-        &self,
-        plan: &Arc<TxnPlan>,
-        stamp: u64,
-        yields: bool,
-    ) -> Result<TxnReply, Error> {
+    async fn change(&self, plan: &Arc<TxnPlan>, purpose: Purpose) -> Result<TxnReply, Error> {
+        let (warrant, yields, replays_at) = match purpose {
+            Purpose::Run { warrant, yields } => (warrant, yields, None),
+            Purpose::Replay(revision) => (Warrant::default(), false, Some(revision - 1)),
+        };
         let (mut cost, mut was_stale, bytes) = (ReadCost::default(), false, plan.bytes);
         // An estimate takes a visit to each shard. So a write first tries without one, and its
         // shards divide the budget.
@@ -266,7 +322,7 @@ impl Writes {
             Deletes::Plan
         };
         for _ in 0..WRITE_ATTEMPTS_MAX {
-            let follows_accounts = self.follows_accounts(stamp);
+            let follows_accounts = self.follows_accounts(warrant.stamp);
             let shards: ShardList = match was_stale || deletes == Deletes::Skip || follows_accounts
             {
                 true => self.shards.ids().collect(),
@@ -281,10 +337,11 @@ impl Writes {
                 defers_values: shards.len() > 1,
                 deletes,
                 follows_accounts,
+                replays_at,
             };
             let txn = RunTxn {
                 plan: plan.clone(),
-                stamp,
+                warrant,
                 shards,
                 limits,
             };
@@ -359,6 +416,9 @@ async fn attempt_large(
 
 async fn attempt(own: &Participant, txn: RunTxn) -> Result<Written, Error> {
     let (shards, context) = (&own.shards, &own.shards.context);
+    if let Some(base) = txn.limits.replays_at {
+        return Ok(Box::pin(replay::run(shards, &txn, base)).await);
+    }
     let core = txn
         .shards
         .first()

@@ -19,6 +19,7 @@ use crate::node::shard::store::Buffer;
 use crate::node::shard::upkeep::coverage::Coverage;
 use crate::node::shard::writer::add_to_store;
 use crate::node::shard::{Group, LargePut, Lead};
+use crate::request::origin::Logged;
 use crate::watch::Part;
 
 pub(crate) struct Applier {
@@ -169,12 +170,18 @@ impl Applier {
     /// Stages and publishes a committed batch that was not staged locally.
     fn follow(self: &Rc<Self>, mut reader: BatchReader, at: LogId) -> Result<bool, Broken> {
         let mut records = Vec::with_capacity(reader.records() as usize);
+        let (origins, mut own) = (&self.data.context.origins, Vec::new());
         while let Some(record) = reader.next_record()? {
+            let id = reader.write_id().filter(|id| origins.is_own(*id));
+            own.extend(id.and_then(|id| Some((id, logged(&record)?))));
             records.push(record);
         }
         let (floor, epoch) = self.floor.get();
         if Epoch(reader.epoch()) >= epoch && !self.has_room(&records) {
             return Ok(false);
+        }
+        for (id, logged) in own {
+            origins.note(id, logged);
         }
         let (mut last, buffer) = (None, buffer_of(&records, reader.bytes()));
         let (mut events, mut parts) = (Vec::new(), Vec::with_capacity(records.len()));
@@ -359,6 +366,19 @@ fn has_puts(record: &Record) -> bool {
         } => true,
         _ => false,
     }
+}
+
+/// What `record` says of the write that made it.
+fn logged(record: &Record) -> Option<Logged> {
+    let (revision, lease) = match *record {
+        Record::Meta {
+            after,
+            meta: Meta::Grant { id, ttl_s },
+        } => (after, Some((id, ttl_s))),
+        Record::Meta { after, .. } => (after, None),
+        _ => (revision_of(record)?, None),
+    };
+    Some(Logged { revision, lease })
 }
 
 fn revision_of(record: &Record) -> Option<i64> {

@@ -84,6 +84,8 @@ pub struct Evaluation<'a> {
     previous: Option<usize>,
     /// Limited ranges leave their values unread.
     defers_values: bool,
+    /// The revision whose state the write finds: [`HEAD`], except in a replay.
+    base: i64,
 }
 
 impl<'a> Evaluation<'a> {
@@ -102,6 +104,7 @@ impl<'a> Evaluation<'a> {
             own: BTreeMap::new(),
             previous,
             defers_values: false,
+            base: HEAD,
         }
     }
 
@@ -110,6 +113,12 @@ impl<'a> Evaluation<'a> {
             defers_values,
             ..self
         }
+    }
+
+    /// Evaluates at a settled revision, if there is one, and so takes every lease to exist.
+    pub fn replaying(self, at: Option<i64>) -> Self {
+        let base = at.unwrap_or(HEAD);
+        Self { base, ..self }
     }
 
     /// Returns this shard's verdict on each compare. `concerns` tells by a compare's number whether
@@ -142,7 +151,7 @@ impl<'a> Evaluation<'a> {
         let mut verdict = Verdict::Absent;
         let index = &self.store.index;
         let most = self.effort.keys_left();
-        let looked = index.scan_upto(&compare.range, HEAD, most, |_, version| {
+        let looked = index.scan_upto(&compare.range, self.base, most, |_, version| {
             if satisfies(compare, &fields(&[], version, &[])) {
                 verdict = Verdict::Holds;
                 return ControlFlow::Continue(());
@@ -171,7 +180,7 @@ impl<'a> Evaluation<'a> {
         let (mut last, mut noted) = (None, Vec::new());
         let mut is_whole = true;
         let keys = effort.keys_left();
-        let looked = index.scan_upto(&compare.range, HEAD, keys, |key, version| {
+        let looked = index.scan_upto(&compare.range, self.base, keys, |key, version| {
             verdict = Verdict::Holds;
             if !seen.holds(key, version) {
                 let value = store.value(version, Access::List);
@@ -278,16 +287,13 @@ impl<'a> Evaluation<'a> {
 
     /// etcd's precheck of a put, against the state before the transaction.
     fn check_put(&self, number: usize, request: &PutRequest) -> Result<(), Stop> {
-        let lease_exists = self.store.admit_lease(request.lease, self.shard);
+        let lease_exists = self.base != HEAD || self.store.admit_lease(request.lease, self.shard);
         put::check(request, lease_exists, || self.live(&request.key).is_some())
             .map_err(|error| Stop::Refused(number, error))
     }
 
     fn live(&self, key: &[u8]) -> Option<Cow<'a, Version>> {
-        self.store
-            .index
-            .newest(key)
-            .filter(|version| !version.is_delete())
+        self.store.index.at(key, self.base)
     }
 
     /// Requests the page of a key's current value if watchers need previous values.

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use futures::channel::oneshot;
 
 use crate::format::effects::{BatchWriter, Change, Meta, Put, change_bytes, put_bytes};
-use crate::ids::Revision;
+use crate::ids::{Revision, WriteId};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, PART_CHANGES_MAX, VALUE_PIECE_BYTES};
 use crate::node::cores::message::PendingMeta;
 use crate::node::cores::shared::writes::SentPart;
@@ -66,18 +66,19 @@ impl Head {
     pub fn part(
         &mut self,
         revision: i64,
-        part: u32,
-        parts: u32,
+        (part, parts): (u32, u32),
+        write_id: Option<WriteId>,
         changes: &[Change],
         events: Option<Part>,
     ) {
         if let [change] = changes
             && let Some(put) = large(change)
         {
-            return self.large(revision, (part, parts), change, put, events);
+            return self.large(revision, (part, parts), write_id, change, put, events);
         }
         let bytes = changes.iter().map(change_bytes).sum();
         self.batch(bytes)
+            .write_id(write_id)
             .changes(revision, part, parts, changes.iter());
         self.last_changes += changes.len();
         self.staged.push_back(Staged::Part {
@@ -93,6 +94,7 @@ impl Head {
         &mut self,
         revision: i64,
         (part, parts): (u32, u32),
+        write_id: Option<WriteId>,
         change: &Change,
         put: &Put,
         events: Option<Part>,
@@ -102,8 +104,12 @@ impl Head {
             events,
         };
         let key_bytes = change_bytes(change) - put.value.len();
-        self.batch(key_bytes)
-            .large(revision, (part, parts), change, put.value.len() as u32);
+        self.batch(key_bytes).write_id(write_id).large(
+            revision,
+            (part, parts),
+            change,
+            put.value.len() as u32,
+        );
         self.staged.push_back(staged(events));
         for (part, piece) in (part + 1..).zip(put.value.chunks(VALUE_PIECE_BYTES)) {
             self.batch(piece.len() + VALUE_PIECE_HEAD)
@@ -122,8 +128,16 @@ impl Head {
     }
 
     /// Adds a change without a revision. `done` is signaled once it is applied.
-    pub fn meta(&mut self, after: i64, meta: Meta, done: Option<oneshot::Sender<()>>) {
-        self.batch(meta.encoded_len()).meta(after, &meta);
+    pub fn meta(
+        &mut self,
+        after: i64,
+        meta: Meta,
+        write_id: Option<WriteId>,
+        done: Option<oneshot::Sender<()>>,
+    ) {
+        self.batch(meta.encoded_len())
+            .write_id(write_id)
+            .meta(after, &meta);
         let pending = PendingMeta { after, meta, done };
         self.staged.push_back(Staged::Meta(pending));
         self.wake();

@@ -69,6 +69,7 @@ impl Proposer {
         let (mut batch, mut next) = (BatchWriter::new(), Some(first));
         while let Some(Batch::Deletes(revision, sent)) = next {
             let deletes = self.data.store.borrow().deletes(&sent.entries);
+            batch.write_id(sent.write_id);
             batch.changes(revision, sent.part, sent.parts, deletes.iter());
             next = self.head.borrow_mut().more_deletes(&batch);
         }

@@ -32,7 +32,7 @@ fn random_puts_end_alike_alone_as_swaps_and_in_transactions() {
     let [alone, swapped, planned] = [None, Some(1), Some(0)].map(|compares| {
         let [node] = cluster();
         let core = &node.cores[0];
-        run(core.leases.grant(1, 600)).unwrap();
+        run(core.leases.grant(1, 600, None)).unwrap();
         let mut random = testkit::random::Random(1);
         let outcomes = (0..300).map(|number| {
             let ignore_value = random.one_in(3);

@@ -16,7 +16,7 @@ use crate::env::turn;
 use crate::error::Limit;
 use crate::event::KeyValue;
 use crate::format::effects::{Change, Meta, Put};
-use crate::ids::ShardId;
+use crate::ids::{ShardId, WriteId};
 use crate::limits::PAGE_BYTES;
 use crate::mvcc::Version;
 use crate::mvcc::pages::Access;
@@ -30,6 +30,7 @@ use crate::node::shard::evaluate::{HEAD, conclude_pairs};
 use crate::node::shard::head::Head;
 use crate::node::shard::store::{Buffer, Wanted, pair};
 use crate::node::shard::{admission, head, put};
+use crate::request::origin::Warrant;
 use crate::request::txn::range_reply::PENDING;
 use crate::request::{Compare, PutReply, PutRequest};
 use crate::watch::{EventBatch, Part};
@@ -58,7 +59,7 @@ impl Writer {
 
     /// The hot path: no list of operations is built.
     pub(super) fn put(&self, request: &PutRequest) -> Result<PutReply, Stop> {
-        let reply = self.put_if(None, request)?;
+        let reply = self.put_if(None, request, request.warrant)?;
         Ok(reply.expect("there is no compare to fail"))
     }
 
@@ -67,6 +68,7 @@ impl Writer {
         &self,
         compare: Option<&Compare>,
         request: &PutRequest,
+        warrant: Warrant,
     ) -> Result<Option<PutReply>, Stop> {
         if self.has_backlog() {
             return Err(Stop::Missing(Vec::new()));
@@ -78,14 +80,14 @@ impl Writer {
             if compare.is_some_and(|compare| !conclude_pairs(compare, pairs)) {
                 return Ok(None);
             }
-            self.plan_put(request, before.as_deref())?
+            self.plan_put(request, warrant, before.as_deref())?
         };
-        let revision = self.commit_put(&request.key, put);
+        let revision = self.commit_put(&request.key, put, warrant.id());
         Ok(Some(PutReply { revision, prev }))
     }
 
     /// Stages a put at the next revision, and returns that.
-    fn commit_put(&self, key: &Bytes, put: Put) -> i64 {
+    fn commit_put(&self, key: &Bytes, put: Put, write_id: Option<WriteId>) -> i64 {
         let context = &self.data.context;
         let (parts, creates) = (
             head::parts_of_put(key.len(), put.value.len()),
@@ -113,10 +115,11 @@ impl Writer {
                     parts,
                     changes: vec![change],
                     entries: Vec::new(),
+                    write_id,
                 },
             );
         } else {
-            self.stage(revision, 0, parts, &mut [change]);
+            self.stage(revision, (0, parts), write_id, &mut [change]);
         }
         if creates {
             self.data.store.borrow_mut().index.unlist(key);
@@ -128,12 +131,13 @@ impl Writer {
     fn plan_put(
         &self,
         request: &PutRequest,
+        warrant: Warrant,
         before: Option<&Version>,
     ) -> Result<(Put, Option<KeyValue>), Stop> {
         let context = &self.data.context;
         let store = self.data.store.borrow();
         let refuse = |error| Stop::Refused(0, error);
-        context.check_stamp(request.stamp).map_err(refuse)?;
+        context.check_warrant(warrant).map_err(refuse)?;
         let lease_exists = store.admit_lease(request.lease, self.data.id);
         let reads_value = put::reads_value(request);
         let is_watched = context.watchers.interest_of_any() == Interest::Previous;
@@ -219,7 +223,8 @@ impl Writer {
 
     fn stage_now(&self, revision: i64, mut sent: SentPart) {
         if sent.entries.is_empty() {
-            return self.stage(revision, sent.part, sent.parts, &mut sent.changes);
+            let part = (sent.part, sent.parts);
+            return self.stage(revision, part, sent.write_id, &mut sent.changes);
         }
         counts::add(
             &self.data.context.counts.multi_part,
@@ -235,7 +240,13 @@ impl Writer {
             .shrink_cache(self.data.context.clock.now_ns());
     }
 
-    fn stage(&self, revision: i64, part: u32, parts: u32, changes: &mut [Change]) {
+    fn stage(
+        &self,
+        revision: i64,
+        (part, parts): (u32, u32),
+        write_id: Option<WriteId>,
+        changes: &mut [Change],
+    ) {
         for put in changes.iter_mut().filter_map(|change| change.put.as_mut()) {
             if put.create_revision == PENDING {
                 put.create_revision = revision;
@@ -249,17 +260,25 @@ impl Writer {
         let events = events.map(Part::from);
         self.head
             .borrow_mut()
-            .part(revision, part, parts, changes, events);
+            .part(revision, (part, parts), write_id, changes, events);
     }
 
     /// Adds a change without a revision to group 0's next batch.
-    pub fn propose_meta(&self, after: i64, meta: Meta, done: oneshot::Sender<()>) {
+    pub fn propose_meta(
+        &self,
+        after: i64,
+        meta: Meta,
+        write_id: Option<WriteId>,
+        done: oneshot::Sender<()>,
+    ) {
         assert_eq!(
             self.data.id,
             ShardId(0),
             "only group 0 carries changes without a revision"
         );
-        self.head.borrow_mut().meta(after, meta, Some(done));
+        self.head
+            .borrow_mut()
+            .meta(after, meta, write_id, Some(done));
     }
 }
 

@@ -98,6 +98,8 @@ pub struct WriteLimits {
     pub deletes: Deletes,
     /// Its revision gets a part in log 0, behind a change of the accounts.
     pub follows_accounts: bool,
+    /// The write has taken effect, and is evaluated at this revision for its response alone.
+    pub replays_at: Option<i64>,
 }
 
 /// What the shards do with [`Work::separable_deletes`].

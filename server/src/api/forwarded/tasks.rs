@@ -57,11 +57,13 @@ impl Tasks {
             let _reservation = reservation;
             let (method, meta) = (
                 head.method,
-                Metadata::of(head.credentials).vouched(head.vouch),
+                Metadata::of(head.credentials).forwarded(head.vouch, head.origin),
             );
             turn::name_call(method.name());
             let answer = pin!(api.dispatch_as_leader(method, message, &meta));
             let answered = match select(answer, canceled).await {
+                // The sender looks for the outcome in the log.
+                Either::Left((answered, _)) if meta.origin().is_some() => answered,
                 Either::Left((answered, _)) => answered.map_err(|it| proposal_lost(method, it)),
                 Either::Right(_) => return,
             };

@@ -116,7 +116,8 @@ impl Stager {
     /// Returns whether the write has got a task.
     fn stage_or_spawn(&mut self, call: Call) -> bool {
         turn::name_call(call.head.method.name());
-        match plain_write::stage(&self.tasks.api, call.head.method, &call.message) {
+        let (api, head) = (&self.tasks.api, &call.head);
+        match plain_write::stage(api, head.method, &call.message, head.origin) {
             Some(Ok(put)) => self.staged.push_back(Staged {
                 token: call.token,
                 method: call.head.method,

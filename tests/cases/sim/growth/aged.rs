@@ -43,7 +43,10 @@ fn some(name: &str, keys: u64, count: u64, round: u64, skew: i32) -> Vec<String>
 
 /// Compacts, and gives the collector its time.
 async fn compact(core: &SimCore, revision: i64) {
-    core.maintenance.compact(revision, true).await.unwrap();
+    core.maintenance
+        .compact(revision, true, None)
+        .await
+        .unwrap();
     sleep(Duration::from_secs(10)).await;
 }
 

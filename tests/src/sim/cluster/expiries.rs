@@ -69,7 +69,7 @@ impl Cluster {
     }
 
     /// Returns whether `from` was the leader, and `to` is now.
-    fn move_leadership(&self, from: &Member, to: &Member) -> Result<bool, String> {
+    pub(super) fn move_leadership(&self, from: &Member, to: &Member) -> Result<bool, String> {
         if !from.leads() {
             return Ok(false);
         }

@@ -7,6 +7,7 @@ use engine::error::Error;
 use engine::keys::KeyRange;
 use engine::limits::WRITE_BYTES;
 use engine::request::DeleteRequest;
+use engine::request::origin::Warrant;
 use server::rpc::Method;
 use testkit::client::pb;
 use testkit::client::pb::alarm_request::AlarmAction;
@@ -48,7 +49,7 @@ pub(super) fn delete_unneeded(cluster: &Cluster) -> Result<(), String> {
             if send(Request::Delete(DeleteRequest {
                 range,
                 prev_kv: false,
-                stamp: 0,
+                warrant: Warrant::default(),
             }))? == Err(Error::Timeout)
             {
                 break;

@@ -324,7 +324,7 @@ mod tests {
         let number = model.begin(&Request::Delete(DeleteRequest {
             range: range.clone(),
             prev_kv: false,
-            stamp: 0,
+            warrant: engine::request::origin::Warrant::default(),
         }));
         model.deleted_nothing(number, 2, range);
         assert_violation(model.close(2), "did not find");

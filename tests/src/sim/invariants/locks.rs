@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use engine::event::Event;
 use engine::keys::KeyRange;
+use engine::request::origin::Warrant;
 use engine::request::{DeleteRequest, PutRequest};
 
 use crate::sim::model::{Hold, Model};
@@ -66,7 +67,7 @@ impl Model {
             Request::Delete(DeleteRequest {
                 range: KeyRange::One(key),
                 prev_kv: false,
-                stamp: 0,
+                warrant: Warrant::default(),
             })
         } else {
             Request::Put(PutRequest {

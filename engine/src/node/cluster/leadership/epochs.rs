@@ -92,6 +92,7 @@ impl Epochs {
         shards.barrier().await?;
         counts::add(&context.counts.voided, order.last().abs_diff(settled));
         order.restart(settled);
+        context.origins.end_epoch(settled);
         // Every shard must drop its void changes before any shard resumes.
         shards
             .cores()
@@ -104,11 +105,11 @@ impl Epochs {
         (context.witness.draft().witness.timeline).begin(epoch, settled, leader);
         context.drafted(Urgency::AtOnce);
 
-        shards
-            .cores()
-            .with(move |core| core.owned().for_each(|it| it.applier.enter(epoch, settled)))
-            .await
-            .map(drop)
+        let resume = move |core: &Shards| {
+            core.owned().for_each(|it| it.applier.enter(epoch, settled));
+            core.context.leader_changed.notify();
+        };
+        shards.cores().with(resume).await.map(drop)
     }
 }
 

@@ -14,6 +14,7 @@ use crate::format::effects::Meta;
 use crate::node::cluster::reign::proposals::Proposal;
 use crate::node::cluster::reign::term::Term;
 use crate::node::shard::admission::admit_log;
+use crate::request::origin::Origin;
 
 /// Maximum size of an encoded change. Every node keeps the names and keys in memory.
 const RECORD_BYTES_MAX: usize = 64 << 10;
@@ -39,9 +40,15 @@ impl AccountChanges {
         }
     }
 
-    pub async fn change(&self, change: Change, user: Option<Arc<str>>) -> Result<(), Error> {
+    pub async fn change(
+        &self,
+        change: Change,
+        user: Option<Arc<str>>,
+        origin: Option<Origin>,
+    ) -> Result<(), Error> {
         self.term.check_open()?;
-        match self.propose(change, user) {
+        self.term.context.check_origin(origin)?;
+        match self.propose(change, user, origin) {
             Ok(Some(proposal)) => self.term.outcome(proposal).await,
             Ok(None) => self.term.confirm_proposed().await,
             Err(refusal @ Error::Auth(_)) => self.term.confirm_proposed().await.and(Err(refusal)),
@@ -50,7 +57,12 @@ impl AccountChanges {
     }
 
     /// Returns `None` if there is nothing to change.
-    fn propose(&self, change: Change, user: Option<Arc<str>>) -> Result<Option<Proposal>, Error> {
+    fn propose(
+        &self,
+        change: Change,
+        user: Option<Arc<str>>,
+        origin: Option<Origin>,
+    ) -> Result<Option<Proposal>, Error> {
         let term = &self.term;
         let mut accounts = self.proposed();
         accounts.check_admin(user.as_deref())?;
@@ -70,6 +82,7 @@ impl AccountChanges {
         Ok(Some(term.propose_after(
             term.context.order.settled(),
             Meta::Auth(record),
+            origin,
         )))
     }
 
@@ -92,7 +105,8 @@ impl AccountChanges {
             user,
             token: token.clone(),
         });
-        self.term.log(Meta::Auth(record.encode())).await?;
+        let proposal = self.term.propose(Meta::Auth(record.encode()), None)?;
+        self.term.outcome(proposal).await?;
         Ok(token)
     }
 

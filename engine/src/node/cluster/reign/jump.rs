@@ -33,7 +33,7 @@ pub(super) async fn make_if_due(term: &Term) -> Result<(), Error> {
     } else {
         clock_us
     };
-    let proposal = term.propose_after(from, Meta::Jump { revision });
+    let proposal = term.propose_after(from, Meta::Jump { revision }, None);
     term.wait_for(Some(proposal)).await?;
     assert_eq!(order.settled(), revision, "the jump is applied");
     tracing::info!(from, revision, "jumped above all earlier revisions");

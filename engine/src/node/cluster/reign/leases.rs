@@ -17,6 +17,7 @@ use crate::node::cluster::reign::term::Term;
 use crate::node::cores::context::counts;
 use crate::node::shard::admission::{admit_log, admit_to_index};
 use crate::request::Lease;
+use crate::request::origin::Origin;
 
 /// Poll interval while an expired lease waits for its revoke to begin.
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -37,16 +38,21 @@ impl Leases {
         Self { term, in_flight }
     }
 
-    pub async fn grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
+    pub async fn grant(&self, id: i64, ttl_s: i64, origin: Option<Origin>) -> Result<Lease, Error> {
         admit_to_index(&self.term.context)?;
         match self.term.context.alarms.no_space() {
             true => Err(Error::NoSpace),
-            false => self.commit_grant(id, ttl_s).await,
+            false => self.commit_grant(id, ttl_s, origin).await,
         }
     }
 
     /// Returns once puts on all cores can use the lease.
-    pub async fn commit_grant(&self, id: i64, ttl_s: i64) -> Result<Lease, Error> {
+    pub async fn commit_grant(
+        &self,
+        id: i64,
+        ttl_s: i64,
+        origin: Option<Origin>,
+    ) -> Result<Lease, Error> {
         let (term, context) = (&self.term, &self.term.context);
         let id = match id {
             0 => term.state.borrow().leases.pick_id(&*context.entropy).0,
@@ -54,7 +60,7 @@ impl Leases {
         };
         self.wait_for_outcome(id).await?;
         let ttl_s = (term.state.borrow().leases).check_grant(LeaseId(id), ttl_s)?;
-        let proposal = term.propose(Meta::Grant { id, ttl_s })?;
+        let proposal = term.propose(Meta::Grant { id, ttl_s }, origin)?;
         self.in_flight.insert(id, &proposal);
         self.outcome(id, proposal).await?;
         counts::add(&context.counts.leases_granted, 1);
@@ -64,10 +70,17 @@ impl Leases {
 
     /// Proposes the removal of a lease whose keys `revision` deletes. The caller must pass the
     /// result to [`Leases::outcome`].
-    pub(super) fn propose_revoke(&self, id: i64, revision: i64) -> Proposal {
+    pub(super) fn propose_revoke(
+        &self,
+        id: i64,
+        revision: i64,
+        origin: Option<Origin>,
+    ) -> Proposal {
         // From here on a renewal has to wait for the outcome.
         self.term.state.borrow_mut().leases.recall(LeaseId(id));
-        let proposal = self.term.propose_after(revision, Meta::Revoke { id });
+        let proposal = self
+            .term
+            .propose_after(revision, Meta::Revoke { id }, origin);
         self.in_flight.insert(id, &proposal);
         proposal
     }
@@ -124,7 +137,7 @@ impl Leases {
                 Renewal::NotLeader => return Err(Error::NoLeader),
                 // The lease must have its full TTL again in the log too.
                 Renewal::Checkpointed => {
-                    let cleared = term.propose(Meta::LeaseCheckpoint { id, left_s: 0 })?;
+                    let cleared = term.propose(Meta::LeaseCheckpoint { id, left_s: 0 }, None)?;
                     term.wait_for(Some(cleared)).await?;
                 }
                 Renewal::Expired => return Ok(None),
@@ -162,7 +175,7 @@ impl Leases {
             admit_log(&term.shard).ok()?;
             let left_s = term.state.borrow_mut().leases.begin_checkpoint(id, now)?;
             let meta = Meta::LeaseCheckpoint { id: id.0, left_s };
-            drop(term.propose_after(term.context.order.settled(), meta));
+            drop(term.propose_after(term.context.order.settled(), meta, None));
         }
         next
     }

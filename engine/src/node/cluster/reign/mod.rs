@@ -7,6 +7,7 @@
 mod accounts;
 mod admissions;
 mod alarms;
+pub(crate) mod closing;
 mod jump;
 mod leases;
 mod proposals;
@@ -19,6 +20,7 @@ pub(crate) mod term;
 mod transfer;
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::rc::Rc;
 
 use self::accounts::AccountChanges;
@@ -31,6 +33,7 @@ use self::standby::Standby;
 use self::term::Term;
 use self::transfer::Transfer;
 use crate::env::raft_runtime::Instant;
+use crate::env::task::{spawn, within};
 use crate::error::Error;
 use crate::format::effects::Meta;
 use crate::group::Stall;
@@ -41,6 +44,7 @@ use crate::node::cluster::membership::Roster;
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::context::remote::Remote;
 use crate::node::cores::message::Target;
+use crate::request::origin::Origin;
 
 /// What outlasts a reign.
 pub(crate) struct ReignParts {
@@ -127,7 +131,8 @@ impl Reign {
         self.term.shards.cores().notify(|core| {
             core.owned().for_each(|shard| shard.stop_leading());
             core.context.claims.refuse_waiting();
-            core.context.settler.fail_waiting();
+            core.context.settler.fail_reads();
+            spawn(limit_undecided_writes(core.context.clone()));
         });
     }
 
@@ -157,7 +162,12 @@ impl Reign {
 
     /// Compacts the history below `revision`, and returns the store's revision. If `physical`,
     /// waits for the sweep.
-    pub async fn compact(&self, revision: i64, physical: bool) -> Result<i64, Error> {
+    pub async fn compact(
+        &self,
+        revision: i64,
+        physical: bool,
+        origin: Option<Origin>,
+    ) -> Result<i64, Error> {
         let order = &self.term.context.order;
         if revision <= order.oldest_readable() {
             return Err(Error::Compacted);
@@ -172,10 +182,23 @@ impl Reign {
                 .await
                 .and(Err(Error::Compacted));
         }
-        let proposal = self.term.propose(Meta::Compact { revision })?;
+        let proposal = self.term.propose(Meta::Compact { revision }, origin)?;
         self.compacting.set(Some(revision));
         self.term.outcome(proposal).await?;
         self.compactions.wait_for(revision, physical).await?;
         Ok(order.settled())
+    }
+}
+
+/// Fails the writes that a deposed leader has staged on one core, unless their epoch ends within
+/// the time of a request.
+async fn limit_undecided_writes(context: Rc<CoreContext>) {
+    let epoch = context.order.epoch();
+    let has_ended = || (context.order.epoch() != epoch).then_some(());
+    let ended = context.leader_changed.until(has_ended);
+    let ended = pin!(within(context.timing.request(), ended));
+    let _ = context.fitness.while_keeping_up(ended).await;
+    if has_ended().is_none() {
+        context.settler.fail_waiting();
     }
 }

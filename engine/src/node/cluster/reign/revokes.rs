@@ -135,7 +135,7 @@ impl Revokes {
     ) -> Result<Option<Proposed>, Error> {
         let (context, id) = (&self.term.context, revoke.id);
         let (preconditions, holders) = (
-            Preconditions::begin(context, revoke.stamp)?,
+            Preconditions::begin(context, revoke.warrant)?,
             &context.writes.leases,
         );
         let visited = known.map_or(ShardMask::ALL, |_| holders.shards(LeaseId(id)));
@@ -184,7 +184,7 @@ impl Revokes {
         let Some(many) = many.filter(|_| is_claimed) else {
             return Ok(None);
         };
-        let mut parts = Parts::of(context, &mut plans, many)?;
+        let mut parts = Parts::of(context, &mut plans, many, None)?;
         if !holders.revoke(LeaseId(id), visited) {
             return Ok(None);
         }
@@ -193,7 +193,9 @@ impl Revokes {
         parts.include_log_0(context);
         let revision = parts.send(context);
         counts::add(&context.counts.leases_revoked, 1);
-        Ok(Some((revision, self.leases.propose_revoke(id, revision))))
+        let origin = revoke.warrant.origin;
+        let removal = self.leases.propose_revoke(id, revision, origin);
+        Ok(Some((revision, removal)))
     }
 }
 

@@ -125,7 +125,7 @@ impl Standby {
                 let physical = true;
                 Reign::remote(&self.term.context)
                     .limited(0)
-                    .call(async move |reign| reign.compact(revision, physical).await)
+                    .call(async move |reign| reign.compact(revision, physical, None).await)
                     .await?;
             }
             Action::Promote(revision) if cutting != 0 => self.promote(revision).await?,
@@ -172,7 +172,7 @@ impl Standby {
         if copy.number != context.order.last() + 1 || !copy.matches(&plans) {
             return Err(Error::CopyDiffers(copy.number));
         }
-        Parts::of(context, &mut plans, Vec::new())?.send(context);
+        Parts::of(context, &mut plans, Vec::new(), None)?.send(context);
         Ok(())
     }
 

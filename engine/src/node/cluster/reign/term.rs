@@ -21,6 +21,7 @@ use crate::node::cluster::local_member::LocalMember;
 use crate::node::cluster::reign::proposals::Proposal;
 use crate::node::cluster::reign::scope::Scope;
 use crate::node::shard::admission::admit_log;
+use crate::request::origin::Origin;
 
 /// How often the leader checks which members have answered a heartbeat that it waits for.
 const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -137,21 +138,28 @@ impl Term {
     }
 
     /// Appends a change without a revision to group 0's next batch.
-    pub(super) fn propose(&self, meta: Meta) -> Result<Proposal, Error> {
+    pub(super) fn propose(&self, meta: Meta, origin: Option<Origin>) -> Result<Proposal, Error> {
         self.check_open()?;
+        self.context.check_origin(origin)?;
         // Alarms skip admission and use reserved log space, because writes wait on the NOSPACE
         // alarm.
         if !matches!(meta, Meta::Alarm { .. }) {
             admit_log(&self.shard)?;
         }
-        Ok(self.propose_after(self.context.order.settled(), meta))
+        Ok(self.propose_after(self.context.order.settled(), meta, origin))
     }
 
     /// Proposes an admitted change that takes effect with `revision`.
-    pub(super) fn propose_after(&self, revision: i64, meta: Meta) -> Proposal {
+    pub(super) fn propose_after(
+        &self,
+        revision: i64,
+        meta: Meta,
+        origin: Option<Origin>,
+    ) -> Proposal {
         assert!(!self.has_ended(), "only a leader proposes");
         let (done, applied) = oneshot::channel();
-        self.shard.writer.propose_meta(revision, meta, done);
+        let id = origin.map(|origin| origin.id);
+        self.shard.writer.propose_meta(revision, meta, id, done);
         let proposal = applied.shared();
         self.last_proposal.replace(Some(proposal.clone()));
         proposal
@@ -161,7 +169,7 @@ impl Term {
     /// it, but then the wait is bounded.
     ///
     /// # Errors
-    /// It is void, or may or may not commit.
+    /// [`Error::NoLeader`] if it is void. After any other it may or may not commit.
     pub(super) async fn outcome(&self, proposal: Proposal) -> Result<(), Error> {
         let applied = match self.during(proposal.clone()).await {
             Ok(applied) => applied,
@@ -171,12 +179,16 @@ impl Term {
                 applied.ok_or(Error::Timeout)?
             }
         };
-        applied.map_err(|_| Error::LeaderChanged)
+        applied.map_err(|_| self.ended())
     }
 
-    /// Proposes a change without a revision and waits until it is applied.
+    /// Proposes a change without a revision and waits until it is applied. The caller may have made
+    /// other changes, so the error for a void one does not say that nothing was done.
     pub(super) async fn log(&self, meta: Meta) -> Result<(), Error> {
-        self.outcome(self.propose(meta)?).await
+        match self.outcome(self.propose(meta, None)?).await {
+            Err(Error::NoLeader) => Err(Error::LeaderChanged),
+            outcome => outcome,
+        }
     }
 
     /// Waits for a proposal that another request's answer depends on.

@@ -89,6 +89,13 @@ pub struct Counts {
     pub checks: CheckCounts,
     /// Proposals that failed.
     pub failed: Cell<u64>,
+    /// Writes of this core's clients that lost their leader or their connection to it, and were
+    /// then answered from the log, sent again, or left with an unknown outcome.
+    pub writes_recovered: Cell<u64>,
+    /// See [`Counts::writes_recovered`].
+    pub writes_resent: Cell<u64>,
+    /// See [`Counts::writes_recovered`].
+    pub writes_unknown: Cell<u64>,
     /// Requests for the leader's revision that timed out.
     pub read_indexes_slow: Cell<u64>,
     /// Requests for the leader's revision that failed, excluding [`Counts::read_indexes_slow`].

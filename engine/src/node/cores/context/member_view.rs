@@ -29,6 +29,10 @@ impl MemberView {
         self.members.borrow().clone()
     }
 
+    pub(super) fn level(&self) -> u16 {
+        self.members.borrow().level()
+    }
+
     pub(super) fn is_alone(&self) -> bool {
         self.is_alone.get()
     }

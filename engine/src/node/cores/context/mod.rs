@@ -33,6 +33,7 @@ use crate::format::superblock::Superblock;
 use crate::group::Timing;
 use crate::group::types::Members;
 use crate::ids::{CoreId, MemberId};
+use crate::level::WITNESSES;
 use crate::node::cores::context::claims::Claims;
 use crate::node::cores::context::counts::Counts;
 use crate::node::cores::context::mailbox::Mailbox;
@@ -50,6 +51,7 @@ use crate::node::resources::in_flight::Load;
 use crate::node::resources::memory_pressure::{Cores, Relief};
 use crate::node::startup::NodeOptions;
 use crate::request::budget::{Budget, Caller};
+use crate::request::origin::{Origin, Warrant};
 
 /// A member counts as unhealthy once its log has waited for this many election timeouts.
 const HUNG_DISK_TIMEOUTS: u32 = 3;
@@ -100,7 +102,8 @@ pub struct CoreContext {
     /// Authentication and permission checks.
     pub guard: Guard,
     pub member_view: Rc<MemberView>,
-    /// Signaled when the leader changes, or begins to assign revisions.
+    /// Signaled when the leader changes, begins to assign revisions or has closed this core's
+    /// writes, and when an epoch begins.
     pub leader_changed: Signal,
     pub fitness: Fitness,
     /// Notified when one of this core's groups sends or receives a message, except when it answers
@@ -232,6 +235,7 @@ impl CoreContext {
         let mut held = vec![
             ("waiters for a revision", self.settler.waiting()),
             ("claims", self.claims.count()),
+            ("tracked writes", self.origins.count(self.core)),
         ];
         held.extend(self.mailbox.held_for_calls());
         held.extend(self.watching.held_for_calls());
@@ -269,13 +273,35 @@ impl CoreContext {
         self.mailbox.report(NodeEvent::NoSpace);
     }
 
+    /// Whether the cluster's level allows the ID of a write in the log.
+    pub(crate) fn logs_origins(&self) -> bool {
+        self.member_view.level() >= WITNESSES
+    }
+
+    /// Call it in the turn in which the write takes its revision.
+    ///
     /// # Errors
-    /// Users or roles have changed since the request was authorized at `stamp`.
-    pub(crate) fn check_stamp(&self, stamp: u64) -> Result<(), Error> {
-        match stamp == 0 || stamp == self.auth.version() {
+    /// See [`CoreContext::check_origin`]. Or users or roles have changed since it was authorized.
+    pub(crate) fn check_warrant(&self, warrant: Warrant) -> Result<(), Error> {
+        self.check_origin(warrant.origin)?;
+        match warrant.stamp == 0 || warrant.stamp == self.auth.version() {
             true => Ok(()),
             false => Err(AuthError::StalePermit.into()),
         }
+    }
+
+    /// Call it in the turn in which the write enters a batch.
+    ///
+    /// # Errors
+    /// The sender may have taken the write for void, or could not find it in the log.
+    pub(crate) fn check_origin(&self, origin: Option<Origin>) -> Result<(), Error> {
+        let may_run = |Origin { id, epoch }| {
+            epoch == self.order.epoch() && self.logs_origins() && !self.origins.is_closed(id)
+        };
+        origin
+            .is_none_or(may_run)
+            .then_some(())
+            .ok_or(Error::NoLeader)
     }
 
     /// A core that has long done nothing, or one thing only.

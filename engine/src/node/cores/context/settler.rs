@@ -37,6 +37,12 @@ struct Waiter {
     answer: Answer,
 }
 
+impl Waiter {
+    fn is_write(&self) -> bool {
+        matches!(self.answer, Answer::Put(_) | Answer::Written(_))
+    }
+}
+
 impl Settler {
     pub(super) fn new(
         shared: &Shared,
@@ -110,15 +116,30 @@ impl Settler {
         {}
     }
 
+    /// Fails the waiters on unsettled revisions, except for writes: the end of the epoch decides
+    /// those (protocol.md, rule 15).
+    pub(crate) fn fail_reads(&self) {
+        self.fail_unsettled(|waiter| (!waiter.is_write()).then_some(Error::LeaderChanged));
+    }
+
     /// Fails all waiters on unsettled revisions. The outcome of their writes is unknown.
-    pub fn fail_waiting(&self) {
+    pub(crate) fn fail_waiting(&self) {
+        self.fail_unsettled(|_| Some(Error::LeaderChanged));
+    }
+
+    /// Fails each waiter on an unsettled revision for which there is an `error`.
+    fn fail_unsettled(&self, error: impl Fn(&Waiter) -> Option<Error>) {
         let settled = self.order.settled();
-        let is_open = |waiter: &mut Waiter| waiter.revision > settled;
-        while let Some(waiter) = { self.waiters.borrow_mut().pop_back_if(is_open) } {
-            counts::add(&self.counts.failed, 1);
-            self.mailbox
-                .respond(waiter.responder, Err(Error::LeaderChanged));
+        for waiter in self.waiters.take() {
+            match error(&waiter).filter(|_| waiter.revision > settled) {
+                Some(error) => {
+                    counts::add(&self.counts.failed, 1);
+                    self.mailbox.respond(waiter.responder, Err(error));
+                }
+                None => self.waiters.borrow_mut().push_back(waiter),
+            }
         }
+        self.publish();
     }
 
     /// Processes this core's metas, responses and watch events up to the settled revision.
@@ -192,8 +213,11 @@ impl Settler {
         self.watching.drop_void();
         self.take_metas();
         self.metas.iter().for_each(|it| it.clear());
-        self.publish();
-        self.fail_waiting();
+        // A void write has done nothing, and may go to the next leader.
+        self.fail_unsettled(|waiter| match waiter.is_write() {
+            true => Some(Error::NoLeader),
+            false => Some(Error::LeaderChanged),
+        });
     }
 
     /// Fails all waiting responses with `error`.

@@ -23,6 +23,7 @@
 //! | 49 | lacks memory | |
 //! | 50 | standing | since protocol 8; see `format/standing.rs` |
 //! | 51 | went back | since protocol 8; process u64 |
+//! | 52 | close writes | since protocol 8; token, epoch, sender, number: u64 |
 //!
 //! Released members speak this layout, so `prost` or `rkyv` would be a second codec.
 
@@ -36,8 +37,9 @@ use crate::group::codec;
 use crate::group::raft::NOBODY;
 use crate::group::types::{LogId, Members};
 use crate::group::wire::{self, Pieces, word};
-use crate::ids::ShardId;
+use crate::ids::{Epoch, ShardId, WriteId};
 use crate::node::cores::transfers::Outcome;
+use crate::request::origin::Origin;
 
 const READ_REVISION: u8 = 32;
 const REVISION: u8 = 33;
@@ -59,6 +61,7 @@ const REPAIR: u8 = 48;
 const LACKS_MEMORY: u8 = 49;
 const STANDING: u8 = 50;
 const WENT_BACK: u8 = 51;
+const CLOSE_WRITES: u8 = 52;
 
 /// Encodes a message as a list of buffers.
 pub fn encode(message: &PeerMessage) -> wire::Buffers {
@@ -101,6 +104,10 @@ pub fn encode(message: &PeerMessage) -> wire::Buffers {
             out.open.put_slice(&standing.encode());
         }
         PeerMessage::WentBack { process } => out.put_head(WENT_BACK, &[*process]),
+        PeerMessage::CloseWrites { token, through } => {
+            out.put_head(CLOSE_WRITES, &[*token]);
+            put_origin(&mut out.open, *through);
+        }
         PeerMessage::AskMembers => out.open.put_u8(ASK_MEMBERS),
         PeerMessage::AskBegun => out.open.put_u8(ASK_BEGUN),
         PeerMessage::Begun(reply) => {
@@ -150,6 +157,21 @@ fn put_file(out: &mut BytesMut, file: CheckpointFile) {
     out.put_u32_le(number);
 }
 
+/// Appends an epoch, a sender and a number: u64.
+pub fn put_origin(out: &mut impl BufMut, Origin { id, epoch }: Origin) {
+    for word in [epoch.0, id.sender, id.number.get()] {
+        out.put_u64_le(word);
+    }
+}
+
+/// Consumes what [`put_origin`] has written. `None` if it is malformed.
+pub fn read_origin(from: &mut Bytes) -> Option<Origin> {
+    let (epoch, sender) = (Epoch(word(from)?), word(from)?);
+    let number = word(from)?.try_into().ok()?;
+    let id = WriteId { sender, number };
+    Some(Origin { id, epoch })
+}
+
 fn read_shard(from: &mut Bytes) -> Option<ShardId> {
     from.try_get_u16_le().ok().map(ShardId)
 }
@@ -191,6 +213,10 @@ pub fn decode(mut from: Bytes) -> Option<PeerMessage> {
         STANDING => PeerMessage::Standing(Box::new(Standing::decode(&std::mem::take(from))?)),
         WENT_BACK => PeerMessage::WentBack {
             process: word(from)?,
+        },
+        CLOSE_WRITES => PeerMessage::CloseWrites {
+            token: word(from)?,
+            through: read_origin(from)?,
         },
         ASK_MEMBERS => PeerMessage::AskMembers,
         ASK_BEGUN => PeerMessage::AskBegun,

@@ -10,6 +10,7 @@ use crate::mvcc::pages::{Access, HeldPages};
 use crate::mvcc::read::{Picks, Place, Run, Search};
 use crate::request::TxnReply;
 use crate::request::cost::ReadCost;
+use crate::request::origin::Warrant;
 use crate::request::presence::Asker;
 use crate::request::route::ShardList;
 use crate::request::txn::job::{Evaluated, Halt, Job, WriteLimits};
@@ -101,8 +102,7 @@ pub enum Share {
 #[derive(Clone, Debug)]
 pub struct RunTxn {
     pub plan: Arc<TxnPlan>,
-    /// The version of the accounts that authorized it, or 0.
-    pub stamp: u64,
+    pub warrant: Warrant,
     /// The shards that may have its keys.
     pub shards: ShardList,
     pub limits: WriteLimits,

@@ -10,6 +10,7 @@ use crate::group::types::{LogId, Members, Peer};
 use crate::ids::ShardId;
 use crate::mvcc::{checkpoint, pages};
 use crate::node::cores::transfers::Outcome;
+use crate::request::origin::Origin;
 
 /// A file of a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +52,14 @@ pub enum PeerMessage {
         /// The term of that group in which the sender follows the receiver, if it vouches for that.
         term: Option<u64>,
     },
-    /// Reply to `ReadRevision`.
+    /// Has the leader of this write's epoch refuse it, and the sender's earlier ones, if they have
+    /// not run yet.
+    CloseWrites {
+        /// Chosen by the sender and echoed in the reply.
+        token: u64,
+        through: Origin,
+    },
+    /// Reply to `ReadRevision` and `CloseWrites`.
     Revision {
         shard: ShardId,
         /// The request's token.
@@ -141,7 +149,7 @@ impl PeerMessage {
     pub fn is_urgent(&self) -> bool {
         match self {
             Self::Log(_, message) => message.is_urgent(),
-            Self::ReadRevision { .. } | Self::Revision { .. } => true,
+            Self::ReadRevision { .. } | Self::CloseWrites { .. } | Self::Revision { .. } => true,
             Self::Standing(_) | Self::WentBack { .. } => true,
             _ => false,
         }

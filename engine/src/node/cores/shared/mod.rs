@@ -1,6 +1,6 @@
 //! What all cores of a node read without sending a message. Each part has one subject and lies on
 //! cache lines of its own; of those that requests use, only `watchers`, `auth`, `deadlines`,
-//! `distances` and `writes` take locks.
+//! `distances`, `origins` and `writes` take locks.
 
 pub mod acquaintances;
 pub mod alarms;
@@ -8,6 +8,7 @@ pub mod data_level;
 pub mod distances;
 mod multicast;
 pub mod order;
+pub mod origins;
 pub(crate) mod rounds;
 pub mod status;
 pub mod vitals;
@@ -21,6 +22,7 @@ use self::acquaintances::Acquaintances;
 use self::alarms::ActiveAlarms;
 use self::data_level::DataLevel;
 use self::distances::Distances;
+use self::origins::Origins;
 use self::status::MemberStatus;
 use self::vitals::Vitals;
 use self::watchers::Watchers;
@@ -53,6 +55,7 @@ pub struct Shared {
     pub auth: Arc<SharedAuth>,
     pub deadlines: Arc<Deadlines>,
     pub writes: Arc<SharedWrites>,
+    pub origins: Arc<Origins>,
     pub directories: Arc<Directories>,
     pub log_extents: Arc<Extents>,
     pub lockstep: Arc<Lockstep>,
@@ -85,6 +88,7 @@ impl Shared {
             auth: Arc::default(),
             deadlines: Arc::default(),
             writes: Arc::new(SharedWrites::new(cores)),
+            origins: Arc::new(Origins::new(cores)),
             directories: Arc::default(),
             witness: Arc::default(),
             acquaintances: Arc::default(),

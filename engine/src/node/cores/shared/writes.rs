@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::format::effects::Change;
-use crate::ids::ShardId;
+use crate::ids::{ShardId, WriteId};
 use crate::lease::Holders;
 use crate::node::cores::shared::multicast::Multicast;
 use crate::node::cores::shared::rounds::Rounds;
@@ -29,6 +29,8 @@ pub(crate) struct SentPart {
     pub changes: Vec<Change>,
     /// In the place of `changes`.
     pub entries: DeletedEntries,
+    /// Only in the first part.
+    pub write_id: Option<WriteId>,
 }
 
 impl SentPart {

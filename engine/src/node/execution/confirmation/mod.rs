@@ -311,12 +311,21 @@ impl Confirmation {
     }
 
     async fn ask(&self, leader: MemberId, shard: &Shard) -> Option<Position> {
-        let (context, group) = (&self.context, &shard.group);
         let question = |token| PeerMessage::ReadRevision {
             shard: shard.id,
             token,
-            term: group.followed_term(leader),
+            term: shard.group.followed_term(leader),
         };
+        self.ask_position(leader, question).await
+    }
+
+    /// Repeats a `question` until `leader` has answered it with a position, or no longer leads.
+    pub async fn ask_position(
+        &self,
+        leader: MemberId,
+        question: impl Fn(u64) -> PeerMessage,
+    ) -> Option<Position> {
+        let context = &self.context;
         let until_answered = (u32::MAX, context.timing.retry());
         let answer = pin!(self.questions.ask(leader, until_answered, question));
         let is_another = || (context.status.leader() != Some(leader)).then_some(None);

@@ -24,7 +24,7 @@ use crate::request::txn::program::ShardPlan;
 pub(crate) async fn serve(own: &Participant, txn: &RunTxn, responder: Responder) {
     let context = &own.shards.context;
     let ended = async {
-        let preconditions = Preconditions::begin(context, txn.stamp)?;
+        let preconditions = Preconditions::begin(context, txn.warrant)?;
         let claimed = Claimed::new(own, &txn.shards, txn.plan.footprint());
         let prepared = match Prepared::new(context, txn, async |job| claimed.step(job).await).await
         {

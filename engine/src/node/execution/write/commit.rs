@@ -1,35 +1,35 @@
 //! Gives a planned write its revision, and its shards their parts.
 
 use crate::error::Error;
-use crate::ids::{CoreId, Epoch, ShardId};
+use crate::ids::{CoreId, Epoch, ShardId, WriteId};
 use crate::node::cores::context::CoreContext;
 use crate::node::cores::shared::writes::{DeletedEntries, SentPart};
 use crate::node::execution::shards::Shards;
 use crate::node::execution::write::large_delete::LargeDelete;
 use crate::node::shard::admission::{admit_to_node, planned_bytes};
 use crate::node::shard::head;
+use crate::request::origin::Warrant;
 use crate::request::txn::program::{self, ShardPlan};
 
 /// Under which leadership and accounts a write began. Its plans are good under no others.
 #[derive(Clone, Copy)]
 pub(crate) struct Preconditions {
     epoch: Epoch,
-    stamp: u64,
+    warrant: Warrant,
 }
 
 impl Preconditions {
-    /// `stamp` is the version of the accounts that authorized the write, or 0.
-    pub fn begin(context: &CoreContext, stamp: u64) -> Result<Self, Error> {
+    pub fn begin(context: &CoreContext, warrant: Warrant) -> Result<Self, Error> {
         let preconditions = Self {
             epoch: context.order.epoch(),
-            stamp,
+            warrant,
         };
         preconditions.check(context).map(|()| preconditions)
     }
 
     pub fn check(self, context: &CoreContext) -> Result<(), Error> {
         match context.order.is_open() && context.order.epoch() == self.epoch {
-            true => context.check_stamp(self.stamp),
+            true => context.check_warrant(self.warrant),
             false => Err(context.stopped().unwrap_or(Error::NoLeader)),
         }
     }
@@ -39,6 +39,8 @@ impl Preconditions {
 pub(crate) struct Parts {
     parts: Vec<(CoreId, SentPart)>,
     count: u32,
+    /// Until the first part has it.
+    write_id: Option<WriteId>,
 }
 
 impl Parts {
@@ -51,12 +53,14 @@ impl Parts {
         context: &CoreContext,
         plans: &mut [ShardPlan],
         large: Vec<LargeDelete>,
+        write_id: Option<WriteId>,
     ) -> Result<Self, Error> {
         admit_to_node(context, plans.iter().map(planned_bytes).sum())?;
         program::number(plans);
         let mut all = Self {
             parts: Vec::with_capacity(plans.len()),
             count: 0,
+            write_id,
         };
         let mut deleted = 0;
         for delete in large {
@@ -96,6 +100,7 @@ impl Parts {
                     parts: 0,
                     changes,
                     entries: Vec::new(),
+                    write_id: self.write_id.take(),
                 };
                 self.parts.push((context.layout.owner(plan.shard), part));
                 self.count += cut.parts;
@@ -112,6 +117,7 @@ impl Parts {
             parts: 0,
             changes: Vec::new(),
             entries,
+            write_id: self.write_id.take(),
         };
         self.parts.push((context.layout.owner(shard), part));
         self.count += 1;

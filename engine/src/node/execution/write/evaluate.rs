@@ -20,7 +20,7 @@ use crate::node::shard::admission::admit_plan;
 use crate::node::shard::effort::{Attempts, Stop};
 use crate::node::shard::evaluate::{Evaluation, HEAD};
 use crate::node::shard::read::load;
-use crate::request::txn::job::{Deletes, Evaluated, Halt, Job, Verdict, Work};
+use crate::request::txn::job::{Deletes, Evaluated, Halt, Job, Verdict, Work, WriteLimits};
 use crate::request::txn::program::{FlatOp, ShardPlan};
 
 /// What a key takes, beside two copies of itself, while a range of them is deleted.
@@ -173,8 +173,9 @@ impl RangeDeletes {
         match job.limits.deletes {
             Deletes::Plan => {}
             Deletes::PlanBelow(many) => {
+                let base = job.limits.replays_at.unwrap_or(HEAD);
                 for range in own.iter().filter_map(|(_, op)| op.bare_range_delete()) {
-                    self.keys += shard.store.borrow().index.count(range, HEAD);
+                    self.keys += shard.store.borrow().index.count(range, base);
                 }
                 if self.keys >= many.into() && !separable().is_empty() {
                     return Err(Stop::LargeDelete);
@@ -196,10 +197,14 @@ fn evaluate(
     attempts: &mut Attempts,
 ) -> Result<Evaluated, Stop> {
     let (context, store, limits) = (&shard.context, shard.store.borrow(), job.limits);
-    let is_wanted = context.watchers.interest_of_any() == Interest::Previous;
+    let is_replay = limits.replays_at.is_some();
+    let is_wanted = !is_replay && context.watchers.interest_of_any() == Interest::Previous;
     let previous = (is_wanted && context.memory.pressure() == Pressure::Ample)
         .then(|| CHANGE_PREVIOUS_BYTES.min(shard.memory.queue_bytes() as usize / 4));
-    let evaluation = || Evaluation::new(&store, shard.id, previous, limits.shard_budget);
+    let evaluation = || {
+        Evaluation::new(&store, shard.id, previous, limits.shard_budget)
+            .replaying(limits.replays_at)
+    };
     let concerns = |owners: &[Option<ShardId>], masks: &[ShardMask], at: usize| match owners[at] {
         Some(owner) => owner == shard.id,
         None => masks[at].has(shard.id),
@@ -226,7 +231,7 @@ fn evaluate(
                 .filter(|op| concerns(owners, masks, op.0))
                 .collect();
             let evaluation = evaluation().deferring_values(limits.defers_values);
-            admit_deletes(shard, &own, limits.reserved)
+            admit_deletes(shard, &own, limits)
                 .and_then(|()| deletes.separate(shard, job, &mut own))
                 .and_then(|()| evaluation.plan(own.iter().copied()))
         }
@@ -238,7 +243,11 @@ fn evaluate(
             ..ShardPlan::default()
         }),
     };
-    let plan = match plan.and_then(|plan| admit_plan(shard, plan, limits.yields)) {
+    let admit = |plan| match is_replay {
+        true => Ok(plan),
+        false => admit_plan(shard, plan, limits.yields),
+    };
+    let plan = match plan.and_then(admit) {
         Ok(plan) => {
             counts::add(&context.counts.values_read, plan.values_read());
             Some(Ok(plan))
@@ -250,8 +259,9 @@ fn evaluate(
     Ok(Evaluated { verdicts, plan })
 }
 
-/// Stops large deletes before they are planned, unless their memory is `reserved`.
-fn admit_deletes(shard: &Shard, ops: &[(usize, &FlatOp)], reserved: u64) -> Result<(), Stop> {
+/// Stops large deletes before they are planned, unless their memory is reserved.
+fn admit_deletes(shard: &Shard, ops: &[(usize, &FlatOp)], limits: WriteLimits) -> Result<(), Stop> {
+    let (reserved, base) = (limits.reserved, limits.replays_at.unwrap_or(HEAD));
     let (context, index, mut keys) = (&shard.context, &shard.store.borrow().index, 0);
     let admit = |keys: u64| {
         // The other shards have about as many.
@@ -262,12 +272,16 @@ fn admit_deletes(shard: &Shard, ops: &[(usize, &FlatOp)], reserved: u64) -> Resu
     };
     for (number, op) in ops {
         let FlatOp::Delete(delete) = op else { continue };
-        let live = index.stats().live_keys;
-        if admit(live).is_ok() {
+        // The keys that a replay finds are no longer live.
+        let live = match limits.replays_at {
+            Some(_) => keys + index.count(&delete.range, base),
+            None => index.stats().live_keys,
+        };
+        if base == HEAD && admit(live).is_ok() {
             break;
         }
         if !matches!(delete.range, KeyRange::One(_)) {
-            keys = live.min(keys + index.count(&delete.range, HEAD));
+            keys = live.min(keys + index.count(&delete.range, base));
         }
         admit(keys).map_err(|error| Stop::Refused(*number, error))?;
     }

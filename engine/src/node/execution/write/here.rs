@@ -16,6 +16,7 @@ use crate::node::execution::write::steps::{Committed, Prepared, conclude, respon
 use crate::node::shard::effort::Stop;
 use crate::node::shard::{Shard, admission};
 use crate::request::footprint::Footprint;
+use crate::request::origin::Warrant;
 use crate::request::txn::job::Halt;
 use crate::request::{Compare, PutReply, PutRequest, TxnReply};
 
@@ -36,7 +37,7 @@ pub(crate) fn serve(shards: Rc<Shards>, txn: RunTxn, responder: Responder) {
 fn swap(shards: &Shards, txn: &RunTxn) -> Option<Result<Committed, Halt>> {
     let (compare, put) = txn.plan.as_swap()?;
     let shard = shards.own(txn.plan.op_owners[0]?);
-    let ended = put_at_once(shard, Some(compare), put, txn.stamp)?;
+    let ended = put_at_once(shard, Some(compare), put, txn.warrant)?;
     let committed = |put| (Box::new(TxnReply::of_swap(put)), true);
     Some(ended.map(committed).map_err(Halt::from))
 }
@@ -46,14 +47,14 @@ pub(crate) fn put_at_once(
     shard: &Shard,
     compare: Option<&Compare>,
     put: &PutRequest,
-    stamp: u64,
+    warrant: Warrant,
 ) -> Option<Result<PutReply, Error>> {
     let context = &shard.context;
-    Preconditions::begin(context, stamp).ok()?;
+    Preconditions::begin(context, warrant).ok()?;
     if !admission::is_unhindered(shard) || context.claims.is_taken(|| Footprint::of_put(put)) {
         return None;
     }
-    match shard.writer.put_if(compare, put) {
+    match shard.writer.put_if(compare, put, warrant) {
         Ok(reply) => reply.map(Ok),
         Err(Stop::Refused(_, error)) => Some(Err(error)),
         Err(_) => None,
@@ -65,7 +66,7 @@ async fn run(shards: &Shards, txn: &RunTxn) -> Result<Committed, Halt> {
     let mut evaluator = Evaluator::new(shards, &txn.shards, false);
     let (mut claim, mut loads) = (None, 0);
     loop {
-        let preconditions = Preconditions::begin(context, txn.stamp)?;
+        let preconditions = Preconditions::begin(context, txn.warrant)?;
         if loads < UNCLAIMED_LOADS_MAX {
             claim = context.claims.claim_if_taken(|| txn.plan.footprint());
         } else if claim.is_none() {

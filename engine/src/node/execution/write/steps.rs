@@ -27,8 +27,8 @@ const TAKE_TRIES: usize = 16;
 /// A transaction that its shards have evaluated.
 pub(super) struct Prepared {
     /// The numbers of the compares that do not hold.
-    failed: Vec<usize>,
-    plans: Vec<ShardPlan>,
+    pub failed: Vec<usize>,
+    pub plans: Vec<ShardPlan>,
     large: Vec<LargeDelete>,
 }
 
@@ -133,21 +133,22 @@ impl Prepared {
             .map(|planned| planned.op)
             .chain(self.large.first().map(|it| it.op))
             .min();
+        let id = txn.warrant.id();
         let revision = match first_change {
             None => checked_last(context, txn),
             Some(_) if txn.limits.follows_accounts => {
                 assert_eq!(txn.shards.len(), usize::from(context.shards));
-                let mut parts = Parts::of(context, &mut self.plans, self.large)?;
+                let mut parts = Parts::of(context, &mut self.plans, self.large, id)?;
                 parts.include_log_0(context);
                 let revision = parts.send(context);
-                context.auth.set_ordered(txn.stamp);
+                context.auth.set_ordered(txn.warrant.stamp);
                 Some(revision)
             }
             Some(_) if !may_have_stale_shards(context, txn) => {
-                Some(Parts::of(context, &mut self.plans, self.large)?.send(context))
+                Some(Parts::of(context, &mut self.plans, self.large, id)?.send(context))
             }
             Some(_) => {
-                Parts::of(context, &mut self.plans, self.large)?.send_with(context, |parts| {
+                Parts::of(context, &mut self.plans, self.large, id)?.send_with(context, |parts| {
                     let mut tries = (0..TAKE_TRIES).map_while(|_| checked_last(context, txn));
                     tries.find_map(|last| context.order.take_after(last, parts))
                 })

@@ -7,6 +7,7 @@ use crate::keys::KeyRange;
 use crate::limits::{CORE_REQUEST_BYTES_MIN, NODE_REQUEST_BYTES};
 use crate::node::cores::message::{GetInShard, Request, ShardRequest, size};
 use crate::request::connection::ConnectionId;
+use crate::request::origin::Warrant;
 use crate::request::txn::plan::TxnPlan;
 use crate::request::{
     Compare, CompareResult, CompareTarget, DeleteRequest, Op, PutRequest, RangeRequest, TxnRequest,
@@ -93,7 +94,7 @@ fn key_bytes_count_and_small_deletes_bypass_puts() {
     let delete = |len| DeleteRequest {
         range: range(len),
         prev_kv: false,
-        stamp: 0,
+        warrant: Warrant::default(),
     };
     let compare = |len| Compare {
         range: range(len),

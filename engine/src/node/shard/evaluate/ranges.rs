@@ -76,7 +76,7 @@ impl Evaluation<'_> {
             let stored = |kv: &KeyValue| {
                 self.store
                     .index
-                    .at(&kv.key, at)
+                    .at(&kv.key, at.min(self.base))
                     .map_or(0, |it| it.value_len())
             };
             let unread = (0..kvs.len())
@@ -105,7 +105,7 @@ impl Evaluation<'_> {
         let mut best: Vec<(R, i64, Key, Version)> = Vec::new();
         let mut place = 0;
         let left = effort.keys_left();
-        let looked = index.scan_upto(&request.range, at, left, |key, version| {
+        let looked = index.scan_upto(&request.range, at.min(self.base), left, |key, version| {
             if filter.admits(version) && !(sees_own && own.contains_key(key)) {
                 best.push((
                     rank(store, effort, place, version),
@@ -138,11 +138,11 @@ impl Evaluation<'_> {
 
     /// How many keys of the range there are at `at`.
     fn count(&mut self, range: &KeyRange, at: i64) -> Result<i64, Stop> {
-        let index = &self.store.index;
-        if at != HEAD {
-            self.effort.pass(index.count_cost(range, at))?;
+        let (index, stored_at) = (&self.store.index, at.min(self.base));
+        if stored_at != HEAD {
+            self.effort.pass(index.count_cost(range, stored_at))?;
         }
-        let stored = index.count(range, at);
+        let stored = index.count(range, stored_at);
         if at != HEAD || self.own.is_empty() {
             return Ok(stored as i64);
         }
@@ -171,17 +171,19 @@ impl Evaluation<'_> {
         let (store, own, effort) = (self.store, &self.own, &mut self.effort);
         let sees_own = at == HEAD && !own.is_empty();
         let left = effort.keys_left();
-        let looked = store.index.scan_upto(range, at, left, |key, version| {
-            if !filter.admits(version) || sees_own && own.contains_key(key) {
-                return ControlFlow::Continue(());
-            }
-            found.push(read(store, effort, key, version, with_value));
-            let has_room = !is_told || tell(effort, version, key, with_value);
-            match has_room && found.len() < most {
-                true => ControlFlow::Continue(()),
-                false => ControlFlow::Break(()),
-            }
-        });
+        let looked = store
+            .index
+            .scan_upto(range, at.min(self.base), left, |key, version| {
+                if !filter.admits(version) || sees_own && own.contains_key(key) {
+                    return ControlFlow::Continue(());
+                }
+                found.push(read(store, effort, key, version, with_value));
+                let has_room = !is_told || tell(effort, version, key, with_value);
+                match has_room && found.len() < most {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                }
+            });
         self.effort.pass(looked)?;
         self.add_own(range, at, &mut found)?;
         // The transaction's own writes cannot be filtered until it has a revision.

@@ -15,6 +15,7 @@ use crate::node::cores::shared::writes::SharedWrites;
 use crate::node::shard::effort::Attempts;
 use crate::node::shard::store::Store;
 use crate::request::cost::ReadCost;
+use crate::request::origin::Warrant;
 use crate::request::txn::program::FlatOp;
 use crate::request::txn::range_reply::Part;
 use crate::request::{
@@ -209,7 +210,7 @@ fn prev_kv_preload_is_bounded_by_bytes() {
     let delete = FlatOp::Delete(DeleteRequest {
         range: all(),
         prev_kv: false,
-        stamp: 0,
+        warrant: Warrant::default(),
     });
     let evaluation = || {
         Evaluation::new(

@@ -55,7 +55,7 @@ fn oversized_value_is_split_into_pieces() {
         assert_eq!((small.parts, cut.changes), (1, 1));
         assert_eq!(cut.parts, parts_of_put(large.key.len(), value.len()));
         let mut head = Head::new(BATCH_BYTES_MAX);
-        head.part(5, 0, cut.parts, &[large.clone()], None);
+        head.part(5, (0, cut.parts), None, &[large.clone()], None);
         let (mut records, mut found) = (0, Vec::new());
         let mut put = LargePut::default();
         while let Some(Batch::Encoded(batch)) = head.batches.pop_front() {

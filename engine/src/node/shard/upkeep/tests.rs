@@ -77,7 +77,7 @@ fn reclaimer_sweeps_below_the_compaction_but_not_while_the_index_is_saved() {
 fn reclaimer_rewrites_a_file_of_garbage_for_the_next_checkpoint_to_remove() {
     let [node] = sealed(&[&"x".repeat(PAGE_BYTES / 2), "live"]);
     let before = page_file(&node);
-    run(node.cores[0].maintenance.compact(3, true)).unwrap();
+    run(node.cores[0].maintenance.compact(3, true, None)).unwrap();
     run(node.shard(1).reclaimer.defragment()).unwrap();
     assert!(node.disk.contents().contains(&before));
     node.checkpoint();
@@ -92,7 +92,7 @@ fn dumps_keep_their_records_through_a_compaction_until_the_last_is_closed() {
     let [compacted, _] = [1, 2].map(|id| dumps.open(id, None).unwrap());
     run(dumps.gather(1, 3, compacted)).unwrap();
     dumps.close(2);
-    let swept = waits_ms(1000, node.cores[0].maintenance.compact(4, true));
+    let swept = waits_ms(1000, node.cores[0].maintenance.compact(4, true, None));
     for with_values in [false, true] {
         run(dumps.rewind(1)).unwrap();
         let batch = run(dumps.read(1, with_values)).unwrap();

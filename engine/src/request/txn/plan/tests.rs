@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
+use crate::request::origin::Warrant;
 use crate::request::{CompareResult, DeleteRequest, PutRequest};
 
 fn txn(request: &TxnRequest, ops_max: usize) -> Result<(), Error> {
@@ -72,7 +73,7 @@ fn delete(key: &'static str, end: &'static str) -> Op {
     let request = DeleteRequest {
         range,
         prev_kv: false,
-        stamp: 0,
+        warrant: Warrant::default(),
     };
     Op::Delete(request)
 }

@@ -10,7 +10,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(200);
 
 async fn change_as(core: &SimCore, user: &str, change: Change) -> Result<(), Error> {
     let user = Some(user.into());
-    core.accounts.change(change, user).await
+    core.accounts.change(change, user, None).await
 }
 
 async fn add_role(core: &SimCore, number: u64) -> Result<(), Error> {

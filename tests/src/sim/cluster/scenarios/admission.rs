@@ -2,6 +2,7 @@
 
 use engine::env::activity::Class;
 use engine::error::Error;
+use engine::request::origin::Warrant;
 use engine::request::{DeleteRequest, Op, TxnRequest};
 use futures::future::{join, join_all};
 use prost::Message;
@@ -125,7 +126,7 @@ fn delete_that_has_its_revision_needs_no_turn_of_bulk_work() {
         let delete = DeleteRequest {
             range: KeyRange::From("a/".into()),
             prev_kv: false,
-            stamp: 0,
+            warrant: Warrant::default(),
         };
         core.writes.delete(delete).await
     });

@@ -3,6 +3,7 @@
 use engine::error::Obstacle;
 use engine::keys::KeyRange;
 use engine::memory::Purpose;
+use engine::request::origin::Warrant;
 use engine::request::{DeleteRequest, Op, RangeRequest, TxnRequest};
 use engine::watch::{CreateRequest, Kind};
 use proto::grpc::health::v1::HealthCheckResponse;
@@ -156,7 +157,7 @@ fn quorum_that_needs_a_member_without_memory_refuses_writes_and_serves_reads() {
         let delete = Request::Delete(DeleteRequest {
             range,
             prev_kv: false,
-            stamp: 0,
+            warrant: Warrant::default(),
         });
         let outcome = |request| cluster.outcome_of(leader, request, DEADLINE).unwrap();
         assert_eq!(outcome(cluster.put_to(0, 0)), Err(Error::NoMemoryForQuorum));

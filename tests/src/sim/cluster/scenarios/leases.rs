@@ -100,7 +100,9 @@ fn refusal_waits_for_a_revoke_that_takes_its_revision_later() {
             cluster.book.clone(),
         );
         let (core, life, put) = (cores[1].clone(), leader.life.get(), cluster.put_to(1, 0));
-        let granted = spawn_in(life, async move { core.leases.grant(LEASE, 100_000).await });
+        let granted = spawn_in(life, async move {
+            core.leases.grant(LEASE, 100_000, None).await
+        });
         cluster.drive("the grant", granted).unwrap().unwrap();
         cluster.withhold(&[(one, 1), (other, 1)]);
         let is_refused = Rc::new(Cell::new(false));
@@ -112,7 +114,7 @@ fn refusal_waits_for_a_revoke_that_takes_its_revision_later() {
             let (revoked, granted, (), _) = futures::join!(
                 leases.revoke(RevokeLease::by_node(LEASE)),
                 // This passes the revoke, which waits behind the put.
-                leases.grant(2, 100_000),
+                leases.grant(2, 100_000, None),
                 async { noted.set(cores[1].leader.decide(refuse(), |_| true).await.is_err()) },
                 client::ask(&cores, 1, put, &book),
             );

@@ -6,6 +6,7 @@ use engine::node::frontend::dump::Dump;
 use engine::node::frontend::leader::LeaderCall;
 use engine::node::options::LoadMax;
 use engine::request::connection::ConnectionId;
+use engine::request::origin::Origin;
 use futures::future::{join, join_all};
 
 use super::*;
@@ -67,7 +68,7 @@ impl LeaderCall for Forwarded {
         Err(Error::NoLeader)
     }
 
-    async fn send(&self, _: MemberId) -> Option<Result<(), Error>> {
+    async fn send(&self, _: MemberId, _: Option<Origin>) -> Option<Result<(), Error>> {
         tasks::sleep(Duration::from_millis(1)).await;
         Some(Ok(()))
     }

@@ -149,7 +149,7 @@ fn a_hash_beside_a_compaction_is_that_before_or_after_it() {
                     return hash;
                 }
             };
-            let compaction = core.maintenance.compact(30, true);
+            let compaction = core.maintenance.compact(30, true, None);
             let (changed, _) = join(join_all((0..4).map(hashes)), compaction).await;
             assert_eq!(changed, vec![core.maintenance.hash_kv(0).await; 4]);
         });
@@ -162,7 +162,7 @@ fn one_of_two_equal_compactions_is_refused() {
     let [leader] = cluster.started();
     assert_eq!(cluster.put(0), Some(2));
     let both = cluster.call(leader, async |core| {
-        join_all([2, 2].map(|at| core.maintenance.compact(at, false))).await
+        join_all([2, 2].map(|at| core.maintenance.compact(at, false, None))).await
     });
     assert!(
         both.contains(&Ok(2)) && both.contains(&Err(Error::Compacted)),
