@@ -211,6 +211,25 @@ impl Error {
         ))
     }
 
+    /// Whether this refusal depends on the store's contents, so that only a confirmed leader may
+    /// give it (protocol.md, rule 4).
+    pub fn rests_on_state(&self) -> bool {
+        matches!(
+            self,
+            Self::KeyNotFound
+                | Self::LeaseNotFound
+                | Self::LeaseExists
+                | Self::Compacted
+                | Self::FutureRevision
+                | Self::MemberExists
+                | Self::MemberNotFound
+                | Self::PeerUrlExists
+                | Self::NotLearner
+                | Self::TooManyLearners
+                | Self::Auth(AuthError::Denied)
+        )
+    }
+
     pub fn class(&self) -> Class {
         match self {
             Self::EmptyKey

@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use bytes::Bytes;
 use engine::env::task::boxed;
-use engine::error::{AuthError, Error};
+use engine::error::Error;
 use engine::ids::MemberId;
 use engine::node::cores::message::Position;
 use engine::node::cores::shared::alarms::ALARM_NO_SPACE;
@@ -40,24 +40,6 @@ pub(super) fn proposal_lost(method: Method, status: Status) -> Status {
 /// repeated leaves only an unused token. An alarm that is cleared twice is reported only once.
 pub(super) fn is_recoverable(method: Method) -> bool {
     method.effect().is_proposal() && method != Method::Alarm
-}
-
-/// Whether the error depends on the contents of the store.
-fn depends_on_store(status: &Status) -> bool {
-    let refusals = [
-        Error::KeyNotFound,
-        Error::LeaseNotFound,
-        Error::LeaseExists,
-        Error::Compacted,
-        Error::FutureRevision,
-        Error::MemberExists,
-        Error::MemberNotFound,
-        Error::PeerUrlExists,
-        Error::NotLearner,
-        Error::TooManyLearners,
-        AuthError::Denied.into(),
-    ];
-    status.error().is_some_and(|error| refusals.contains(error))
 }
 
 /// A client's call on its way to the leader.
@@ -144,7 +126,8 @@ impl Api {
     ) -> Result<Reply, Status> {
         let answer = pin!(self.dispatch(method, message.clone(), meta));
         let rests_on_state = |status: &Status| {
-            depends_on_store(status) && self.is_for_leader(method, &message) == Ok(true)
+            status.error().is_some_and(Error::rests_on_state)
+                && self.is_for_leader(method, &message) == Ok(true)
         };
         self.core.leader.decide(answer, rests_on_state).await
     }

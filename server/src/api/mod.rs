@@ -366,33 +366,46 @@ impl Api {
         if method == Method::KvRange {
             return self.range(message, meta).await;
         }
-        // There are none at a sole member, and for a call that another member has forwarded.
-        let links = || self.links.as_ref().filter(|_| !self.is_alone());
-        let mut was_here = false;
-        if self.core.context().order.is_open() || links().is_none() {
-            let reign = self.core.context().status.reign();
-            let staged = plain_write::is_likely(self, method, &message)
-                .then(|| plain_write::stage(self, method, &message, None));
-            let answer = match staged.flatten() {
-                Some(Ok(staged)) => {
-                    let _waiting = Wait::Commit.begin();
-                    plain_write::respond(self, method, staged.await)
-                }
-                Some(Err(error)) => Err(error.into()),
-                None => boxed(|| self.dispatch_as_leader(method, message.clone(), meta)).await,
-            };
-            if forward::is_recoverable(method) {
-                self.core.leader.count_own_write(reign, &answer);
+        let was_here = self.core.context().order.is_open() || !self.can_forward();
+        if was_here {
+            match self.run_here(method, &message, meta).await {
+                // The call has done nothing, so another member may run it.
+                Err(status) if status.is_no_leader() && self.can_forward() => {}
+                answer => return answer.map_err(|it| proposal_lost(method, it)),
             }
-            // After `NoLeader` the call has done nothing, so another member may run it.
-            if links().is_none() || !answer.as_ref().is_err_and(Status::is_no_leader) {
-                return answer.map_err(|it| proposal_lost(method, it));
-            }
-            was_here = true;
         }
         prefetched(|| self.route_as_follower(was_here, method, message, meta))
             .await
             .map_err(|it| proposal_lost(method, it))
+    }
+
+    /// False at a sole member, and for a call that another member has forwarded.
+    fn can_forward(&self) -> bool {
+        self.links.is_some() && !self.is_alone()
+    }
+
+    /// Runs a call on a node that believes it is the leader.
+    async fn run_here(
+        &self,
+        method: Method,
+        message: &Bytes,
+        meta: &Metadata,
+    ) -> Result<Reply, Status> {
+        let reign = self.core.context().status.reign();
+        let staged = plain_write::is_likely(self, method, message)
+            .then(|| plain_write::stage(self, method, message, &self.permit(meta)?, None));
+        let answer = match staged.flatten() {
+            Some(Ok(staged)) => {
+                let _waiting = Wait::Commit.begin();
+                plain_write::respond(self, method, staged.await)
+            }
+            Some(Err(error)) => Err(error.into()),
+            None => boxed(|| self.dispatch_as_leader(method, message.clone(), meta)).await,
+        };
+        if forward::is_recoverable(method) {
+            self.core.leader.count_own_write(reign, &answer);
+        }
+        answer
     }
 
     /// Whether the call has `hasleader`, and no leader is known.

@@ -65,6 +65,13 @@ impl Api {
         Ok(Store::new(self.core.clone(), caller, version))
     }
 
+    /// The caller's permit, unless the token is invalid or its login has yet to arrive.
+    pub(super) fn permit(&self, meta: &Metadata) -> Option<Permit> {
+        let guard = &self.core.context().guard;
+        let of_caller = || Some(guard.permit(self.caller(meta).ok()?));
+        guard.permit_if_auth_disabled().or_else(of_caller)
+    }
+
     /// Call it after a read from `store`, for which this member may have caught up with a change of
     /// the caller's password.
     ///
@@ -296,7 +303,7 @@ impl Store {
         kind: PermissionKind,
         lease: i64,
     ) -> Result<Option<Vec<Bytes>>, Error> {
-        if lease == 0 || permit.check_admin().is_ok() {
+        if !needs_lease_check(permit, lease) {
             return Ok(None);
         }
         let keys = self.core.leases.keys(lease).await?;
@@ -383,6 +390,25 @@ impl Store {
         let user = self.caller.as_ref().map(|caller| caller.user.clone());
         self.core.accounts.change(change, user, origin).await
     }
+}
+
+/// Whether the caller needs permission for the keys of `lease`, which takes a visit to the shards.
+fn needs_lease_check(permit: &Permit, lease: i64) -> bool {
+    lease != 0 && permit.check_admin().is_err()
+}
+
+/// Whether `permit` alone shows that the put is allowed.
+pub(super) fn allows_put(permit: &Permit, put: &PutRequest) -> bool {
+    permit.is_auth_disabled()
+        || !needs_lease_check(permit, put.lease)
+            && check_change(permit, &KeyRange::One(put.key.clone()), put.prev_kv).is_ok()
+}
+
+/// The same for a transaction.
+pub(super) fn allows_txn(permit: &Permit, plan: &TxnPlan) -> bool {
+    let is_leased =
+        |op: &FlatOp| matches!(op, FlatOp::Put(put) if needs_lease_check(permit, put.lease));
+    permit.is_auth_disabled() || !plan.ops.iter().any(is_leased) && check_txn(permit, plan).is_ok()
 }
 
 /// Checks write permission, and read permission too if `prev_kv` is set.

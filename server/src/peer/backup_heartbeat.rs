@@ -5,8 +5,7 @@
 //! That thread also has a leader's sentinels opened.
 
 use std::io::{self, Write};
-use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -15,10 +14,8 @@ use engine::node::cores::shared::status::MemberStatus;
 
 use super::frame::{self, Kind};
 use super::hello::{Hello, Lane};
+use super::others::{Other, Others, connect, named};
 use super::sentinel::Sentinels;
-use super::stream::{self, Blocking};
-use super::upgrade;
-use crate::config::Url;
 use crate::tls::Tls;
 
 /// Heartbeats that core 0 must miss before backup heartbeats start.
@@ -28,34 +25,8 @@ const MISSED: u64 = 2;
 /// should take over.
 const SENT_MAX: u64 = 100;
 
-/// Connect, read and write timeout.
-const PATIENCE: Duration = Duration::from_secs(1);
-
 /// Polling period of a node without peers, in heartbeat intervals.
 const RARELY: u32 = 10;
-
-/// A peer's URLs and the hello to send to it.
-#[derive(Clone, Debug)]
-pub struct Other {
-    pub hello: Hello,
-    pub urls: Vec<Url>,
-    /// Whether the cluster's level shows that it knows [`Lane::Sentinel`].
-    pub takes_sentinels: bool,
-}
-
-/// The peer list, kept up to date by core 0.
-#[derive(Clone, Debug, Default)]
-pub struct Others(Arc<Mutex<Vec<Other>>>);
-
-impl Others {
-    pub fn set(&self, others: Vec<Other>) {
-        *self.get() = others;
-    }
-
-    fn get(&self) -> MutexGuard<'_, Vec<Other>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Starts the thread that monitors core 0 for the life of the process.
 ///
@@ -101,10 +72,6 @@ pub fn watch(
     named().spawn(watching).map(drop)
 }
 
-pub(super) fn named() -> thread::Builder {
-    thread::Builder::new().name("stoa-heartbeat".to_owned())
-}
-
 /// Sends heartbeats until core 0 resumes or `SENT_MAX` is reached.
 fn send_to(
     other: &Other,
@@ -129,27 +96,6 @@ fn send_to(
     Ok(())
 }
 
-/// Opens a connection up to its hello, as [`stream::connect_blocking`] returns it.
-pub(super) fn connect(
-    other: &Other,
-    tls: Option<&Tls>,
-) -> io::Result<(Box<dyn Blocking>, OwnedFd)> {
-    let open = |url: &Url, to| -> io::Result<_> {
-        let (mut io, socket) = stream::connect_blocking((url, &to), tls, PATIENCE)?;
-        io.write_all(&upgrade::request(url))?;
-        io.flush()?;
-        let head = client::http1::read_head(&mut io, PATIENCE)?;
-        upgrade::check_response(&head).map(|()| (io, socket))
-    };
-    let at = |url: &Url| {
-        url.destinations()
-            .into_iter()
-            .find_map(|to| open(url, to).ok())
-    };
-    let found = other.urls.iter().find_map(at);
-    found.ok_or_else(|| io::ErrorKind::NotConnected.into())
-}
-
 #[cfg(test)]
 mod tests {
     use std::io::Read;
@@ -159,7 +105,9 @@ mod tests {
 
     use super::super::hello::HELLO_BYTES;
     use super::super::hello::tests::OWN;
+    use super::super::upgrade;
     use super::*;
+    use crate::config::Url;
 
     #[test]
     fn backup_heartbeats_run_only_while_core_0_is_busy() {

@@ -1,5 +1,5 @@
-//! The header of a forwarded call: the method, the sender's vouch, a write's origin and the caller's
-//! credentials.
+//! The header of a forwarded call: the method, the sender's vouch, a write's origin and the
+//! caller's credentials.
 
 use bytes::{Buf, BufMut, Bytes};
 use engine::ids::{MemberId, ShardId};

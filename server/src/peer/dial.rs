@@ -14,9 +14,9 @@ use engine::level;
 use engine::node::cores::message::PeerMessage;
 use runtime::executor::spawn_scheduled;
 
-use super::backup_heartbeat::{Other, Others};
 use super::connection::Connection;
 use super::link::{Link, Local};
+use super::others::{Other, Others};
 use super::redial;
 use crate::config::Url;
 

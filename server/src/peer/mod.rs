@@ -20,6 +20,7 @@ pub(crate) mod introduction;
 pub mod join;
 pub mod link;
 pub mod offer;
+pub mod others;
 pub mod outbox;
 pub(crate) mod pages;
 mod redial;

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use engine::ids::MemberId;
 use rustix::net::sockopt::{self, Timeout};
 
-use super::backup_heartbeat::{Other, connect, named};
 use super::hello::{Hello, Lane};
+use super::others::{Other, connect, named};
 use super::stream::UNACKNOWLEDGED_MAX;
 use crate::tls::Tls;
 

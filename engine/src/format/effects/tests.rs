@@ -72,6 +72,30 @@ fn batch_round_trip() {
 }
 
 #[test]
+fn write_id_belongs_to_the_next_record_and_needs_level_9() {
+    let (sender, number) = (0x0102, 3.try_into().unwrap());
+    let (id, meta) = (Some(WriteId { sender, number }), Meta::Revoke { id: 4 });
+    let mut writer = BatchWriter::new();
+    writer.write_id(id).meta(5, &meta);
+    writer.write_id(None).meta(5, &meta);
+    writer.set_level(level::OLDEST);
+    let bytes = writer.finish(1).to_bytes();
+    let golden = [7, 2, 1, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, TAG_META];
+    assert!(bytes[HEADER_BYTES..].starts_with(&golden));
+    let mut reader = BatchReader::new(bytes).unwrap();
+    assert_eq!((reader.level(), reader.records()), (9, 2));
+    for expected in [id, None] {
+        let meta = meta.clone();
+        assert_eq!(
+            reader.next_record(),
+            Ok(Some(Record::Meta { after: 5, meta }))
+        );
+        assert_eq!(reader.write_id(), expected);
+    }
+    assert_eq!(reader.next_record(), Ok(None));
+}
+
+#[test]
 fn batch_golden_bytes() {
     let (bytes, _) = sample();
     let hex: String = bytes.iter().map(|b| format!("{b:02x}")).collect();

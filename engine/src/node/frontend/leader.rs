@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::{Either, select, try_join};
 
-use super::recovery::{Fate, Recovery, Tracked};
+use super::recovery::{Fate, LEADER_MAX, Recovery, Tracked};
 use crate::env::task::{boxed, now_ns, sleep, within};
 use crate::error::{Class, Error};
 use crate::ids::{Epoch, MemberId};
@@ -20,9 +20,6 @@ use crate::node::execution::shards::Shards;
 use crate::request::connection::ConnectionId;
 use crate::request::origin::{Logged, Origin};
 use crate::request::wait::Wait;
-
-/// A call that was sent to a lost leader waits this long for another, as in etcd.
-pub(super) const LEADER_MAX: Duration = Duration::from_secs(5);
 
 /// A response of the old leader may come this much later than the news of its successor, which
 /// takes another connection.

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{Either, select};
 
-use super::leader::LEADER_MAX;
 use crate::env::task::{boxed, now_ns, spawn, within};
 use crate::error::Error;
 use crate::ids::{Epoch, MemberId, ShardId, WriteId};
@@ -17,6 +16,9 @@ use crate::node::cores::context::CoreContext;
 use crate::node::cores::message::PeerMessage;
 use crate::node::execution::shards::Shards;
 use crate::request::origin::{Logged, Origin};
+
+/// A call that was sent to a lost leader waits this long for another, as in etcd.
+pub(super) const LEADER_MAX: Duration = Duration::from_secs(5);
 
 /// The record of a write that has taken effect, or `None` if it never will. After an error the
 /// outcome is unknown.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use crate::error::Error;
+use crate::error::{AuthError, Error};
 use crate::keys::KeyRange;
 use crate::limits::WRITE_ATTEMPTS_MAX;
 use crate::memory::Charge;
@@ -21,6 +21,7 @@ use crate::node::frontend::heavy::{self, with_permit};
 use crate::node::frontend::quota;
 use crate::node::frontend::reads::Reads;
 use crate::node::options::Limits;
+use crate::node::shard::attempt::{Miss, Swap};
 use crate::request::budget::{Demand, Grant};
 use crate::request::cost::{ReadCost, may_be_large};
 use crate::request::origin::Warrant;
@@ -29,8 +30,8 @@ use crate::request::txn::job::{Deletes, Halt, WriteLimits};
 use crate::request::txn::plan::{FlatOp, Invalid, TxnPlan};
 use crate::request::wait::Wait;
 use crate::request::{
-    Compare, DeleteReply, DeleteRequest, OpReply, PutReply, PutRequest, RangeRequest, TxnReply,
-    TxnRequest, check,
+    DeleteReply, DeleteRequest, OpReply, PutReply, PutRequest, RangeRequest, TxnReply, TxnRequest,
+    check,
 };
 
 /// A put that has its revision. It ends once that is settled, or its outcome has become unknown.
@@ -171,38 +172,45 @@ impl Writes {
     pub fn stage_put(&self, request: &PutRequest) -> Option<Result<StagedPut, Error>> {
         check::put(request).ok()?;
         let cost = check::put_cost(request);
-        self.stage(None, request, request.warrant, (cost, cost as usize))
+        self.stage(request.into(), (cost, cost as usize))
     }
 
     /// The same for a transaction that compares one key and puts it, if its compare holds.
     /// [`TxnReply::of_swap`] makes its reply.
     pub fn stage_swap(&self, plan: &TxnPlan, warrant: Warrant) -> Option<Result<StagedPut, Error>> {
         let (compare, put) = plan.as_swap()?;
-        let staged = self.stage(Some(compare), put, warrant, (plan.quota_bytes, plan.bytes))?;
+        let compare = Some(compare);
+        let swap = Swap {
+            compare,
+            put,
+            warrant,
+        };
+        let staged = self.stage(swap, (plan.quota_bytes, plan.bytes))?;
         counts::add(&self.context.counts.txns, 1);
         Some(staged)
     }
 
     fn stage(
         &self,
-        compare: Option<&Compare>,
-        put: &PutRequest,
-        warrant: Warrant,
+        swap: Swap<'_>,
         (quota_bytes, bytes): (u64, usize),
     ) -> Option<Result<StagedPut, Error>> {
         let context = &self.context;
-        let shard = self.shards.get(shard_of(&put.key, context.shards))?;
-        if context.space.exceeds_quota(quota_bytes) || self.check_alarms(true).is_err() {
+        let shard = self.shards.get(shard_of(&swap.put.key, context.shards))?;
+        if context.space.exceeds_quota(quota_bytes)
+            || self.check_alarms(true).is_err()
+            || self.follows_accounts(swap.warrant.stamp)
+        {
             return None;
         }
         let (responder, receiver) = match context.mailbox.local(Some(bytes)) {
             Ok(channel) => channel,
             Err(error) => return Some(Err(error)),
         };
-        match here::put_at_once(shard, compare, put, warrant)? {
+        match shard.attempt(swap, false) {
             Ok(reply) => (context.settler).respond_at(reply.revision, responder, reply.erase()),
-            Err(Error::KeyNotFound | Error::LeaseNotFound) => return None,
-            Err(error) => return Some(Err(error)),
+            Err(Miss::Refused(error)) if is_final(&error) => return Some(Err(error)),
+            Err(_) => return None,
         }
         Some(Ok(StagedPut(receiver)))
     }
@@ -394,6 +402,11 @@ impl Writes {
         }
         Err(Error::TooManyRequests)
     }
+}
+
+/// Whether a refusal may go to the client as it is: neither confirmed nor authorized again.
+fn is_final(refusal: &Error) -> bool {
+    !refusal.rests_on_state() && *refusal != AuthError::StalePermit.into()
 }
 
 fn large_reads(plan: &TxnPlan) -> impl Iterator<Item = RangeRequest> {

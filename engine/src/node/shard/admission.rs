@@ -2,7 +2,7 @@
 //! because a write must not fail after that.
 
 use crate::error::Error;
-use crate::format::effects::{Change, DELETE_BYTES, Put, change_bytes};
+use crate::format::effects::{self, Change, DELETE_BYTES, Put, change_bytes};
 use crate::limits::REVISION_EVENTS_MAX;
 use crate::node::cores::context::CoreContext;
 use crate::node::shard::data::ShardData;
@@ -63,7 +63,7 @@ pub(super) fn needs_memory(change: &Change) -> bool {
     change.put.is_some() && put_needs_memory(&change.key)
 }
 
-pub(super) fn put_needs_memory(key: &[u8]) -> bool {
+fn put_needs_memory(key: &[u8]) -> bool {
     key != COMPACTION_KEY
 }
 
@@ -145,12 +145,15 @@ pub(crate) fn admit_large_delete(shard: &ShardData, keys: usize) -> Result<(), E
     admit(shard, 0, false)
 }
 
-/// Whether [`admit_plan`] would check nothing beyond [`admit`].
-pub(crate) fn is_unhindered(shard: &ShardData) -> bool {
-    !shard.has_backpressure() && shard.lane.room.left_bytes().is_none()
+/// Admits a put that is a write by itself.
+pub(super) fn admit_put(shard: &ShardData, key: &[u8], put: &Put) -> Result<(), Error> {
+    admit_length(shard, || {
+        effects::put_bytes(key.len(), put.value.len()) as u64
+    })?;
+    admit(shard, put_bytes(key, put), put_needs_memory(key))
 }
 
-/// Rejects a plan that is too large for a log that cannot grow, where it would wait forever.
+/// Rejects a write that is too large for a log that cannot grow, where it would wait forever.
 fn admit_length(shard: &ShardData, logged_bytes: impl FnOnce() -> u64) -> Result<(), Error> {
     let is_short = |left| logged_bytes() > left / 2;
     if shard.lane.room.left_bytes().is_some_and(is_short) {
@@ -171,6 +174,6 @@ pub(crate) fn planned_bytes(plan: &ShardPlan) -> usize {
     puts.sum()
 }
 
-pub(super) fn put_bytes(key: &[u8], put: &Put) -> usize {
+fn put_bytes(key: &[u8], put: &Put) -> usize {
     key.len() + put.value.len()
 }

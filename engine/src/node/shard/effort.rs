@@ -18,7 +18,7 @@ use crate::request::cost::ReadCost;
 /// Why an evaluation did not finish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// These pages have to be loaded first, and the writer's backlog staged.
+    /// These pages have to be loaded first.
     Missing(Vec<PageId>),
     /// The request needs a heavy permit for at least this cost.
     Heavy(ReadCost),

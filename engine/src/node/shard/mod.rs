@@ -2,6 +2,7 @@
 //! owns it. [`Shard`] queues the puts and gets, and holds the parts that do the work:
 //!
 //! - `data` has the `store` of index and pages, which `read`, `history` and `hash` only read
+//! - `attempt` is the entry for a put or a swap
 //! - `writer` stages a write that has passed `admission`, and adds it to the `head`
 //! - `proposer` hands the head's batches to the group, while `lead` allows it
 //! - `applier` publishes the batches that the group has committed
@@ -10,6 +11,7 @@
 
 pub(crate) mod admission;
 mod applier;
+pub(crate) mod attempt;
 pub(crate) mod base;
 pub mod data;
 pub(crate) mod effort;
@@ -48,12 +50,13 @@ use crate::memory::ShardShare;
 use crate::mvcc::PageId;
 use crate::mvcc::pages::Pinned;
 use crate::node::cores::context::CoreContext;
+use crate::node::cores::context::claims::Claim;
 use crate::node::cores::message::{NodeEvent, Reply, Responder, ShardRequest, Urgency};
 use crate::node::options::Limits;
 use crate::node::shard::applier::Applier;
+use crate::node::shard::attempt::Miss;
 use crate::node::shard::base::Base;
 use crate::node::shard::data::ShardData;
-use crate::node::shard::effort::Stop;
 use crate::node::shard::group_owner::GroupOwner;
 use crate::node::shard::head::Head;
 use crate::node::shard::lane::ShardLane;
@@ -69,6 +72,7 @@ use crate::node::shard::upkeep::reclaim::Reclaimer;
 use crate::node::shard::upkeep::repair::Repairer;
 use crate::node::shard::upkeep::{cache, refill, sealing, verify};
 use crate::node::shard::writer::Writer;
+use crate::request::PutRequest;
 use crate::request::footprint::Footprint;
 
 /// Delay between rounds of admitting parked writes. It lets one round stage its data before the
@@ -77,6 +81,13 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A round admits at most 1/N of the staging limit.
 const ROUND_PARTS: u64 = 8;
+
+/// What a put has waited for, and holds during its next attempt.
+#[derive(Default)]
+struct Held {
+    claim: Option<Claim>,
+    page: Option<Pinned>,
+}
 
 /// One shard of this core. Dereferences to its data, as in `shard.store`.
 pub struct Shard {
@@ -188,81 +199,56 @@ impl Shard {
 
     /// Handles a request and replies to `responder`, possibly later.
     pub fn submit(self: &Rc<Self>, request: ShardRequest, responder: Responder) {
-        self.submit_with(None, request, responder);
-    }
-
-    /// Handles a request, and keeps the page that an earlier attempt lacked.
-    fn submit_with(
-        self: &Rc<Self>,
-        page: Option<Pinned>,
-        request: ShardRequest,
-        responder: Responder,
-    ) {
-        let claim = match &request {
-            ShardRequest::Put(put) => self
-                .context
-                .claims
-                .claim_if_taken(|| Footprint::of_put(put)),
-            _ => None,
-        };
-        let Some(claim) = claim else {
-            return self.run(request, responder);
-        };
-        if !self.context.order.is_open() {
-            return self
-                .context
-                .mailbox
-                .respond(responder, Err(Error::NoLeader));
-        }
-        let shard = self.clone();
-        spawn(async move {
-            match claim.granted().await {
-                Ok(()) => shard.run(request, responder),
-                Err(error) => shard.context.mailbox.respond(responder, Err(error)),
-            }
-            drop(page);
-        });
-    }
-
-    fn run(self: &Rc<Self>, request: ShardRequest, responder: Responder) {
-        let (mailbox, settler) = (&self.context.mailbox, &self.context.settler);
-        let stop = match &request {
+        let mailbox = &self.context.mailbox;
+        match request {
             ShardRequest::Get(get) => {
                 let found = read::get_cached(self, &get.request, get.at, get.bytes_max);
-                return mailbox.respond(responder, found.map(Reply::erase));
+                mailbox.respond(responder, found.map(Reply::erase));
             }
-            _ if self.has_backpressure() => Stop::Behind,
-            ShardRequest::WaitForRoom(_) => return mailbox.respond(responder, Ok(().erase())),
-            ShardRequest::Put(put) => match self.writer.put(put) {
-                Ok(reply) => return settler.respond_at(reply.revision, responder, reply.erase()),
-                Err(stop) => stop,
-            },
-        };
-        match stop {
-            Stop::Refused(_, error) => mailbox.respond(responder, Err(error)),
-            Stop::Behind => self.parked.push(request, responder),
-            Stop::Missing(pages) => self.load_and_retry(pages, request, responder),
-            Stop::Heavy(_) | Stop::LargeDelete => unreachable!("one key fits in a turn"),
+            ShardRequest::Put(put) => self.put(put, responder, Held::default()),
+            _ if self.has_backpressure() => self.parked.push(request, responder),
+            ShardRequest::WaitForRoom(_) => mailbox.respond(responder, Ok(().erase())),
         }
     }
 
-    fn load_and_retry(
-        self: &Rc<Self>,
-        pages: Vec<PageId>,
-        request: ShardRequest,
-        responder: Responder,
-    ) {
-        let shard = self.clone();
+    /// Makes an attempt, and another whenever it has what the last one lacked.
+    fn put(self: &Rc<Self>, put: PutRequest, responder: Responder, held: Held) {
+        let context = &self.context;
+        let (claim, page) = match self.attempt((&put).into(), held.claim.is_some()) {
+            Ok(reply) => {
+                return (context.settler).respond_at(reply.revision, responder, reply.erase());
+            }
+            Err(Miss::Refused(error)) => return context.mailbox.respond(responder, Err(error)),
+            Err(Miss::NoRoom) => return self.parked.push(ShardRequest::Put(put), responder),
+            Err(Miss::Claimed) => (Some(context.claims.claim(Footprint::of_put(&put))), None),
+            Err(Miss::Backlog) => (None, None),
+            Err(Miss::Page(page)) => (None, Some(page)),
+            Err(Miss::CompareFails) => unreachable!("a put has no compare"),
+        };
+        let (shard, loaded) = (self.clone(), held.page);
         spawn(async move {
-            shard.writer.caught_up().await;
-            match read::load(shard.pages(), &pages).await {
-                Ok(page) => shard.submit_with(page, request, responder),
-                Err(error) => {
-                    tracing::error!(%error, "failed to read page");
-                    shard.context.mailbox.respond(responder, Err(error));
-                }
+            let held = match claim {
+                Some(claim) => claim.granted().await.map(|()| Held {
+                    claim: Some(claim),
+                    page: loaded,
+                }),
+                None => shard
+                    .load(page)
+                    .await
+                    .map(|page| Held { claim: None, page }),
+            };
+            match held {
+                Ok(held) => shard.put(put, responder, held),
+                Err(error) => shard.context.mailbox.respond(responder, Err(error)),
             }
         });
+    }
+
+    /// Waits until there is no backlog, and then loads any `page`.
+    async fn load(&self, page: Option<PageId>) -> Result<Option<Pinned>, Error> {
+        self.writer.caught_up().await;
+        let loaded = read::load(self.pages(), page.as_slice()).await;
+        loaded.inspect_err(|error| tracing::error!(%error, "failed to read page"))
     }
 
     /// Gives back what this shard holds beyond its share.

@@ -7,8 +7,10 @@ use super::proposer::TakeLead;
 use crate::env::task::sleep;
 use crate::env::tests::{pass_ms, run, waits_ms};
 use crate::error::Error;
+use crate::ids::{Epoch, WriteId};
 use crate::keys::KeyRange;
 use crate::node::tests::{cluster, key};
+use crate::request::origin::Origin;
 use crate::request::{
     Compare, CompareResult, CompareTarget, Op, OpReply, PutRequest, RangeRequest, TxnRequest,
 };
@@ -29,7 +31,13 @@ fn writer_builds_on_uncommitted_puts_which_no_client_sees() {
 
 #[test]
 fn random_puts_end_alike_alone_as_swaps_and_in_transactions() {
-    let [alone, swapped, planned] = [None, Some(1), Some(0)].map(|compares| {
+    let ways = [
+        (None, false),
+        (None, true),
+        (Some(1), false),
+        (Some(0), false),
+    ];
+    let [alone, staged, swapped, planned] = ways.map(|(compares, is_staged)| {
         let [node] = cluster();
         let core = &node.cores[0];
         run(core.leases.grant(1, 600, None)).unwrap();
@@ -57,6 +65,9 @@ fn random_puts_end_alike_alone_as_swaps_and_in_transactions() {
                 target: CompareTarget::Version(-1),
             };
             let reply = match compares {
+                None if is_staged && let Some(staged) = core.writes.stage_put(&request) => {
+                    staged.and_then(run).map(OpReply::Put)
+                }
                 None => run(core.writes.put(&request)).map(OpReply::Put),
                 Some(compares) => run(core.writes.txn(TxnRequest {
                     compare: vec![holds; compares],
@@ -70,8 +81,36 @@ fn random_puts_end_alike_alone_as_swaps_and_in_transactions() {
         });
         Vec::from_iter(outcomes)
     });
+    assert_eq!(alone, staged);
     assert_eq!(alone, swapped);
     assert_eq!(alone, planned);
+}
+
+#[test]
+fn forwarded_put_runs_only_in_its_epoch_and_until_it_is_closed() {
+    let [leader, _, _] = cluster();
+    let (core, context) = (&leader.cores[0], leader.cores[0].context());
+    let id = |sender, number: u64| WriteId {
+        sender,
+        number: number.try_into().unwrap(),
+    };
+    let put = |id, epoch| {
+        let mut request = PutRequest {
+            key: key(1),
+            ..PutRequest::default()
+        };
+        request.warrant.origin = Some(Origin { id, epoch });
+        run(core.writes.put(&request)).map(|reply| reply.revision)
+    };
+    let epoch = context.order.epoch();
+    for other in [epoch.0 - 1, epoch.0 + 1] {
+        assert_eq!(put(id(1, 1), Epoch(other)), Err(Error::NoLeader));
+    }
+    context.origins.close(id(1, 3));
+    assert_eq!(put(id(1, 2), epoch), Err(Error::NoLeader));
+    assert_eq!(put(id(1, 3), epoch), Err(Error::NoLeader));
+    assert_eq!(put(id(1, 4), epoch), Ok(2));
+    assert_eq!(put(id(2, 1), epoch), Ok(3));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use futures::channel::oneshot;
 
 use crate::env::signal::Signal;
 use crate::env::turn;
-use crate::error::Limit;
+use crate::error::{Error, Limit};
 use crate::event::KeyValue;
 use crate::format::effects::{Change, Meta, Put};
 use crate::ids::{ShardId, WriteId};
@@ -24,15 +24,14 @@ use crate::mvcc::read::fields;
 use crate::node::cores::context::counts;
 use crate::node::cores::shared::watchers::Interest;
 use crate::node::cores::shared::writes::SentPart;
+use crate::node::shard::attempt::{Miss, Swap};
 use crate::node::shard::data::ShardData;
-use crate::node::shard::effort::Stop;
 use crate::node::shard::evaluate::{HEAD, conclude_pairs};
 use crate::node::shard::head::Head;
 use crate::node::shard::store::{Buffer, Wanted, pair};
 use crate::node::shard::{admission, head, put};
-use crate::request::origin::Warrant;
 use crate::request::txn::range_reply::PENDING;
-use crate::request::{Compare, PutReply, PutRequest};
+use crate::request::{PutReply, PutRequest};
 use crate::watch::{EventBatch, Part};
 
 /// A part with no more changes is staged at once even if the time slice is used up.
@@ -57,33 +56,20 @@ impl Writer {
         }
     }
 
-    /// The hot path: no list of operations is built.
-    pub(super) fn put(&self, request: &PutRequest) -> Result<PutReply, Stop> {
-        let reply = self.put_if(None, request, request.warrant)?;
-        Ok(reply.expect("there is no compare to fail"))
-    }
-
-    /// The same, unless the key fails `compare`, which is not on its value.
-    pub fn put_if(
-        &self,
-        compare: Option<&Compare>,
-        request: &PutRequest,
-        warrant: Warrant,
-    ) -> Result<Option<PutReply>, Stop> {
-        if self.has_backlog() {
-            return Err(Stop::Missing(Vec::new()));
-        }
+    /// The last step of an attempt. This is the hot path, so no list of operations is built.
+    pub(super) fn put(&self, swap: Swap<'_>) -> Result<PutReply, Miss> {
+        let (compare, request) = (swap.compare, swap.put);
         let (put, prev) = {
             let store = self.data.store.borrow();
             let before = store.index.at(&request.key, HEAD);
             let pairs = before.iter().map(|it| fields(&[], it, &[]));
             if compare.is_some_and(|compare| !conclude_pairs(compare, pairs)) {
-                return Ok(None);
+                return Err(Miss::CompareFails);
             }
-            self.plan_put(request, warrant, before.as_deref())?
+            self.plan_put(request, before.as_deref())?
         };
-        let revision = self.commit_put(&request.key, put, warrant.id());
-        Ok(Some(PutReply { revision, prev }))
+        let revision = self.commit_put(&request.key, put, swap.warrant.id());
+        Ok(PutReply { revision, prev })
     }
 
     /// Stages a put at the next revision, and returns that.
@@ -131,31 +117,26 @@ impl Writer {
     fn plan_put(
         &self,
         request: &PutRequest,
-        warrant: Warrant,
         before: Option<&Version>,
-    ) -> Result<(Put, Option<KeyValue>), Stop> {
+    ) -> Result<(Put, Option<KeyValue>), Miss> {
         let context = &self.data.context;
         let store = self.data.store.borrow();
-        let refuse = |error| Stop::Refused(0, error);
-        context.check_warrant(warrant).map_err(refuse)?;
         let lease_exists = store.admit_lease(request.lease, self.data.id);
         let reads_value = put::reads_value(request);
         let is_watched = context.watchers.interest_of_any() == Interest::Previous;
         let value = match before {
-            Some(version) if lease_exists && (reads_value || is_watched) => store
-                .value(version, Access::Once)
-                .map_err(|page| Stop::Missing(vec![page]))?,
+            Some(version) if lease_exists && (reads_value || is_watched) => {
+                store.value(version, Access::Once).map_err(Miss::Page)?
+            }
             _ => Bytes::new(),
         };
         let read_bytes = if reads_value { value.len() } else { 0 };
         // Only a pair that is returned needs its key.
         let before = before.map(|version| pair(Bytes::new(), version, value));
-        let next = put::next_state(request, lease_exists, before.as_ref()).map_err(refuse)?;
-        let bytes = admission::put_bytes(&request.key, &next);
-        admission::admit(&self.data, bytes, admission::put_needs_memory(&request.key))
-            .map_err(refuse)?;
+        let next = put::next_state(request, lease_exists, before.as_ref())?;
+        admission::admit_put(&self.data, &request.key, &next)?;
         if read_bytes > PAGE_BYTES && read_bytes as u64 > context.memory.room() {
-            return Err(refuse(context.memory.refuse(Limit::Memory).into()));
+            return Err(Error::from(context.memory.refuse(Limit::Memory)).into());
         }
         let prev = before.filter(|_| request.prev_kv).map(|kv| KeyValue {
             key: request.key.clone(),

@@ -13,7 +13,6 @@ use rustc_hash::FxHashMap;
 
 use super::{Call, reject};
 use crate::admission::Returns;
-use crate::api::forward::proposal_lost;
 use crate::api::{Api, classify};
 use crate::grpc::Metadata;
 use crate::peer::frame::{self, Kind};
@@ -62,9 +61,7 @@ impl Tasks {
             turn::name_call(method.name());
             let answer = pin!(api.dispatch_as_leader(method, message, &meta));
             let answered = match select(answer, canceled).await {
-                // The sender looks for the outcome in the log.
-                Either::Left((answered, _)) if meta.origin().is_some() => answered,
-                Either::Left((answered, _)) => answered.map_err(|it| proposal_lost(method, it)),
+                Either::Left((answered, _)) => answered,
                 Either::Right(_) => return,
             };
             if method.effect().needs_position() {

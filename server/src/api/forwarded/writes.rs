@@ -17,7 +17,7 @@ use futures::FutureExt;
 use super::tasks::Tasks;
 use super::{Call, reject};
 use crate::api::plain_write;
-use crate::grpc::Method;
+use crate::grpc::{Metadata, Method};
 
 /// Dropping it ends its task.
 pub(super) struct WriteQueue(Rc<Arrivals>);
@@ -117,7 +117,11 @@ impl Stager {
     fn stage_or_spawn(&mut self, call: Call) -> bool {
         turn::name_call(call.head.method.name());
         let (api, head) = (&self.tasks.api, &call.head);
-        match plain_write::stage(api, head.method, &call.message, head.origin) {
+        let of_caller = || api.permit(&Metadata::of(head.credentials.clone()));
+        let permit = (api.core.context().guard.permit_if_auth_disabled()).or_else(of_caller);
+        let stage =
+            |permit| plain_write::stage(api, head.method, &call.message, &permit, head.origin);
+        match permit.and_then(stage) {
             Some(Ok(put)) => self.staged.push_back(Staged {
                 token: call.token,
                 method: call.head.method,

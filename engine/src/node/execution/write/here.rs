@@ -7,18 +7,14 @@ use futures::FutureExt;
 use smallvec::SmallVec;
 
 use crate::env::task::start;
-use crate::error::Error;
 use crate::node::cores::message::{Responder, RunTxn};
 use crate::node::execution::shards::Shards;
 use crate::node::execution::write::commit::{Preconditions, stage_sent};
 use crate::node::execution::write::evaluate::Evaluator;
 use crate::node::execution::write::steps::{Committed, Prepared, conclude, respond};
-use crate::node::shard::effort::Stop;
-use crate::node::shard::{Shard, admission};
-use crate::request::footprint::Footprint;
-use crate::request::origin::Warrant;
+use crate::node::shard::attempt::{Miss, Swap};
+use crate::request::TxnReply;
 use crate::request::txn::job::Halt;
-use crate::request::{Compare, PutReply, PutRequest, TxnReply};
 
 /// After so many loads a write keeps a claim, so that others cannot outdate its pages forever.
 const UNCLAIMED_LOADS_MAX: usize = 16;
@@ -37,26 +33,14 @@ pub(crate) fn serve(shards: Rc<Shards>, txn: RunTxn, responder: Responder) {
 fn swap(shards: &Shards, txn: &RunTxn) -> Option<Result<Committed, Halt>> {
     let (compare, put) = txn.plan.as_swap()?;
     let shard = shards.own(txn.plan.op_owners[0]?);
-    let ended = put_at_once(shard, Some(compare), put, txn.warrant)?;
-    let committed = |put| (Box::new(TxnReply::of_swap(put)), true);
-    Some(ended.map(committed).map_err(Halt::from))
-}
-
-/// Stages `put` unless it would have to wait, or its key fails `compare`.
-pub(crate) fn put_at_once(
-    shard: &Shard,
-    compare: Option<&Compare>,
-    put: &PutRequest,
-    warrant: Warrant,
-) -> Option<Result<PutReply, Error>> {
-    let context = &shard.context;
-    Preconditions::begin(context, warrant).ok()?;
-    if !admission::is_unhindered(shard) || context.claims.is_taken(|| Footprint::of_put(put)) {
-        return None;
-    }
-    match shard.writer.put_if(compare, put, warrant) {
-        Ok(reply) => reply.map(Ok),
-        Err(Stop::Refused(_, error)) => Some(Err(error)),
+    let swap = Swap {
+        compare: Some(compare),
+        put,
+        warrant: txn.warrant,
+    };
+    match shard.attempt(swap, false) {
+        Ok(put) => Some(Ok((Box::new(TxnReply::of_swap(put)), true))),
+        Err(Miss::Refused(error)) => Some(Err(error.into())),
         Err(_) => None,
     }
 }

@@ -87,6 +87,16 @@ fn samples() -> Vec<PeerMessage> {
         PeerMessage::AskMembers,
         PeerMessage::LacksMemory,
         PeerMessage::WentBack { process: 7 },
+        PeerMessage::CloseWrites {
+            token: 1,
+            through: Origin {
+                id: WriteId {
+                    sender: 2,
+                    number: 3.try_into().unwrap(),
+                },
+                epoch: Epoch(4),
+            },
+        },
         PeerMessage::AskAdmission { run: 4 },
         PeerMessage::Admission {
             run: 4,
