@@ -22,6 +22,7 @@ mod cuts;
 mod discovery;
 mod divergence;
 mod etcdctl;
+mod failover;
 mod far_apart;
 mod faults;
 mod forwarded;

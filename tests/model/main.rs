@@ -1,6 +1,6 @@
-//! Exhaustive searches, within bounds, of what Stoa adds to Raft (protocol.md, rules 3 to 13 and 15).
-//! Each model is searched with all its safeguards, and then without each one to show that it is
-//! needed.
+//! Exhaustive searches, within bounds, of what Stoa adds to Raft (protocol.md, rules 3 to 13 and
+//! 15). Each model is searched with all its safeguards, and then without each one to show that it
+//! is needed.
 //!
 //! `STOA_MODEL=full` uses larger bounds. `--nocapture` shows state counts and counterexamples.
 #![allow(clippy::print_stdout)]

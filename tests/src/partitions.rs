@@ -51,10 +51,20 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts `size` members and moves the calling thread into their network.
-    pub fn start(kind: &Kind, size: usize, mut launch: Launch) -> io::Result<Self> {
+    pub fn start(kind: &Kind, size: usize, launch: Launch) -> io::Result<Self> {
+        Self::start_with(kind, size, &[], launch)
+    }
+
+    /// As [`Cluster::start`], with `flags` for each member.
+    pub fn start_with(
+        kind: &Kind,
+        size: usize,
+        flags: &[&str],
+        mut launch: Launch,
+    ) -> io::Result<Self> {
         let hosts = Hosts::new(size)?;
         launch.hosts = Some(hosts.clone());
-        let members = Target::cluster_as(kind, size, &[], &launch)?;
+        let members = Target::cluster_as(kind, size, flags, &launch)?;
         Ok(Self { members, hosts })
     }
 
@@ -73,8 +83,12 @@ impl Cluster {
         }
     }
 
-    /// Cuts all links of `members[at]` until [`Cluster::heal`].
+    /// Cuts all links of `members[at]` until [`Cluster::heal`]. With a `peer_delay` the links pass
+    /// this thread's host, so its clients lose that member too.
     pub fn isolate(&self, at: usize) -> io::Result<()> {
+        if self.members[at].proxy().is_some() {
+            return self.hosts.cut(at, self.hosts.own());
+        }
         let mut others = (0..self.members.len()).filter(|other| *other != at);
         others.try_for_each(|other| self.hosts.cut(at, other).and(self.hosts.cut(other, at)))
     }

@@ -25,10 +25,10 @@ const NAMES: [&str; 7] = [
 const KEPT: &str = "stoa_log_kept_entries";
 
 /// The samples of one scrape.
-struct Samples(Vec<(String, BTreeMap<String, String>, f64)>);
+pub(super) struct Samples(Vec<(String, BTreeMap<String, String>, f64)>);
 
 impl Samples {
-    fn of(target: &Target) -> Self {
+    pub fn of(target: &Target) -> Self {
         let (status, text) = page(target.addr(), "/metrics").unwrap();
         assert_eq!(status, 200);
         let lines = text.lines().filter(|line| !line.starts_with('#'));
@@ -44,7 +44,7 @@ impl Samples {
     }
 
     /// Sums the samples of `name`, optionally only those with the given label value.
-    fn sum(&self, name: &str, label: Option<(&str, &str)>) -> f64 {
+    pub fn sum(&self, name: &str, label: Option<(&str, &str)>) -> f64 {
         let has = |labels: &BTreeMap<String, String>| {
             label.is_none_or(|(label, text)| labels.get(label).is_some_and(|is| is == text))
         };

@@ -278,7 +278,12 @@ fn mutexes_on_different_prefixes_share_their_waits() {
             };
             let mut all = pin!(join_all(names.iter().zip(cores.iter().cycle()).map(lock)));
             assert!(timeout(SLOW / 2, all.as_mut()).await.is_err());
-            for holder in timeout(2 * SLOW, all).await.expect("they take one round") {
+            // A round opens the file and reads it. The log's write may last until the next timer.
+            let before_second_round = 2 * SLOW + SLOW / 4;
+            for holder in timeout(before_second_round, all)
+                .await
+                .expect("they take one round")
+            {
                 assert_eq!((holder.len, holder.count), (1, 2));
                 assert!(holder.joined_kvs().len() > PAGE_BYTES);
             }

@@ -49,6 +49,7 @@ mod lives;
 mod load;
 mod members;
 mod minorities;
+mod outages;
 mod plan;
 mod progress;
 mod releases;

@@ -46,6 +46,8 @@ rare! {
     AccessWithdrawn "a user is refused after losing access",
     WritesQueued "writes wait for the window",
     QueuedWithoutLeader "writes queue on a member without a leader",
+    WriteRecovered "a write is answered from the log",
+    WriteResent "a void write is sent again",
     GrewOld "a cluster grows old",
     ReturnedToCalm "an old cluster returns to calm after each disturbance",
 }

@@ -31,6 +31,8 @@ pub enum Trial {
     Expiries,
     /// A busy leader commits many entries at once while clients read.
     Backlog,
+    /// The leader or a link to it is struck, and no call at another member may fail.
+    Outage,
 }
 
 /// What the members have too little of, until a client has used it up and an operator steps in.
@@ -117,6 +119,7 @@ impl ClusterPlan {
             5 => Some(Trial::StalledConnection),
             6..8 => Some(Trial::Backlog),
             8..11 => Some(Trial::Expiries),
+            11..17 => Some(Trial::Outage),
             _ => None,
         };
         let ends_forced = random.one_in(8);

@@ -33,6 +33,7 @@ mod leases;
 mod liveness;
 mod members;
 mod mistakes;
+mod outages;
 mod promises;
 mod queues;
 mod reads;
@@ -81,6 +82,18 @@ fn without_observer(nodes: u64, seed: u64, shape: impl Fn(&mut Shape)) -> Cluste
     cluster.kept_log_bytes.set(1 << 10);
     cluster.net.loss.set(u64::MAX);
     cluster.net.bytes_per_s.set(None);
+    cluster
+}
+
+/// The same with a timer that lets its members boot.
+fn unwatched(nodes: u64, seed: u64) -> Cluster {
+    let cluster = without_observer(nodes, seed, |_| ());
+    // A disk operation may last until the next timer, and a node that boots has none.
+    drop(spawn_in(OUTSIDE, async {
+        loop {
+            tasks::sleep(Duration::from_millis(10)).await;
+        }
+    }));
     cluster
 }
 
@@ -234,13 +247,6 @@ impl Cluster {
     fn wipe(&self, member: &Member) {
         self.crash(member, true);
         self.replace_disk(member, 0);
-    }
-
-    fn isolate(&self, member: &Member) {
-        let links = |it: &Member| [(member.id, it.id), (it.id, member.id)];
-        self.net
-            .cut
-            .replace(self.members().flat_map(links).collect());
     }
 
     /// Drops the entries of shard `shard` that are sent to `member`, for each pair in `missed`, and

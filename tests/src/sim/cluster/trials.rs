@@ -2,6 +2,7 @@
 //! that overlap, this leaves a majority that has to serve throughout.
 
 use super::load::Pace;
+use super::outages::Strike;
 use super::progress::{CORE_TIMEOUTS, CUT_OFF_TIMEOUTS, HANG_TIMEOUTS};
 use super::{Cluster, ClusterPlan, Trial, logged_members};
 use crate::sim::member::Member;
@@ -34,6 +35,11 @@ impl Cluster {
             return self.await_requests();
         }
         let follower = self.fate.borrow_mut().pick(&followers);
+        if trial == Trial::Outage {
+            let strike = self.fate.borrow_mut().pick(&Strike::ALL);
+            self.outlast_strike(strike, [leader, follower], plan.seed)?;
+            return self.heal_and_settle(Vec::new());
+        }
         let faulty = self.fate.borrow_mut().pick(&[leader, leader, follower]);
         let plan = ClusterPlan {
             requests: REQUESTS,
@@ -68,6 +74,7 @@ impl Cluster {
                 self.outlast(follower, "a connection", HANG_TIMEOUTS)?;
             }
             Trial::Expiries => self.renew_during_expiry(leader, follower)?,
+            Trial::Outage => unreachable!("it has clients of its own"),
             Trial::Backlog => self.read_during_backlog(leader, follower, self.any_shard())?,
         }
         self.heal_and_settle(vec![client])

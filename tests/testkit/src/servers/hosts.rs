@@ -72,6 +72,11 @@ impl Hosts {
         format!("{}{host}", self.prefix)
     }
 
+    /// The host of the thread that made them.
+    pub fn own(&self) -> usize {
+        self.count
+    }
+
     /// Returns a host's address. Networks are isolated, so all use the same addresses.
     pub fn address(host: usize) -> Ipv4Addr {
         Ipv4Addr::new(10, 77, 0, host as u8 + 1)

@@ -2,7 +2,7 @@
 //! the bytes itself.
 
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{sleep, spawn};
@@ -45,6 +45,8 @@ struct State {
     bytes_per_second: Option<usize>,
     narrow: Option<NarrowLink>,
     open: Vec<TcpStream>,
+    /// See [`Proxy::hang_at`].
+    hangs_at: Option<(Direction, &'static [u8])>,
 }
 
 /// A link that all connections share.
@@ -71,7 +73,12 @@ type Piece = (Instant, Vec<u8>);
 impl Proxy {
     /// Listens on a free port and forwards to `to`.
     pub fn start(to: SocketAddr, delay: Duration) -> io::Result<Proxy> {
-        let listener = TcpListener::bind(("127.0.0.1", 0))?;
+        Proxy::start_on(Ipv4Addr::LOCALHOST, to, delay)
+    }
+
+    /// As [`Proxy::start`], on another address of this host.
+    pub fn start_on(ip: Ipv4Addr, to: SocketAddr, delay: Duration) -> io::Result<Proxy> {
+        let listener = TcpListener::bind((ip, 0))?;
         let addr = listener.local_addr()?;
         let shared = Arc::new(Shared {
             to,
@@ -112,6 +119,12 @@ impl Proxy {
             bytes_per_second,
             free_at: [Instant::now(); 2],
         });
+    }
+
+    /// Has the next connection on which `marker` is sent in `direction` drop the marker's piece,
+    /// and all that follows it in that direction. The connection stays open.
+    pub fn hang_at(&self, direction: Direction, marker: &'static [u8]) {
+        self.shared.state().hangs_at = Some((direction, marker));
     }
 
     /// Closes all connections, discarding data in flight.
@@ -169,6 +182,13 @@ impl Shared {
         let mut bytes = vec![0; PIECE_BYTES];
         let mut most = PIECE_BYTES;
         'open: while let Ok(len @ 1..) = from.read(&mut bytes[..most]) {
+            let is_marked = |(way, marker): &mut (Direction, &[u8])| {
+                *way == direction && bytes[..len].windows(marker.len()).any(|it| it == *marker)
+            };
+            if self.state().hangs_at.take_if(is_marked).is_some() {
+                let _ = io::copy(&mut from, &mut io::sink());
+                break;
+            }
             let booked = self
                 .state()
                 .narrow

@@ -8,17 +8,6 @@ use futures::future::{join, join_all};
 use super::*;
 use crate::sim::cancel;
 
-fn unwatched(nodes: u64, seed: u64) -> Cluster {
-    let cluster = without_observer(nodes, seed, |_| ());
-    // A disk operation may last until the next timer, and a node that boots has none.
-    drop(spawn_in(OUTSIDE, async {
-        loop {
-            tasks::sleep(Duration::from_millis(10)).await;
-        }
-    }));
-    cluster
-}
-
 /// Watches all keys from revision 1, and collects each event's revision and key.
 fn watch(cluster: &Cluster, member: &Member) -> Rc<RefCell<Vec<(i64, String)>>> {
     let seen = Rc::new(RefCell::new(Vec::new()));

@@ -79,8 +79,11 @@ impl Target {
             let mut target = Target::prepare_as(kind.clone(), extra, launch.clone())?;
             target.name = format!("m{number}");
             target.is_spread = !launch.is_bound && is_spread();
-            if launch.hosts.is_some() {
+            if let Some(hosts) = &launch.hosts {
                 target.ip = Hosts::address(number - 1);
+                let own = Hosts::address(hosts.own());
+                let relay = |delay| Proxy::start_on(own, target.peer_addr(), delay);
+                target.proxy = launch.peer_delay.map(relay).transpose()?;
             }
             targets.push(target);
         }
