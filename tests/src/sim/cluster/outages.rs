@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use engine::error::Error;
+use engine::ids::Epoch;
 use engine::level::WITNESSES;
 
 use super::{Cluster, load};
@@ -22,6 +23,9 @@ const CALLS: u64 = 8;
 
 /// The numbers of these clients begin here, after those that ran during the faults.
 const FIRST_CLIENT: u64 = 20;
+
+/// A call needs at most so many round trips and syncs once its member has a leader again.
+const STEPS_AFTER_FAILOVER: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Strike {
@@ -51,8 +55,8 @@ impl Strike {
     }
 }
 
-/// The failed calls at one member.
-type Failures = Rc<RefCell<Vec<String>>>;
+/// The failed calls at one member, each with the time at which it was sent.
+type Failures = Rc<RefCell<Vec<(Duration, String)>>>;
 
 impl Cluster {
     /// The caller heals the cluster afterwards. The audit then finds any write that ran twice.
@@ -80,12 +84,27 @@ impl Cluster {
         let callers = Vec::from_iter(spared.zip(0..).map(start));
         let due = self.fate.borrow_mut().between(1, CLIENTS * CALLS);
         self.pass_until(self.election_timeout(), || answered.get() >= due)?;
+        let cores = self
+            .net
+            .serving(leader.id)
+            .ok_or("the leader has stopped")?;
+        let (epoch, timing) = (cores[0].context().order.epoch(), cores[0].context().timing);
+        drop(cores);
         self.strike(strike, leader, follower)?;
+        let has_successor = !matches!(strike, Strike::Reset | Strike::Return);
+        let least = Epoch(epoch.0 + u64::from(has_successor));
+        let spared = Vec::from_iter(callers.iter().map(|it| it.0));
+        self.pass_until(timing.request(), || have_common_leader(&spared, least))?;
+        // In a slow cluster, the failover itself can outlast a request.
+        let served_at = now() + STEPS_AFTER_FAILOVER * self.commit_time();
+        let had_time = |(sent_at, _): &&(Duration, _)| *sent_at + timing.request() > served_at;
         self.await_requests()?;
         for (member, life, failures) in callers {
             // The manual lists a member that falls behind, or has to copy a checkpoint.
             let has_kept_up = member.life.get() == life && member.unfit_at.get() < began;
-            if let Some(failure) = failures.borrow().first().filter(|_| has_kept_up) {
+            if let Some((_, failure)) = failures.borrow().iter().find(had_time)
+                && has_kept_up
+            {
                 let (id, state) = (member.id, self.describe());
                 return Err(format!("{strike:?}: at node {id}, {failure}\n{state}"));
             }
@@ -118,7 +137,8 @@ impl Cluster {
                     let outcome = client::attempt(&session, request.clone(), &book).await;
                     if let Err(error @ (Error::Timeout | Error::NoLeader)) = outcome {
                         let (kind, took) = (kind_of(&request), now() - sent_at);
-                        (failures.borrow_mut()).push(format!("{kind} took {took:?}: {error}"));
+                        let failure = format!("{kind} took {took:?}: {error}");
+                        failures.borrow_mut().push((sent_at, failure));
                     }
                     answered.update(|count| count + 1);
                 }
@@ -167,6 +187,18 @@ impl Cluster {
             .cut
             .replace(self.members().flat_map(links).collect());
     }
+}
+
+/// Whether one of `members` leads an epoch from `least` on, which all that run have entered.
+fn have_common_leader(members: &[&Member], least: Epoch) -> bool {
+    let epoch_of = |it: &&Member| Some(it.cores.borrow().as_ref()?[0].context().order.epoch());
+    let led = members
+        .iter()
+        .filter(|it| it.leads())
+        .filter_map(epoch_of)
+        .max();
+    let is_common = |led| members.iter().filter_map(epoch_of).all(|it| it == led);
+    led.is_some_and(|led| led >= least && is_common(led))
 }
 
 /// The name of the request's variant.
