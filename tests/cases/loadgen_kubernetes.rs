@@ -2,7 +2,7 @@
 //! crash loses an event, and every verdict is earned.
 #![allow(clippy::unwrap_used)]
 
-mod real;
+pub(crate) mod real;
 mod recorder;
 
 use std::io::{Read, Write};

@@ -2,17 +2,20 @@
 #![allow(clippy::unwrap_used)]
 
 use std::cell::Cell;
+use std::process::Command;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
 use testkit::client::{Client, pair, pb, put_op, range_op, run};
+use testkit::process::{Process, free_port};
 use testkit::proxy::Direction;
 use testkit::target::{Kind, Launch, Target};
 use testkit::wait;
 use tests::partitions::Cluster;
 
 use super::peers::Samples;
-use super::{connect, put};
+use super::{connect, lead};
+use crate::loadgen_kubernetes::real::{APISERVER, PEERS};
 
 /// Half of them write through each of the two followers.
 const WRITERS: usize = 40;
@@ -22,6 +25,28 @@ enum Strike {
     Kill,
     Freeze,
     CutOff,
+}
+
+impl Strike {
+    const ALL: [Self; 3] = [Self::Kill, Self::Freeze, Self::CutOff];
+
+    fn inject(self, cluster: &mut Cluster, at: usize) {
+        match self {
+            Self::Kill => cluster.members[at].kill(),
+            Self::Freeze => cluster.members[at].process().signal(libc::SIGSTOP).unwrap(),
+            Self::CutOff => cluster.isolate(at).unwrap(),
+        }
+    }
+
+    /// Returns once the member serves again.
+    fn end(self, cluster: &mut Cluster, at: usize) {
+        if let Self::Kill = self {
+            cluster.members[at].restart().unwrap();
+        }
+        cluster.heal().unwrap();
+        let member = &cluster.members[at];
+        wait::until(|| run(async { connect(member).await.get("k", "").await }).is_ok());
+    }
 }
 
 /// The only client of its key.
@@ -103,40 +128,35 @@ fn strike_leader(cluster: &mut Cluster, strike: Strike, writers: &[Writer]) -> f
         let load = join_all(writers.iter().zip(clients.iter().cycle()).map(keep_writing));
         let fault = async {
             more(writers, 2).await;
-            match strike {
-                Strike::Kill => cluster.members[leader].kill(),
-                Strike::Freeze => cluster.members[leader]
-                    .process()
-                    .signal(libc::SIGSTOP)
-                    .unwrap(),
-                Strike::CutOff => cluster.isolate(leader).unwrap(),
-            }
+            strike.inject(cluster, leader);
             more(writers, 5).await;
             is_over.set(true);
         };
         join(load, fault).await;
     });
-    if let Strike::Kill = strike {
-        cluster.members[leader].restart().unwrap();
-    }
-    cluster.heal().unwrap();
-    run(async { put(&connect(&cluster.members[leader]).await, "back", "").await });
+    strike.end(cluster, leader);
     interrupted(&cluster.members) - before
 }
 
-fn no_write_fails(rounds: usize) {
+/// Three members with TLS and a round trip of 20 ms between them.
+fn distant_cluster() -> Cluster {
     let launch = Launch {
         peer_delay: Some(Duration::from_millis(10)),
         peers_secured: true,
         ..Launch::default()
     };
-    let mut cluster = Cluster::start_with(&Kind::Stoa(4), 3, &["--peer-auto-tls"], launch).unwrap();
+    let cluster = Cluster::start_with(&Kind::Stoa(4), 3, &["--peer-auto-tls"], launch).unwrap();
     catch_up(&cluster.members);
+    cluster
+}
+
+fn no_write_fails(rounds: usize) {
+    let mut cluster = distant_cluster();
     let writers = Vec::from_iter((0..WRITERS).map(|number| Writer {
         key: format!("key/{number:02}"),
         acknowledged: Cell::new(0),
     }));
-    for strike in [Strike::Kill, Strike::Freeze, Strike::CutOff] {
+    for strike in Strike::ALL {
         let strikes = (0..rounds).map(|_| strike_leader(&mut cluster, strike, &writers));
         assert!(
             strikes.sum::<f64>() > 0.0,
@@ -171,6 +191,47 @@ fn no_write_fails_when_the_leader_is_struck() {
 #[ignore = "tests/run release"]
 fn no_write_fails_in_ten_strikes_of_each_kind() {
     no_write_fails(10);
+}
+
+/// Keeps eight creations in flight, and prints the HTTP status of each.
+const CREATOR: &str = r#"url=https://127.0.0.1:$PORT/api/v1/namespaces/default/configmaps
+    post=(curl -ks --noproxy '*' --oauth2-bearer admin -o /dev/null
+        --json '{"metadata": {"generateName": "a"}}')
+    until "${post[@]}" -f $url; do sleep 0.2; done
+    exec "${post[@]}" --parallel --parallel-max 8 --no-progress-meter \
+        -w '%{stderr}%{http_code}\n' "$url?fieldManager=m[1-10000000]""#;
+
+#[test]
+#[ignore = "tests/run release"]
+fn kube_apiserver_returns_no_error_when_the_leader_is_struck() {
+    let mut cluster = distant_cluster();
+    let (own, port) = (&cluster.members[0], free_port().unwrap().to_string());
+    let start = |script, log| {
+        let mut bash = Command::new("bash");
+        bash.args(["-c", script]).current_dir(own.home());
+        bash.env(
+            "APISERVER",
+            format!("{PEERS}/kubernetes/bin/kube-apiserver"),
+        );
+        bash.env("ETCD", own.endpoint()).env("PORT", &port);
+        Process::spawn(&mut bash, &own.home().join(log)).unwrap()
+    };
+    let _apiserver = start(APISERVER, "apiserver.log");
+    let creator = start(CREATOR, "statuses.log");
+    let wait_for_more = || {
+        let goal = creator.log_text().lines().count() + 40;
+        wait::until(|| creator.log_text().lines().count() >= goal);
+    };
+    for strike in Strike::ALL {
+        run(lead(&cluster.members, 1));
+        wait_for_more();
+        strike.inject(&mut cluster, 1);
+        wait_for_more();
+        strike.end(&mut cluster, 1);
+    }
+    let statuses = creator.log_text();
+    let failed = statuses.lines().filter(|it| !"201".starts_with(it));
+    assert_eq!(Vec::from_iter(failed), [""; 0]);
 }
 
 #[test]

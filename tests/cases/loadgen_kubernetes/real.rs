@@ -9,7 +9,7 @@ use testkit::target::{Kind, Target};
 use super::recorder::{self, Requests};
 use super::{Run, SMALL, expect, play, wait_until};
 
-const APISERVER: &str = r#"openssl genrsa -out key; echo admin,admin,1,system:masters > tokens
+pub const APISERVER: &str = r#"openssl genrsa -out key; echo admin,admin,1,system:masters > tokens
     exec "$APISERVER" --etcd-servers $ETCD --etcd-compaction-interval 5s --cert-dir . \
     --bind-address 127.0.0.1 --advertise-address 127.0.0.1 --secure-port $PORT \
     --endpoint-reconciler-type none --token-auth-file tokens --service-account-issuer test \
@@ -22,7 +22,7 @@ const CONTROLLERS: &str = r#"url=https://127.0.0.1:$PORT
     exec "$BIN/kube-controller-manager" --kubeconfig config --secure-port 0 --leader-elect=false \
     --master $url --controllers deployment,replicaset,endpointslice,serviceaccount"#;
 
-const PEERS: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/../peer");
+pub const PEERS: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/../peer");
 
 /// The requests of the kube-apiserver in the `folder` of peers, under conda-forge's controllers.
 fn real(runtime: &tokio::runtime::Runtime, folder: &str) -> Requests {
