@@ -69,6 +69,18 @@ pub struct WriteId {
     pub sender: u64,
     /// Rises with each write of that sender.
     pub number: std::num::NonZeroU64,
+    /// Set by a leader that sends no response, because the revision tells the sender all.
+    pub is_unanswered: bool,
+}
+
+impl WriteId {
+    pub fn new(sender: u64, number: std::num::NonZeroU64) -> Self {
+        Self {
+            sender,
+            number,
+            is_unanswered: false,
+        }
+    }
 }
 
 impl Epoch {

@@ -2,8 +2,8 @@
 //! and connections break (protocol.md, rule 15).
 //!
 //! The logs count as one, whose fence ends an epoch; `order` shows that they act as one. A request
-//! can arrive at any later time, and at any later leader. No response of a write that has run ever
-//! arrives, since that would only end the call sooner.
+//! can arrive at any later time, and at any later leader. A write that has run gets no response,
+//! since one would only end the call sooner.
 
 use stateright::{Model, Property};
 
@@ -18,6 +18,8 @@ enum Safeguard {
     OneEpoch,
     /// The news of a successor decides nothing. The follower has to apply the fences.
     WaitsForFences,
+    /// A record answers the call only once its revision is settled.
+    WaitsUntilSettled,
     /// A record that is committed above a gap does not count.
     DropsVoidRecords,
     /// A lost connection decides nothing. The leader has to close the writes.
@@ -213,7 +215,11 @@ impl Forwarding {
             (closed == state.sendings.len() || self.lacks(Safeguard::OnlyEarlierWrites))
                 && (state.applied >= len || self.lacks(Safeguard::AppliesPosition))
         };
+        let at = state.sendings.len() - 1;
+        let is_settled = state.log.contains(&Entry::Settled(at));
         last.stage == Stage::Refused
+            || state.noted & 1 << at != 0
+                && (is_settled || self.lacks(Safeguard::WaitsUntilSettled))
             || state.applied_epoch() > last.epoch
             || state.position.is_some_and(covers)
             || state.heard_epoch > last.epoch && self.lacks(Safeguard::WaitsForFences)
@@ -311,6 +317,7 @@ fn every_safeguard_of_a_forwarded_write_is_needed() {
     for safeguard in [
         Safeguard::OneEpoch,
         Safeguard::WaitsForFences,
+        Safeguard::WaitsUntilSettled,
         Safeguard::DropsVoidRecords,
         Safeguard::AsksToClose,
         Safeguard::RefusesClosed,

@@ -20,6 +20,7 @@
 //! | 5 | the next piece of its value: revision i64, part u32, parts u32, length u32, bytes |
 //! | 6 | a change of users and roles: `after` i64, length u32, bytes |
 //! | 7 | no record, but the ID of the write that made the next one: sender u64, number u64 |
+//! | 8 | the same for a write to which the leader sends no response |
 //!
 //! A large put is one part, and each piece of its value is one; they follow each other. A forwarded
 //! write has its ID before its change without a revision, or else before its first part.
@@ -54,6 +55,7 @@ const TAG_LARGE: u8 = 4;
 const TAG_VALUE: u8 = 5;
 const TAG_AUTH: u8 = 6;
 const TAG_WRITE_ID: u8 = 7;
+const TAG_UNANSWERED_ID: u8 = 8;
 const CHANGES_BYTES: usize = 1 + 8 + 4 + 4 + 4;
 const PUT_BYTES: usize = 1 + 4 + 8 + 8 + 8 + 4 + 4;
 pub const DELETE_BYTES: usize = 1 + 4 + 4;
@@ -219,11 +221,14 @@ impl BatchWriter {
 
     /// Names the write that has made the next record, if it has an ID.
     pub fn write_id(&mut self, id: Option<WriteId>) -> &mut Self {
-        if let Some(WriteId { sender, number }) = id {
+        if let Some(id) = id {
             self.level_min = level::WITNESSES;
-            self.bytes.put_u8(TAG_WRITE_ID);
-            self.bytes.put_u64_le(sender);
-            self.bytes.put_u64_le(number.get());
+            self.bytes.put_u8(match id.is_unanswered {
+                true => TAG_UNANSWERED_ID,
+                false => TAG_WRITE_ID,
+            });
+            self.bytes.put_u64_le(id.sender);
+            self.bytes.put_u64_le(id.number.get());
         }
         self
     }

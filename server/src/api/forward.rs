@@ -10,6 +10,7 @@ use engine::ids::MemberId;
 use engine::node::cores::message::Position;
 use engine::node::cores::shared::alarms::ALARM_NO_SPACE;
 use engine::node::frontend::leader::LeaderCall;
+use engine::request::PutReply;
 use engine::request::origin::{Logged, Origin};
 use futures::future::{Either, select};
 use prost::Message;
@@ -19,10 +20,10 @@ use proto::v3lockpb::LockRequest;
 
 use super::client::unknown;
 use super::relay::Relay;
-use super::{Api, cluster, decode, queue};
+use super::{Api, cluster, decode, plain_write, queue};
 use crate::grpc::{Code, Metadata, Method, Reply, Status};
 use crate::peer::call_head::CallHead;
-use crate::peer::connection::Answer;
+use crate::peer::connection::{Answer, Ended};
 use crate::rpc::method::{Effect, Route};
 use crate::rpc::scan;
 
@@ -49,6 +50,21 @@ struct Forwarded<'a> {
     method: Method,
     message: Bytes,
     meta: &'a Metadata,
+}
+
+impl Forwarded<'_> {
+    async fn call(&self, leader: MemberId, head: CallHead) -> Option<Answer> {
+        Some(match self.links.call(leader, head, &self.message).await? {
+            Ended::Answered(answer) => answer,
+            Ended::Logged(revision) => {
+                let put = PutReply {
+                    revision,
+                    prev: None,
+                };
+                Ok((plain_write::response(self.api, self.method, put), None))
+            }
+        })
+    }
 }
 
 impl LeaderCall for Forwarded<'_> {
@@ -86,13 +102,13 @@ impl LeaderCall for Forwarded<'_> {
             origin,
         };
         if !method.effect().is_repeatable() {
-            return self.links.call(leader, head, &self.message).await;
+            return self.call(leader, head).await;
         }
         // These commit nothing. So they need a confirmation, and may be repeated at a successor.
         head.vouch = core.leader.vouch(leader).await;
         let (status, changed) = (&core.context().status, &core.context().leader_changed);
         let has_successor = || status.leader().filter(|now| *now != leader).map(|_| None);
-        let answer = pin!(self.links.call(leader, head, &self.message));
+        let answer = pin!(self.call(leader, head));
         let answer = select(answer, pin!(changed.until(has_successor)))
             .await
             .factor_first()

@@ -35,6 +35,7 @@ pub fn server(core: Rc<Core>, request_bytes_max: usize, auth: Arc<Authenticator>
         };
         Box::new(move |frame: Frame, is_member| match frame.kind {
             Kind::Call => calls.begin(frame, is_member),
+            Kind::Remind => calls.writes.remind(frame.token),
             _ => calls.cancel(frame.token),
         })
     })

@@ -44,6 +44,7 @@ use engine::env::task::{boxed, spawn};
 use engine::error::Error;
 use engine::ids::MemberId;
 use engine::node::frontend::leader::CallFailure;
+use engine::node::frontend::writes::Staged;
 use engine::node::resources::in_flight::Load;
 use engine::request::wait::Wait;
 use futures::lock::Mutex;
@@ -395,9 +396,11 @@ impl Api {
         let staged = plain_write::is_likely(self, method, message)
             .then(|| plain_write::stage(self, method, message, &self.permit(meta)?, None));
         let answer = match staged.flatten() {
-            Some(Ok(staged)) => {
+            Some(Ok(Staged::Unanswered(_))) => unreachable!("the write has no origin"),
+            Some(Ok(Staged::Awaited(staged))) => {
                 let _waiting = Wait::Commit.begin();
-                plain_write::respond(self, method, staged.await)
+                let response = |put| plain_write::response(self, method, put);
+                staged.await.map(response).map_err(Status::from)
             }
             Some(Err(error)) => Err(error.into()),
             None => boxed(|| self.dispatch_as_leader(method, message.clone(), meta)).await,

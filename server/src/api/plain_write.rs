@@ -5,12 +5,12 @@
 use bytes::Bytes;
 use engine::auth::Permit;
 use engine::error::Error;
-use engine::node::frontend::writes::StagedPut;
+use engine::node::frontend::writes::Staged;
 use engine::request::origin::{Origin, Warrant};
 use engine::request::{PutReply, TxnReply};
 
 use super::{Api, classify, convert, decode, store};
-use crate::grpc::{Method, Reply, Status, wire};
+use crate::grpc::{Method, Reply, wire};
 use crate::rpc::scan;
 
 /// Whether [`stage`] is likely to take the call, so that few writes are decoded twice.
@@ -28,7 +28,7 @@ pub(super) fn stage(
     message: &Bytes,
     permit: &Permit,
     origin: Option<Origin>,
-) -> Option<Result<StagedPut, Error>> {
+) -> Option<Result<Staged, Error>> {
     let (writes, stamp) = (&api.core.writes, permit.stamp());
     let warrant = Warrant { stamp, origin };
     if api.is_large(message) {
@@ -45,16 +45,11 @@ pub(super) fn stage(
     store::allows_txn(permit, &plan).then(|| writes.stage_swap(&plan, warrant))?
 }
 
-/// The response to a call whose put has `ended`.
-pub(super) fn respond(
-    api: &Api,
-    method: Method,
-    ended: Result<PutReply, Error>,
-) -> Result<Reply, Status> {
-    let put = ended?;
+/// The response to a call whose `put` has settled.
+pub(super) fn response(api: &Api, method: Method, put: PutReply) -> Reply {
     let header = api.header(put.revision);
-    Ok(match method {
+    match method {
         Method::KvPut => wire::put(header, &put),
         _ => wire::txn(header, &TxnReply::of_swap(put)),
-    })
+    }
 }

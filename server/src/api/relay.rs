@@ -18,7 +18,7 @@ use crate::Core;
 use crate::admission::Returns;
 use crate::grpc::Method;
 use crate::peer::call_head::CallHead;
-use crate::peer::connection::Answer;
+use crate::peer::connection::Ended;
 use crate::peer::dial::Paths;
 use crate::rpc::scan;
 
@@ -41,13 +41,13 @@ impl Relay {
     }
 
     /// Forwards a client's call. `None` if it was not sent.
-    pub async fn call(&self, leader: MemberId, head: CallHead, message: &Bytes) -> Option<Answer> {
+    pub async fn call(&self, leader: MemberId, head: CallHead, message: &Bytes) -> Option<Ended> {
         if let Some(core) = self.better_core(&head, message) {
             match boxed(|| self.call_from(core, leader, head.clone(), message.clone())).await {
                 // That core has no connection.
                 Ok(None) | Err(Error::NoLeader) => {}
                 Ok(answer) => return answer,
-                Err(error) => return Some(Err(error.into())),
+                Err(error) => return Some(Ended::Answered(Err(error.into()))),
             }
         }
         let _counted = self.calls.enter();
@@ -55,7 +55,7 @@ impl Relay {
         let path = self
             .links
             .path(leader, head.method == Method::LeaseKeepAlive)?;
-        path.call(head, message.clone()).await
+        path.call(head, message.clone(), self.core.context()).await
     }
 
     fn better_core(&self, head: &CallHead, message: &[u8]) -> Option<CoreId> {
@@ -76,14 +76,14 @@ impl Relay {
         leader: MemberId,
         head: CallHead,
         message: Bytes,
-    ) -> Result<Option<Answer>, Error> {
+    ) -> Result<Option<Ended>, Error> {
         let counted = self.calls.enter();
         let call = async move |there: Rc<Self>| {
             let Some(path) = there.links.path(leader, false) else {
                 return Ok(None);
             };
-            let answer = path.call(head, message).await;
-            if let Some(Ok((reply, _))) = &answer {
+            let answer = path.call(head, message, there.core.context()).await;
+            if let Some(Ended::Answered(Ok((reply, _)))) = &answer {
                 // The caller waits for this too, and for longer.
                 let context = there.core.context();
                 let settled = pin!(context.settler.wait_settled(scan::revision(reply.start())));

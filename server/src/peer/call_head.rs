@@ -169,7 +169,7 @@ mod tests {
                 term,
             });
             let (epoch, sender, number) = (Epoch(5), 6, 7.try_into().unwrap());
-            let id = WriteId { sender, number };
+            let id = WriteId::new(sender, number);
             let has_origin = !matches!(credentials, Credentials::Token(_));
             let call = CallHead {
                 origin: has_origin.then_some(Origin { id, epoch }),

@@ -2,16 +2,22 @@
 //! response on it.
 
 use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use engine::env::signal::Notify;
+use engine::env::task::sleep;
 use engine::error::{Error, check_response_size};
 use engine::format::standing::Standing;
+use engine::group::Timing;
 use engine::memory::{Charge, Ledger, Pressure, Purpose};
+use engine::node::cores::context::CoreContext;
 use engine::node::cores::message::{PeerMessage, Position, peer_wire};
+use futures::FutureExt;
 use futures::channel::oneshot;
+use futures::future::{Either, select};
 use rustc_hash::FxHashMap;
 
 use super::call_head::CallHead;
@@ -25,11 +31,22 @@ use crate::metrics::peer::LinkCounters;
 /// A response may grow to this multiple of the memory that it leaves.
 const ROOM_MULTIPLE: u64 = 4;
 
+/// A request's timeout has so many rounds of [`Connection::remind`].
+const REMINDERS_IN_REQUEST: u32 = 14;
+
 const NO_MEMORY: &str = "the call was executed, but there is not enough memory for its response \
                          at this member: ask for less, or ask the leader";
 
 /// A response, with the leader's position if it has sent one.
 pub type Answer = Result<(Reply, Option<Position>), Status>;
+
+/// How a forwarded call has ended.
+pub enum Ended {
+    Answered(Answer),
+    /// The leader has sent no response, and this member's log shows the write settled at this
+    /// revision.
+    Logged(i64),
+}
 
 /// A call that awaits its response.
 struct Awaited {
@@ -62,7 +79,7 @@ pub struct Connection {
     /// What the other end has said of itself, until its process counts as the member.
     pub standing: Cell<Option<Box<Standing>>>,
     /// Notified when a write with an origin is sent.
-    pub write_sent: Notify,
+    write_sent: Notify,
     /// Whether the other end's protocol version has standings and origins.
     takes_standings: bool,
     /// Calls awaiting a response, by token.
@@ -119,7 +136,12 @@ impl Connection {
     }
 
     /// Forwards a call. `None` if it was not sent. Dropping the future cancels the remote call.
-    pub async fn call(&self, head: CallHead, message: Bytes) -> Option<Answer> {
+    pub async fn call(
+        &self,
+        head: CallHead,
+        message: Bytes,
+        context: &CoreContext,
+    ) -> Option<Ended> {
         // After a downgrade, a member that lags may not know yet that the leader is of 0.5.0.
         if head.origin.is_some() && !self.takes_standings {
             return None;
@@ -144,13 +166,51 @@ impl Connection {
             has_origin: head.origin.is_some(),
         };
         self.calls.borrow_mut().insert(token, awaited);
-        if head.origin.is_some() {
-            self.write_sent.notify();
-        }
         let _asked = CallGuard(self, token);
         // If the connection is lost, the outcome of the call is unknown.
-        let lost = |_| Err(Error::LeaderChanged.into());
-        Some(receiver.await.unwrap_or_else(lost))
+        let answer = receiver.map(|it| it.unwrap_or_else(|_| Err(Error::LeaderChanged.into())));
+        let Some(origin) = head.origin else {
+            return Some(Ended::Answered(answer.await));
+        };
+        self.write_sent.notify();
+        Some(
+            match select(answer, pin!(context.wait_for_unanswered(origin.id))).await {
+                Either::Left((answer, _)) => Ended::Answered(answer),
+                Either::Right((Err(error), _)) => Ended::Answered(Err(error.into())),
+                Either::Right((Ok(revision), _)) => {
+                    // The leader has nothing to cancel.
+                    self.calls.borrow_mut().remove(&token);
+                    Ended::Logged(revision)
+                }
+            },
+        )
+    }
+
+    /// Waits until writes have awaited their end for a while, and asks the leader to respond to
+    /// them, since this member may be unable to apply its logs. Returns whether no byte has arrived
+    /// in that while.
+    pub async fn remind(&self, timing: Timing) -> bool {
+        while self.writes_through(u64::MAX).is_empty() {
+            self.write_sent.notified().await;
+        }
+        let (reads, last) = (self.outbox.reads.get(), self.last_token.get());
+        sleep(timing.request() / REMINDERS_IN_REQUEST).await;
+        let late = self.writes_through(last);
+        for token in &late {
+            self.outbox.push(Kind::Remind, *token, &[]);
+        }
+        !late.is_empty() && self.outbox.reads.get() == reads
+    }
+
+    /// The tokens up to `last` of the writes with an origin that have not ended, ascending.
+    fn writes_through(&self, last: u64) -> Vec<u64> {
+        let calls = self.calls.borrow();
+        let writes = calls
+            .iter()
+            .filter(|(token, call)| call.has_origin && **token <= last);
+        let mut tokens = Vec::from_iter(writes.map(|(token, _)| *token));
+        tokens.sort_unstable();
+        tokens
     }
 
     /// Passes a response, a part of one, a position or a refusal to its call.
@@ -191,11 +251,6 @@ impl Connection {
 
     pub fn has_calls(&self) -> bool {
         !self.calls.borrow().is_empty()
-    }
-
-    /// Whether a write with an origin awaits its response.
-    pub fn has_writes(&self) -> bool {
-        self.calls.borrow().values().any(|call| call.has_origin)
     }
 
     /// Discards queued frames and fails all pending calls.

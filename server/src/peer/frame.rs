@@ -18,6 +18,7 @@
 //! | 7 | empty; answers the ping with this token |
 //! | 8 | the next part of a call's response, whose last part is of kind 3 |
 //! | 9 | the leader's revision i64 and index u64, ahead of the response to a change of state |
+//! | 10 | empty; asks for the response to a write after all. Since protocol 8 |
 
 use std::io;
 
@@ -55,10 +56,11 @@ pub enum Kind {
     Pong = 7,
     Part = 8,
     Position = 9,
+    Remind = 10,
 }
 
 impl Kind {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Engine,
         Self::Call,
         Self::Answer,
@@ -68,6 +70,7 @@ impl Kind {
         Self::Pong,
         Self::Part,
         Self::Position,
+        Self::Remind,
     ];
 }
 

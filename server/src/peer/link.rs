@@ -49,10 +49,9 @@ const PING_EVERY: Duration = Duration::from_secs(5);
 /// million keys is silent for seconds, and closing would lose the calls forwarded to it.
 const SILENT_PINGS_MAX: u32 = 3;
 
-/// While writes wait, a request's timeout is divided into so many intervals. The connection ends
-/// after some of them without a byte, which leaves the writes the rest to be sent again.
-const WRITE_INTERVALS: u32 = 14;
-const SILENT_WRITE_INTERVALS_MAX: u32 = 6;
+/// A connection on which writes wait ends after so many rounds of [`Connection::remind`] without a
+/// byte. That leaves the writes over half of a request's timeout to be sent again.
+const SILENT_REMINDERS_MAX: u32 = 6;
 
 /// How long a process has to answer a ping when another one calls as the same member.
 const CHALLENGE_MAX: Duration = Duration::from_secs(1);
@@ -66,7 +65,7 @@ const LAST_WORDS_MAX: Duration = Duration::from_millis(500);
 /// How long the link to a removed member waits for outstanding responses.
 const LAST_ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// Takes a connection's calls and cancellations, and whether their sender counts as the member.
+/// Takes the frames that begin or concern a call, and whether their sender counts as the member.
 pub type CallHandler = Box<dyn FnMut(Frame, bool)>;
 
 /// Makes the handler for a member's calls, given the queue for the responses.
@@ -346,7 +345,7 @@ impl Link {
                     );
                 }
             },
-            Kind::Call | Kind::Cancel => {
+            Kind::Call | Kind::Cancel | Kind::Remind => {
                 let new = || (local.calls)(member, connection.outbox.clone());
                 calls.get_or_insert_with(new)(frame, counts);
             }
@@ -420,16 +419,9 @@ impl Link {
     /// Returns when a connection has gone silent while forwarded writes wait on it. Their outcome
     /// can be found without it, so they need not wait for [`Link::watch`].
     async fn watch_writes(&self, connection: &Connection) -> &'static str {
-        let interval = self.local.core.context().timing.request() / WRITE_INTERVALS;
         let mut silent = 0;
-        while silent < SILENT_WRITE_INTERVALS_MAX {
-            while !connection.has_writes() {
-                silent = 0;
-                connection.write_sent.notified().await;
-            }
-            let reads = connection.outbox.reads.get();
-            Sleep::new(interval).await;
-            if connection.outbox.reads.get() == reads {
+        while silent < SILENT_REMINDERS_MAX {
+            if connection.remind(self.local.core.context().timing).await {
                 silent += 1;
                 self.ping(connection);
             } else {

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use bytes::BytesMut;
 use engine::env::Peers;
 use engine::ids::{CoreId, MemberId};
 use engine::node::cores::message::PeerMessage;
+use futures::future::select;
 use server::peer::connection::Connection;
 use server::peer::dial::Paths;
 use server::peer::frame::{Frame, Kind};
@@ -73,11 +75,22 @@ impl Links {
                 net.frames.update(|frames| frames + 1);
                 match frame.kind {
                     Kind::Engine => net.deliver(peer, &cores, at, frame.payload),
-                    Kind::Call | Kind::Cancel => calls(frame, true),
+                    Kind::Call | Kind::Cancel | Kind::Remind => calls(frame, true),
                     _ => open.answered(frame, &cores[at].context().memory),
                 }
             };
-            outbox::run(Box::new(pipe), BytesMut::new(), &open.outbox, receive).await;
+            let running = pin!(outbox::run(
+                Box::new(pipe),
+                BytesMut::new(),
+                &open.outbox,
+                receive
+            ));
+            let reminding = pin!(async {
+                loop {
+                    open.remind(cores[at].context().timing).await;
+                }
+            });
+            select(running, reminding).await;
             open.closed.set(Some("connection closed"));
             open.drop_all();
         }));

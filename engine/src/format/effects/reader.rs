@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     Broken, Change, DELETE_BYTES, Meta, Put, Record, TAG_AUTH, TAG_CHANGES, TAG_FENCE, TAG_LARGE,
-    TAG_META, TAG_VALUE, TAG_WRITE_ID, VERSION,
+    TAG_META, TAG_UNANSWERED_ID, TAG_VALUE, TAG_WRITE_ID, VERSION,
 };
 use crate::ids::WriteId;
 
@@ -129,14 +129,20 @@ impl BatchReader {
     }
 
     fn read_write_id(&mut self) -> Result<Option<WriteId>, Broken> {
-        if self.bytes.get(self.at) != Some(&TAG_WRITE_ID) {
-            return Ok(None);
-        }
+        let is_unanswered = match self.bytes.get(self.at) {
+            Some(&TAG_WRITE_ID) => false,
+            Some(&TAG_UNANSWERED_ID) => true,
+            _ => return Ok(None),
+        };
         self.at += 1;
         let sender = u64::from_le_bytes(self.array("a sender")?);
         let number = NonZeroU64::new(u64::from_le_bytes(self.array("a write's number")?));
         let number = number.ok_or(self.broken("a write's number above 0"))?;
-        Ok(Some(WriteId { sender, number }))
+        Ok(Some(WriteId {
+            sender,
+            number,
+            is_unanswered,
+        }))
     }
 
     fn read_part(&mut self) -> Result<(i64, u32, u32), Broken> {

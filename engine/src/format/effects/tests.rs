@@ -74,17 +74,22 @@ fn batch_round_trip() {
 #[test]
 fn write_id_belongs_to_the_next_record_and_needs_level_9() {
     let (sender, number) = (0x0102, 3.try_into().unwrap());
-    let (id, meta) = (Some(WriteId { sender, number }), Meta::Revoke { id: 4 });
+    let (id, meta) = (Some(WriteId::new(sender, number)), Meta::Revoke { id: 4 });
     let mut writer = BatchWriter::new();
     writer.write_id(id).meta(5, &meta);
     writer.write_id(None).meta(5, &meta);
+    let unanswered = id.map(|id| WriteId {
+        is_unanswered: true,
+        ..id
+    });
+    writer.write_id(unanswered).meta(5, &meta);
     writer.set_level(level::OLDEST);
     let bytes = writer.finish(1).to_bytes();
     let golden = [7, 2, 1, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, TAG_META];
     assert!(bytes[HEADER_BYTES..].starts_with(&golden));
     let mut reader = BatchReader::new(bytes).unwrap();
-    assert_eq!((reader.level(), reader.records()), (9, 2));
-    for expected in [id, None] {
+    assert_eq!((reader.level(), reader.records()), (9, 3));
+    for expected in [id, None, unanswered] {
         let meta = meta.clone();
         assert_eq!(
             reader.next_record(),

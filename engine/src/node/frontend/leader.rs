@@ -275,7 +275,11 @@ impl Leader {
                 Either::Left((Some(Err(failure)), _)) if failure.is_unknown() => {
                     Either::Left(failure)
                 }
-                Either::Left((answer, _)) => return answer,
+                Either::Left((answer, _)) => {
+                    let is_recovered = matches!(answer, Some(Ok(_))) && !write.has_its_leader();
+                    counts::add(&self.context.counts.writes_recovered, is_recovered.into());
+                    return answer;
+                }
                 Either::Right((fate, _)) => Either::Right(fate),
             }
         };

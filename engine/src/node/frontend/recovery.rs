@@ -121,7 +121,7 @@ impl Tracked<'_> {
         closed.is_some_and(|it| it.epoch == epoch && it.id.number >= id.number)
     }
 
-    fn has_its_leader(&self) -> bool {
+    pub fn has_its_leader(&self) -> bool {
         let status = &self.recovery.context.status;
         status.leader() == Some(self.leader) && Epoch::of_term(status.term()) == self.origin.epoch
     }
@@ -181,6 +181,9 @@ impl Tracked<'_> {
 
 impl Drop for Tracked<'_> {
     fn drop(&mut self) {
-        self.recovery.context.origins.forget(self.origin.id);
+        let (context, id) = (&self.recovery.context, self.origin.id);
+        if let Some(core) = context.origins.forget(id) {
+            context.wake_log_waits(vec![(core, id)]);
+        }
     }
 }

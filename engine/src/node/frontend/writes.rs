@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use crate::error::{AuthError, Error};
+use crate::ids::Epoch;
 use crate::keys::KeyRange;
 use crate::limits::WRITE_ATTEMPTS_MAX;
 use crate::memory::Charge;
 use crate::node::cores::context::mailbox::Receiver;
 use crate::node::cores::context::{CoreContext, counts};
-use crate::node::cores::message::{Reply, RunTxn, WaitForRoom, Written, size};
+use crate::node::cores::message::{Reply, Responder, RunTxn, WaitForRoom, Written, size};
 use crate::node::execution::shards::Shards;
 use crate::node::execution::write::participant::Participant;
 use crate::node::execution::write::{across, here, replay};
@@ -33,6 +34,13 @@ use crate::request::{
     DeleteReply, DeleteRequest, OpReply, PutReply, PutRequest, RangeRequest, TxnReply, TxnRequest,
     check,
 };
+
+/// A put or a swap that has its revision.
+pub enum Staged {
+    Awaited(StagedPut),
+    /// With that revision. Its sender finds it in the log, and needs nothing more.
+    Unanswered(i64),
+}
 
 /// A put that has its revision. It ends once that is settled, or its outcome has become unknown.
 pub struct StagedPut(Receiver);
@@ -169,7 +177,7 @@ impl Writes {
 
     /// Begins a put within this call. `None` if it needs [`Writes::put`], and then nothing has
     /// happened: it would wait or go to another core, or its refusal would have to be confirmed.
-    pub fn stage_put(&self, request: &PutRequest) -> Option<Result<StagedPut, Error>> {
+    pub fn stage_put(&self, request: &PutRequest) -> Option<Result<Staged, Error>> {
         check::put(request).ok()?;
         let cost = check::put_cost(request);
         self.stage(request.into(), (cost, cost as usize))
@@ -177,7 +185,7 @@ impl Writes {
 
     /// The same for a transaction that compares one key and puts it, if its compare holds.
     /// [`TxnReply::of_swap`] makes its reply.
-    pub fn stage_swap(&self, plan: &TxnPlan, warrant: Warrant) -> Option<Result<StagedPut, Error>> {
+    pub fn stage_swap(&self, plan: &TxnPlan, warrant: Warrant) -> Option<Result<Staged, Error>> {
         let (compare, put) = plan.as_swap()?;
         let compare = Some(compare);
         let swap = Swap {
@@ -192,9 +200,9 @@ impl Writes {
 
     fn stage(
         &self,
-        swap: Swap<'_>,
+        mut swap: Swap<'_>,
         (quota_bytes, bytes): (u64, usize),
-    ) -> Option<Result<StagedPut, Error>> {
+    ) -> Option<Result<Staged, Error>> {
         let context = &self.context;
         let shard = self.shards.get(shard_of(&swap.put.key, context.shards))?;
         if context.space.exceeds_quota(quota_bytes)
@@ -203,16 +211,40 @@ impl Writes {
         {
             return None;
         }
-        let (responder, receiver) = match context.mailbox.local(Some(bytes)) {
-            Ok(channel) => channel,
-            Err(error) => return Some(Err(error)),
+        let channel = match swap.warrant.origin.as_mut().filter(|_| !swap.put.prev_kv) {
+            Some(origin) => {
+                origin.id.is_unanswered = true;
+                None
+            }
+            None => match context.mailbox.local(Some(bytes)) {
+                Ok(channel) => Some(channel),
+                Err(error) => return Some(Err(error)),
+            },
         };
-        match shard.attempt(swap, false) {
-            Ok(reply) => (context.settler).respond_at(reply.revision, responder, reply.erase()),
-            Err(Miss::Refused(error)) if is_final(&error) => return Some(Err(error)),
-            Err(_) => return None,
+        match (shard.attempt(swap, false), channel) {
+            (Ok(reply), None) => Some(Ok(Staged::Unanswered(reply.revision))),
+            (Ok(reply), Some(channel)) => Some(Ok(Staged::Awaited(self.await_put(reply, channel)))),
+            (Err(Miss::Refused(error)), _) if is_final(&error) => Some(Err(error)),
+            (Err(_), _) => None,
         }
-        Some(Ok(StagedPut(receiver)))
+    }
+
+    fn await_put(
+        &self,
+        reply: PutReply,
+        (responder, receiver): (Responder, Receiver),
+    ) -> StagedPut {
+        (self.context.settler).respond_at(reply.revision, responder, reply.erase());
+        StagedPut(receiver)
+    }
+
+    /// Awaits a write that was [`Staged::Unanswered`] at `revision`, if this node still assigns the
+    /// revisions of its `epoch`.
+    pub fn await_unanswered(&self, epoch: Epoch, revision: i64) -> Option<StagedPut> {
+        let (order, prev) = (&self.context.order, None);
+        (order.is_open() && order.epoch() == epoch).then_some(())?;
+        let channel = self.context.mailbox.local(None).ok()?;
+        Some(self.await_put(PutReply { revision, prev }, channel))
     }
 
     /// Deletes keys.

@@ -180,9 +180,8 @@ impl Applier {
         if Epoch(reader.epoch()) >= epoch && !self.has_room(&records) {
             return Ok(false);
         }
-        for (id, logged) in own {
-            origins.note(id, logged);
-        }
+        let note = |(id, logged)| Some((origins.note(id, logged)?, id));
+        let waits = Vec::from_iter(own.into_iter().filter_map(note));
         let (mut last, buffer) = (None, buffer_of(&records, reader.bytes()));
         let (mut events, mut parts) = (Vec::new(), Vec::with_capacity(records.len()));
         for record in records {
@@ -238,6 +237,7 @@ impl Applier {
         let order = &self.data.context.order;
         let count = |(revision, count): &(i64, u32)| order.part_followed(*revision, *count);
         self.settle(events, parts, count);
+        self.data.context.wake_log_waits(waits);
         Ok(true)
     }
 

@@ -9,6 +9,7 @@ use crate::env::tests::{pass_ms, run, waits_ms};
 use crate::error::Error;
 use crate::ids::{Epoch, WriteId};
 use crate::keys::KeyRange;
+use crate::node::frontend::writes::Staged;
 use crate::node::tests::{cluster, key};
 use crate::request::origin::Origin;
 use crate::request::{
@@ -66,7 +67,11 @@ fn random_puts_end_alike_alone_as_swaps_and_in_transactions() {
             };
             let reply = match compares {
                 None if is_staged && let Some(staged) = core.writes.stage_put(&request) => {
-                    staged.and_then(run).map(OpReply::Put)
+                    match staged {
+                        Ok(Staged::Awaited(put)) => run(put).map(OpReply::Put),
+                        Ok(Staged::Unanswered(_)) => unreachable!("it has no origin"),
+                        Err(error) => Err(error),
+                    }
                 }
                 None => run(core.writes.put(&request)).map(OpReply::Put),
                 Some(compares) => run(core.writes.txn(TxnRequest {
@@ -90,10 +95,7 @@ fn random_puts_end_alike_alone_as_swaps_and_in_transactions() {
 fn forwarded_put_runs_only_in_its_epoch_and_until_it_is_closed() {
     let [leader, _, _] = cluster();
     let (core, context) = (&leader.cores[0], leader.cores[0].context());
-    let id = |sender, number: u64| WriteId {
-        sender,
-        number: number.try_into().unwrap(),
-    };
+    let id = |sender, number: u64| WriteId::new(sender, number.try_into().unwrap());
     let put = |id, epoch| {
         let mut request = PutRequest {
             key: key(1),

@@ -1,5 +1,6 @@
 //! The forwarded writes of one connection, in the order of their arrival. Most are
-//! [plain](plain_write), and those share one task. Any other write gets a task of its own.
+//! [plain](plain_write): those share one task, and get no response if their sender finds all of it
+//! in the log. Any other write gets a task of its own.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -10,7 +11,8 @@ use std::task::{Context, Poll, Waker};
 use engine::env::activity::Activity;
 use engine::env::task::spawn_as;
 use engine::env::turn;
-use engine::node::frontend::writes::StagedPut;
+use engine::ids::Epoch;
+use engine::node::frontend::writes::{Staged, StagedPut};
 use engine::node::resources::in_flight::LoadReservation;
 use futures::FutureExt;
 
@@ -19,6 +21,10 @@ use super::{Call, reject};
 use crate::api::plain_write;
 use crate::grpc::{Metadata, Method};
 
+/// How many writes without a response are remembered. A sender that has stopped applying its logs
+/// also stops sending, so its open writes are the last ones.
+const UNANSWERED_MAX: usize = 8192;
+
 /// Dropping it ends its task.
 pub(super) struct WriteQueue(Rc<Arrivals>);
 
@@ -26,6 +32,8 @@ pub(super) struct WriteQueue(Rc<Arrivals>);
 struct Arrivals {
     /// By token.
     calls: RefCell<VecDeque<Call>>,
+    /// The tokens of the writes whose sender wants a response after all.
+    reminders: RefCell<Vec<u64>>,
     is_closed: Cell<bool>,
     task: Cell<Option<Waker>>,
 }
@@ -37,6 +45,7 @@ impl WriteQueue {
             arrivals: arrivals.clone(),
             tasks,
             staged: VecDeque::new(),
+            unanswered: VecDeque::new(),
         };
         spawn_as(Activity::Request, poll_fn(move |cx| stager.poll_turn(cx)));
         Self(arrivals)
@@ -55,6 +64,12 @@ impl WriteQueue {
         }
     }
 
+    /// Has the write answered, if it was staged without a response.
+    pub fn remind(&self, token: u64) {
+        self.0.reminders.borrow_mut().push(token);
+        self.wake();
+    }
+
     fn wake(&self) {
         self.0.task.take().into_iter().for_each(Waker::wake);
     }
@@ -68,24 +83,37 @@ impl Drop for WriteQueue {
 }
 
 /// A write that waits for its revision to settle.
-struct Staged {
+struct Awaited {
     token: u64,
     method: Method,
     put: StagedPut,
     _reservation: Option<LoadReservation>,
 }
 
+/// A write that was staged without a response.
+struct Unanswered {
+    token: u64,
+    method: Method,
+    epoch: Epoch,
+    revision: i64,
+}
+
 struct Stager {
     arrivals: Rc<Arrivals>,
     tasks: Rc<Tasks>,
-    /// By revision, which is the order in which they end.
-    staged: VecDeque<Staged>,
+    /// In the order in which they end, except after a reminder.
+    staged: VecDeque<Awaited>,
+    /// By token.
+    unanswered: VecDeque<Unanswered>,
 }
 
 impl Stager {
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.arrivals.is_closed.get() {
             return Poll::Ready(());
+        }
+        for token in self.arrivals.reminders.take() {
+            self.await_unanswered(token);
         }
         let mut has_spawned = false;
         loop {
@@ -122,7 +150,18 @@ impl Stager {
         let stage =
             |permit| plain_write::stage(api, head.method, &call.message, &permit, head.origin);
         match permit.and_then(stage) {
-            Some(Ok(put)) => self.staged.push_back(Staged {
+            Some(Ok(Staged::Unanswered(revision))) => {
+                if self.unanswered.len() == UNANSWERED_MAX {
+                    self.unanswered.pop_front();
+                }
+                self.unanswered.push_back(Unanswered {
+                    token: call.token,
+                    method: head.method,
+                    epoch: head.origin.expect("its sender looks out for it").epoch,
+                    revision,
+                });
+            }
+            Some(Ok(Staged::Awaited(put))) => self.staged.push_back(Awaited {
                 token: call.token,
                 method: call.head.method,
                 put,
@@ -137,6 +176,29 @@ impl Stager {
         false
     }
 
+    /// During a change of leader it does nothing. The sender then repeats its reminder.
+    fn await_unanswered(&mut self, token: u64) -> Option<()> {
+        let at = self
+            .unanswered
+            .binary_search_by_key(&token, |it| it.token)
+            .ok()?;
+        let Unanswered {
+            method,
+            epoch,
+            revision,
+            ..
+        } = self.unanswered[at];
+        let put = (self.tasks.api.core.writes).await_unanswered(epoch, revision)?;
+        self.unanswered.remove(at);
+        self.staged.push_back(Awaited {
+            token,
+            method,
+            put,
+            _reservation: None,
+        });
+        Some(())
+    }
+
     /// Returns false if no write has ended.
     fn respond_to_first(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(first) = self.staged.front_mut() else {
@@ -145,9 +207,10 @@ impl Stager {
         let Poll::Ready(ended) = first.put.poll_unpin(cx) else {
             return false;
         };
-        match plain_write::respond(&self.tasks.api, first.method, ended) {
-            Ok(reply) => self.tasks.outbox.reply(first.token, reply.into_message()),
-            Err(status) => reject(&self.tasks.outbox, first.token, &status),
+        let (api, outbox) = (&self.tasks.api, &self.tasks.outbox);
+        match ended.map(|put| plain_write::response(api, first.method, put)) {
+            Ok(reply) => outbox.reply(first.token, reply.into_message()),
+            Err(error) => reject(outbox, first.token, &error.into()),
         }
         self.staged.pop_front();
         true

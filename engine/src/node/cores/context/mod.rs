@@ -5,6 +5,7 @@ pub(crate) mod claims;
 pub mod counts;
 mod fitness;
 pub(crate) mod full_disk;
+mod log_waits;
 pub(crate) mod mailbox;
 mod meetings;
 mod member_view;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::fitness::Fitness;
+use self::log_waits::LogWaits;
 use self::meetings::Meetings;
 use self::member_view::MemberView;
 use self::settler::Settler;
@@ -38,7 +40,7 @@ use crate::node::cores::context::claims::Claims;
 use crate::node::cores::context::counts::Counts;
 use crate::node::cores::context::mailbox::Mailbox;
 use crate::node::cores::context::metas::Metas;
-use crate::node::cores::context::remote::Remotes;
+use crate::node::cores::context::remote::{Remote, Remotes};
 use crate::node::cores::context::state::NodeState;
 use crate::node::cores::context::watching::Watching;
 use crate::node::cores::message::{
@@ -93,6 +95,7 @@ pub struct CoreContext {
 
     pub(crate) mailbox: Rc<Mailbox>,
     pub settler: Settler,
+    log_waits: LogWaits,
     /// On core 0 only.
     pub(crate) metas: Option<Rc<Metas>>,
     /// Watchers of this core's connections.
@@ -166,6 +169,7 @@ impl CoreContext {
             mailbox,
             metas,
             watching,
+            log_waits: LogWaits::default(),
             claims: Claims::default(),
             guard: Guard::new(shared.auth.clone()),
             member_view,
@@ -225,6 +229,11 @@ impl CoreContext {
         }
     }
 
+    /// The context of `core`.
+    fn on_core(&self, core: CoreId) -> Remote<'_, Self> {
+        Remote::new(&self.mailbox, core, Target::Context)
+    }
+
     /// The context of each core, this one included.
     pub(crate) fn on_all_cores(mailbox: &Mailbox) -> Remotes<'_, Self> {
         Remotes::on_all_cores(mailbox, Target::Context)
@@ -235,6 +244,7 @@ impl CoreContext {
         let mut held = vec![
             ("waiters for a revision", self.settler.waiting()),
             ("claims", self.claims.count()),
+            ("waits for the log", self.log_waits.count()),
             ("tracked writes", self.origins.count(self.core)),
         ];
         held.extend(self.mailbox.held_for_calls());

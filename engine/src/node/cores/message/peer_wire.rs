@@ -168,7 +168,7 @@ pub fn put_origin(out: &mut impl BufMut, Origin { id, epoch }: Origin) {
 pub fn read_origin(from: &mut Bytes) -> Option<Origin> {
     let (epoch, sender) = (Epoch(word(from)?), word(from)?);
     let number = word(from)?.try_into().ok()?;
-    let id = WriteId { sender, number };
+    let id = WriteId::new(sender, number);
     Some(Origin { id, epoch })
 }
 

@@ -15,8 +15,27 @@ use crate::request::origin::Logged;
 /// A sender is a process's random number, with the core in these bits.
 const CORE_BITS: u64 = u16::MAX as u64;
 
-/// One core's writes by number, each with its record once a shard has applied that.
-type Sent = BTreeMap<NonZeroU64, Option<Logged>>;
+/// One core's writes by number.
+type Sent = BTreeMap<NonZeroU64, Write>;
+
+#[derive(Debug, Default)]
+struct Write {
+    /// Its record, once a shard has applied that.
+    logged: Option<Logged>,
+    /// Whether that record says that no response will come.
+    is_unanswered: bool,
+    /// The core to wake at such a record.
+    waiter: Option<CoreId>,
+}
+
+/// What the log has shown so far of a write that may get no response.
+pub(crate) enum Sighting {
+    Nothing,
+    /// With its revision, which may still become void.
+    Unanswered(i64),
+    /// Its call has ended.
+    Forgotten,
+}
 
 #[derive(Debug)]
 pub struct Origins {
@@ -46,14 +65,15 @@ impl Origins {
     /// Begins to look out for the write `number` of `core`, until [`Origins::forget`].
     pub(crate) fn track(&self, core: CoreId, number: NonZeroU64, entropy: &dyn Entropy) -> WriteId {
         let process = self.process.get_or_init(|| entropy.next_u64() & !CORE_BITS);
-        let former = lock(&self.sent[usize::from(core.0)].0).insert(number, None);
+        let former = lock(&self.sent[usize::from(core.0)].0).insert(number, Write::default());
         assert!(former.is_none(), "a number is sent once");
         let sender = process | u64::from(core.0);
-        WriteId { sender, number }
+        WriteId::new(sender, number)
     }
 
-    pub(crate) fn forget(&self, id: WriteId) {
-        self.sent_by(id).map(|mut sent| sent.remove(&id.number));
+    /// Returns the core that has waited for the write's record in vain, if there is one.
+    pub(crate) fn forget(&self, id: WriteId) -> Option<CoreId> {
+        self.sent_by(id)?.remove(&id.number)?.waiter
     }
 
     /// Whether this process has sent the write.
@@ -66,18 +86,47 @@ impl Origins {
         sent.filter(|_| self.is_own(id)).map(|it| lock(&it.0))
     }
 
-    /// Notes a committed record. Call it before the record can settle.
-    pub(crate) fn note(&self, id: WriteId, logged: Logged) {
+    /// Notes a committed record, and returns any core to wake. Call it before the record can settle.
+    pub(crate) fn note(&self, id: WriteId, logged: Logged) -> Option<CoreId> {
+        let mut sent = self.sent_by(id)?;
+        let write = sent.get_mut(&id.number)?;
+        assert!(
+            write.logged.replace(logged).is_none(),
+            "a write is logged once"
+        );
+        write.is_unanswered = id.is_unanswered;
+        write.waiter.take_if(|_| id.is_unanswered)
+    }
+
+    /// If there is nothing to see yet, `core` is woken when there is.
+    pub(crate) fn look_out(&self, id: WriteId, core: CoreId) -> Sighting {
+        let mut sent = self.sent_by(id);
+        match sent.as_mut().and_then(|sent| sent.get_mut(&id.number)) {
+            None => Sighting::Forgotten,
+            Some(Write {
+                logged: Some(logged),
+                is_unanswered: true,
+                ..
+            }) => Sighting::Unanswered(logged.revision),
+            Some(write) => {
+                write.waiter = Some(core);
+                Sighting::Nothing
+            }
+        }
+    }
+
+    /// Ends what [`Origins::look_out`] has begun.
+    pub(crate) fn stop_looking_out(&self, id: WriteId) {
         if let Some(mut sent) = self.sent_by(id)
-            && let Some(record) = sent.get_mut(&id.number)
+            && let Some(write) = sent.get_mut(&id.number)
         {
-            assert!(record.replace(logged).is_none(), "a write is logged once");
+            write.waiter = None;
         }
     }
 
     /// The write's record, which may still become void unless the write is decided.
     pub(crate) fn logged(&self, id: WriteId) -> Option<Logged> {
-        *self.sent_by(id)?.get(&id.number)?
+        self.sent_by(id)?.get(&id.number)?.logged
     }
 
     /// Refuses the write `through` from now on, and all earlier ones of its sender.
@@ -95,8 +144,8 @@ impl Origins {
     /// Drops the records above `settled`, which are void. Called between epochs.
     pub(crate) fn end_epoch(&self, settled: i64) {
         for sent in &self.sent {
-            for record in lock(&sent.0).values_mut() {
-                record.take_if(|logged| logged.revision > settled);
+            for write in lock(&sent.0).values_mut() {
+                write.logged.take_if(|logged| logged.revision > settled);
             }
         }
         self.has_closed.store(false, SeqCst);

@@ -142,6 +142,24 @@ fn recovered_delete_tells_what_it_deleted_however_large() {
 }
 
 #[test]
+fn write_is_answered_at_a_member_that_gets_no_entries() {
+    let cluster = unaudited();
+    let [_, follower] = cluster.elected();
+    let session = cluster.connect(follower, 0).unwrap();
+    cluster.withhold(&[(follower, 0), (follower, 1)]);
+    let puts = [0, 1].map(|shard| {
+        let session = session.clone();
+        spawn_in(
+            OUTSIDE,
+            async move { session.put(&put(key_in(shard), 0)).await },
+        )
+    });
+    let mut revisions = puts.map(|it| cluster.drive("a put", it).unwrap().unwrap().revision);
+    revisions.sort_unstable();
+    assert_eq!(revisions, [2, 3]);
+}
+
+#[test]
 fn write_is_not_sent_again_after_its_deadline() {
     for at_leader in [false, true] {
         let cluster = unaudited();

@@ -90,10 +90,7 @@ fn samples() -> Vec<PeerMessage> {
         PeerMessage::CloseWrites {
             token: 1,
             through: Origin {
-                id: WriteId {
-                    sender: 2,
-                    number: 3.try_into().unwrap(),
-                },
+                id: WriteId::new(2, 3.try_into().unwrap()),
                 epoch: Epoch(4),
             },
         },
