@@ -86,7 +86,7 @@ impl Origins {
         sent.filter(|_| self.is_own(id)).map(|it| lock(&it.0))
     }
 
-    /// Notes a committed record, and returns any core to wake. Call it before the record can settle.
+    /// Notes a committed record before it can settle, and returns any core to wake.
     pub(crate) fn note(&self, id: WriteId, logged: Logged) -> Option<CoreId> {
         let mut sent = self.sent_by(id)?;
         let write = sent.get_mut(&id.number)?;
