@@ -20,10 +20,8 @@ impl Api {
     ) -> Result<Reply, Status> {
         let (writes, revision) = (&self.core.writes, logged.revision);
         // The responses to compactions, revokes and changes of users have only a header.
-        let header_only = |revision| {
-            let header = self.pb_header(revision);
-            Reply::encode(&pb::CompactionResponse { header })
-        };
+        let header = self.pb_header(revision);
+        let header_only = || Reply::encode(&pb::CompactionResponse { header });
         Ok(match method {
             Method::KvPut => {
                 let reply = writes.replay_put(convert::put(decode(message)?), revision);
@@ -44,20 +42,19 @@ impl Api {
                 let no_grant = || Error::Internal("a grant has logged no lease".to_owned());
                 let (id, ttl) = logged.lease.ok_or_else(no_grant)?;
                 Reply::encode(&pb::LeaseGrantResponse {
-                    header: self.pb_header(self.core.revision()),
+                    header,
                     id,
                     ttl,
                     error: String::new(),
                 })
             }
-            Method::LeaseRevoke => header_only(revision),
             Method::KvCompact => {
                 let pb::CompactionRequest { revision, physical } = decode(message)?;
                 let maintenance = &self.core.maintenance;
                 maintenance.wait_for_compaction(revision, physical).await?;
-                header_only(self.core.revision())
+                header_only()
             }
-            _ => header_only(self.core.revision()),
+            _ => header_only(),
         })
     }
 }

@@ -116,6 +116,24 @@ fn changes_without_a_revision_are_answered_from_the_log() {
     assert_eq!(again, Err(engine::error::AuthError::RoleExists.into()));
 }
 
+/// A later revision would say that the lease was there then, although it may have ended.
+#[test]
+fn recovered_grant_has_the_revision_of_its_own_time() {
+    let cluster = unaudited();
+    let [leader] = cluster.elected();
+    let at_leader = cluster.connect(leader, 0).unwrap();
+    let lease = recovered(&cluster, async move |it| {
+        let later = async {
+            tasks::sleep(Duration::from_millis(150)).await;
+            at_leader.put(&put("k".into(), 7)).await.unwrap()
+        };
+        let (lease, later) = futures::join!(it.grant(7, 9000), later);
+        assert_eq!(later.revision, 2);
+        lease.unwrap()
+    });
+    assert_eq!(lease.revision, 1);
+}
+
 #[test]
 fn recovered_delete_tells_what_it_deleted_however_large() {
     for (keys, prev_kv) in [(3, true), (3, false), (3000, true), (3000, false)] {
