@@ -247,8 +247,7 @@ impl Shard {
     /// Waits until there is no backlog, and then loads any `page`.
     async fn load(&self, page: Option<PageId>) -> Result<Option<Pinned>, Error> {
         self.writer.caught_up().await;
-        let loaded = read::load(self.pages(), page.as_slice()).await;
-        loaded.inspect_err(|error| tracing::error!(%error, "failed to read page"))
+        read::load(self.pages(), page.as_slice()).await
     }
 
     /// Gives back what this shard holds beyond its share.

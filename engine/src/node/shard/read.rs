@@ -33,10 +33,7 @@ pub(crate) async fn get(shard: &ShardData, get: &GetInShard) -> Result<ShardRun,
     loop {
         match try_get(shard, &get.request, get.at, get.bytes_max)? {
             Ok(found) => return Ok(found),
-            Err(page) => {
-                _pinned = (load(shard.pages(), &[page]).await)
-                    .inspect_err(|error| tracing::error!(%error, "failed to read page"))?;
-            }
+            Err(page) => _pinned = load(shard.pages(), &[page]).await?,
         }
     }
 }
@@ -125,6 +122,10 @@ pub(crate) async fn load(pages: Pages, missing: &[PageId]) -> Result<Option<Pinn
     match pages.load_all(missing).await {
         Ok(pinned) => Ok(Some(pinned)),
         Err(error) if error.class() == Class::Retry => Ok(None),
-        Err(error) => Err(error.into()),
+        Err(error) => {
+            let error = Error::from(error);
+            tracing::error!(%error, "failed to read page");
+            Err(error)
+        }
     }
 }

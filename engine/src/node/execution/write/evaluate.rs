@@ -93,8 +93,7 @@ impl<'a> Evaluator<'a> {
         let loads = missing
             .iter()
             .map(|(id, pages)| load(self.shards.own(*id).pages(), pages));
-        let loaded = try_join_all(loads).await;
-        let loaded = loaded.inspect_err(|error| tracing::error!(%error, "failed to read page"))?;
+        let loaded = try_join_all(loads).await?;
         for ((id, _), pinned) in missing.iter().zip(loaded) {
             self.attempts.entry(*id).or_default().hold(pinned);
         }
@@ -263,6 +262,11 @@ fn evaluate(
 fn admit_deletes(shard: &Shard, ops: &[(usize, &FlatOp)], limits: WriteLimits) -> Result<(), Stop> {
     let (reserved, base) = (limits.reserved, limits.replays_at.unwrap_or(HEAD));
     let (context, index, mut keys) = (&shard.context, &shard.store.borrow().index, 0);
+    // The keys that a replay finds are no longer live.
+    let most = match limits.replays_at {
+        Some(_) => index.stats().keys,
+        None => index.stats().live_keys,
+    };
     let admit = |keys: u64| {
         // The other shards have about as many.
         let all = keys.saturating_sub(1) * u64::from(context.shards);
@@ -272,16 +276,11 @@ fn admit_deletes(shard: &Shard, ops: &[(usize, &FlatOp)], limits: WriteLimits) -
     };
     for (number, op) in ops {
         let FlatOp::Delete(delete) = op else { continue };
-        // The keys that a replay finds are no longer live.
-        let live = match limits.replays_at {
-            Some(_) => keys + index.count(&delete.range, base),
-            None => index.stats().live_keys,
-        };
-        if base == HEAD && admit(live).is_ok() {
+        if admit(most).is_ok() {
             break;
         }
         if !matches!(delete.range, KeyRange::One(_)) {
-            keys = live.min(keys + index.count(&delete.range, base));
+            keys = most.min(keys + index.count(&delete.range, base));
         }
         admit(keys).map_err(|error| Stop::Refused(*number, error))?;
     }

@@ -6,12 +6,17 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 
+use crate::env::activity::Activity;
+use crate::env::turn::{self, pace};
 use crate::error::Error;
 use crate::ids::CoreId;
+use crate::limits::STEP_KEYS;
+use crate::mvcc::index::Counter;
 use crate::node::cores::message::{RunTxn, Written};
 use crate::node::execution::shards::Shards;
 use crate::node::execution::write::evaluate::Evaluator;
 use crate::node::execution::write::steps::Prepared;
+use crate::node::shard::Shard;
 use crate::request::route::ShardList;
 use crate::request::txn::job::{Deletes, Evaluated, Halt, Job, Work};
 use crate::request::txn::program::{self, ShardPlan};
@@ -72,9 +77,17 @@ async fn count_skipped_deletes(
         return Ok(results);
     }
     for (op, range) in Work::of_txn(txn.plan.clone(), Some(failed)).separable_deletes() {
-        let every = shards.every();
-        let counts = every.with(move |shard| shard.store.borrow().index.count(&range, base));
-        let (prev, deleted) = (Vec::new(), counts.await?.iter().sum::<u64>() as i64);
+        let count = async move |shard: Rc<Shard>| {
+            let mut counter = Counter::new(range, base);
+            loop {
+                if let Some(count) = counter.step(&shard.store.borrow().index, STEP_KEYS)? {
+                    return Ok(count);
+                }
+                pace().await;
+            }
+        };
+        let counts = turn::scope(Activity::LargeWrite, shards.every().call(count)).await?;
+        let (prev, deleted) = (Vec::new(), counts.iter().sum::<u64>() as i64);
         if deleted > 0 {
             results.parts.push((op, Part::Delete { prev, deleted }));
         }
