@@ -31,6 +31,10 @@ use crate::metrics::peer::LinkCounters;
 /// A response may grow to this multiple of the memory that it leaves.
 const ROOM_MULTIPLE: u64 = 4;
 
+/// A leader remembers so many writes of a connection for [`Connection::remind`]. So no more may be
+/// open, and a further one waits as it does for a connection.
+pub const OPEN_WRITES_MAX: usize = 8192;
+
 /// A request's timeout has so many rounds of [`Connection::remind`].
 const REMINDERS_IN_REQUEST: u32 = 14;
 
@@ -143,7 +147,8 @@ impl Connection {
         context: &CoreContext,
     ) -> Option<Ended> {
         // After a downgrade, a member that lags may not know yet that the leader is of 0.5.0.
-        if head.origin.is_some() && !self.takes_standings {
+        let takes_write = self.takes_standings && self.calls.borrow().len() < OPEN_WRITES_MAX;
+        if head.origin.is_some() && !takes_write {
             return None;
         }
         let token = self.last_token.get() + 1;

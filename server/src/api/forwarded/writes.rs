@@ -20,10 +20,7 @@ use super::tasks::Tasks;
 use super::{Call, reject};
 use crate::api::plain_write;
 use crate::grpc::{Metadata, Method};
-
-/// How many writes without a response are remembered. A sender that has stopped applying its logs
-/// also stops sending, so its open writes are the last ones.
-const UNANSWERED_MAX: usize = 8192;
+use crate::peer::connection::OPEN_WRITES_MAX;
 
 /// Dropping it ends its task.
 pub(super) struct WriteQueue(Rc<Arrivals>);
@@ -151,7 +148,7 @@ impl Stager {
             |permit| plain_write::stage(api, head.method, &call.message, &permit, head.origin);
         match permit.and_then(stage) {
             Some(Ok(Staged::Unanswered(revision))) => {
-                if self.unanswered.len() == UNANSWERED_MAX {
+                if self.unanswered.len() == OPEN_WRITES_MAX {
                     self.unanswered.pop_front();
                 }
                 self.unanswered.push_back(Unanswered {
