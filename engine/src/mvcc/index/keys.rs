@@ -4,6 +4,7 @@
 
 use std::cmp::Ordering;
 
+use crate::env::prefetch::prefetch;
 use crate::mvcc::version::{Key, shared_len};
 
 /// Maximum number of keys in a node.
@@ -114,6 +115,35 @@ impl Keys {
             }
         }
         Err(low)
+    }
+
+    /// Begins to fetch what [`Keys::likely_place`] reads.
+    #[inline]
+    pub fn prefetch_heads(&self) {
+        prefetch(&self.heads);
+        prefetch(&self.ends[0]);
+    }
+
+    /// Where a search for `key` probably ends. It reads none of the keys.
+    #[inline]
+    pub fn likely_place(&self, key: &[u8]) -> usize {
+        let wanted = head(key.get(self.ends[0] as usize..).unwrap_or_default());
+        self.count_heads(|head| head < wanted).min(CAP - 1)
+    }
+
+    /// Begins to fetch what [`Keys::prefetch_key`] reads.
+    #[inline]
+    pub fn prefetch_bounds(&self, place: usize) {
+        for at in [0, place, place + 1] {
+            prefetch(&self.ends[at]);
+        }
+    }
+
+    /// Begins to fetch the key at `place`, if there is one.
+    #[inline]
+    pub fn prefetch_key(&self, place: usize) {
+        let starts = [0, self.ends[place] as usize].map(|at| self.bytes.get(at));
+        starts.into_iter().flatten().for_each(prefetch);
     }
 
     /// The number of leading heads that are `low`. The node is usually not in the CPU cache, and

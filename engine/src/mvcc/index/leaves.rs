@@ -4,11 +4,14 @@
 use std::cell::Cell;
 use std::ops::ControlFlow;
 
+use smallvec::SmallVec;
+
 use super::arena::Arena;
 use super::entry::Entry;
 use super::keys::{CAP, Keys, joined, separator};
+use crate::env::prefetch::{prefetch, prefetch_start};
 use crate::mvcc::packed::Packed;
-use crate::mvcc::version::Key;
+use crate::mvcc::version::{Key, Value};
 
 /// A leaf with this many bytes of keys is full, since an insert moves them.
 pub(super) const LEAF_BYTES: usize = 64 << 10;
@@ -28,6 +31,14 @@ pub(super) struct Leaf {
 impl Leaf {
     pub fn ids(&self) -> &[u32] {
         &self.ids[..self.keys.len()]
+    }
+
+    /// Begins to fetch the id at `place` and the bounds of its key. Returns `place`.
+    #[inline]
+    pub fn prefetch_place(&self, place: usize) -> usize {
+        prefetch(&self.ids[place]);
+        self.keys.prefetch_bounds(place);
+        place
     }
 
     fn is_full(&self) -> bool {
@@ -85,6 +96,25 @@ impl Leaves {
         let staged = std::hint::black_box(newest.map(|it| it.and_then(Packed::boxed)));
         for version in staged.into_iter().flatten() {
             std::hint::black_box((version.revision, version.value_len()));
+        }
+    }
+
+    /// As [`Leaves::prefetch`], and with their keys and the start of their staged values.
+    pub fn prefetch_pairs(&self, ids: impl Iterator<Item = u32>) {
+        let entries = ids
+            .take(PREFETCH_ENTRIES)
+            .filter_map(|id| self.entries.get(id));
+        let entries: SmallVec<_, PREFETCH_ENTRIES> = entries.collect();
+        let newest = || entries.iter().filter_map(|it| it.versions().last());
+        let places = || (entries.iter()).map(|it| (self.get(it.leaf), it.place.get().into()));
+        newest().for_each(prefetch);
+        places().for_each(|(leaf, place)| _ = leaf.prefetch_place(place));
+        newest().filter_map(Packed::boxed).for_each(prefetch);
+        places().for_each(|(leaf, place)| leaf.keys.prefetch_key(place));
+        for version in newest().filter_map(Packed::boxed) {
+            if let Value::Staged(value) = &version.value {
+                prefetch_start(value);
+            }
         }
     }
 

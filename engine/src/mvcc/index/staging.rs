@@ -32,7 +32,7 @@ impl Index {
         for (at, change) in upto.enumerate() {
             if at.is_multiple_of(PREFETCH_ENTRIES) {
                 let next = changes.range(start + at..);
-                self.tree.leaves.prefetch(next.map(|it| it.id));
+                self.tree.leaves.prefetch_pairs(next.map(|it| it.id));
             }
             if let Some(version) = self.staged(*change)
                 && take(Unsealed(*change), self.tree.leaves.key(change.id), version).is_break()

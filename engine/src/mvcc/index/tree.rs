@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use super::entry::Entry;
 use super::keys::CAP;
-use super::leaves::{Leaf, Leaves, below};
+use super::leaves::{Leaves, below};
 use super::node::{Node, Subtree};
 use crate::mvcc::version::Key;
 
@@ -52,9 +52,15 @@ impl Tree {
     }
 
     pub fn find(&self, key: &[u8]) -> Option<(u32, &Entry)> {
-        let leaf = self.descend(key, |_| {});
+        let leaf = self.leaves.get(self.leaf_of(key));
         let id = leaf.ids()[leaf.keys.search(key).ok()?];
         Some((id, &self.leaves.entries[id]))
+    }
+
+    /// The number of the leaf in which `key` belongs.
+    #[inline]
+    pub fn leaf_of(&self, key: &[u8]) -> u32 {
+        self.descend(key, |_| {})
     }
 
     /// See [`Subtree::update`].
@@ -89,6 +95,7 @@ impl Tree {
     pub fn rank(&self, key: &[u8]) -> Counts {
         let (mut keys, mut live) = (0, 0);
         let leaf = self.descend(key, |it| (keys, live) = (keys + it.keys, live + it.live));
+        let leaf = self.leaves.get(leaf);
         let (Ok(place) | Err(place)) = leaf.keys.search(key);
         Counts {
             keys: u64::from(keys) + place as u64,
@@ -118,11 +125,11 @@ impl Tree {
     }
 
     /// The leaf of `key`. `passed` gets the subtrees that have all keys before that leaf.
-    fn descend(&self, key: &[u8], mut passed: impl FnMut(&Subtree)) -> &Leaf {
+    fn descend(&self, key: &[u8], mut passed: impl FnMut(&Subtree)) -> u32 {
         let mut node = &self.root.node;
         loop {
             match node {
-                Node::Leaf(number) => return self.leaves.get(*number),
+                Node::Leaf(number) => return *number,
                 Node::Inner(inner) => {
                     let place = inner.child(key);
                     inner.children[..place].iter().for_each(&mut passed);

@@ -12,6 +12,7 @@ use crate::ids::Epoch;
 use crate::keys::KeyRange;
 use crate::limits::WRITE_ATTEMPTS_MAX;
 use crate::memory::Charge;
+use crate::mvcc::index::{Each, Index, LOOKUPS};
 use crate::node::cores::context::mailbox::Receiver;
 use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::{Reply, Responder, RunTxn, WaitForRoom, Written, size};
@@ -173,6 +174,17 @@ impl Writes {
         self.shards
             .get(shard_of(key, self.context.shards))
             .is_some()
+    }
+
+    /// Has the CPU fetch the index's nodes for up to [`LOOKUPS`] `keys` that are about to be put.
+    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        let own = keys.filter_map(|key| {
+            let shard = self.shards.get(shard_of(key, self.context.shards))?;
+            Some((shard.store.borrow(), key))
+        });
+        let own = Each::from_iter(own.take(LOOKUPS));
+        let lookups = own.iter().map(|(store, key)| (&store.index, *key));
+        Index::prefetch_each(&Each::from_iter(lookups));
     }
 
     /// Begins a put within this call. `None` if it needs [`Writes::put`], and then nothing has

@@ -11,6 +11,7 @@ use crate::format::rope::Rope;
 use crate::group::types::LogId;
 use crate::ids::{Epoch, ShardId};
 use crate::memory::Pressure;
+use crate::mvcc::index::{Each, Index, LOOKUPS};
 use crate::node::cores::message::{NodeEvent, PendingMeta, ShardWait};
 use crate::node::shard::admission::needs_memory;
 use crate::node::shard::data::ShardData;
@@ -184,7 +185,12 @@ impl Applier {
         let waits = Vec::from_iter(own.into_iter().filter_map(note));
         let (mut last, buffer) = (None, buffer_of(&records, reader.bytes()));
         let (mut events, mut parts) = (Vec::new(), Vec::with_capacity(records.len()));
-        for record in records {
+        let mut records = records.into_iter();
+        for number in 0_usize.. {
+            if number.is_multiple_of(LOOKUPS) {
+                self.prefetch(records.as_slice());
+            }
+            let Some(record) = records.next() else { break };
             let (revision, count, changes) = match record {
                 Record::Changes {
                     revision,
@@ -239,6 +245,16 @@ impl Applier {
         self.settle(events, parts, count);
         self.data.context.wake_log_waits(waits);
         Ok(true)
+    }
+
+    /// Has the CPU fetch the index's nodes for the first key of each of the next `records`.
+    fn prefetch(&self, records: &[Record]) {
+        let index = &self.data.store.borrow().index;
+        let keys = records.iter().take(LOOKUPS).filter_map(|it| match it {
+            Record::Changes { changes, .. } => Some((index, &changes.first()?.key[..])),
+            _ => None,
+        });
+        Index::prefetch_each(&Each::from_iter(keys));
     }
 
     /// Whether the batch can be applied now. If not, schedules a retry.

@@ -12,6 +12,7 @@ use engine::env::activity::Activity;
 use engine::env::task::spawn_as;
 use engine::env::turn;
 use engine::ids::Epoch;
+use engine::mvcc::index::LOOKUPS;
 use engine::node::frontend::writes::{Staged, StagedPut};
 use engine::node::resources::in_flight::LoadReservation;
 use futures::FutureExt;
@@ -21,6 +22,7 @@ use super::{Call, reject};
 use crate::api::plain_write;
 use crate::grpc::{Metadata, Method};
 use crate::peer::connection::OPEN_WRITES_MAX;
+use crate::rpc::scan;
 
 /// Dropping it ends its task.
 pub(super) struct WriteQueue(Rc<Arrivals>);
@@ -100,7 +102,7 @@ struct Stager {
     tasks: Rc<Tasks>,
     /// In the order in which they end, except after a reminder.
     staged: VecDeque<Awaited>,
-    /// By token.
+    /// The last ones, by token. They settle in this order, so those that are open are among them.
     unanswered: VecDeque<Unanswered>,
 }
 
@@ -112,9 +114,13 @@ impl Stager {
         for token in self.arrivals.reminders.take() {
             self.await_unanswered(token);
         }
-        let mut has_spawned = false;
+        let (mut has_spawned, mut taken) = (false, 0_usize);
         loop {
             if !self.respond_to_first(cx) {
+                if taken.is_multiple_of(LOOKUPS) {
+                    self.prefetch();
+                }
+                taken += 1;
                 let Some(call) = self.arrivals.calls.borrow_mut().pop_front() else {
                     self.arrivals.task.set(Some(cx.waker().clone()));
                     return Poll::Pending;
@@ -136,6 +142,14 @@ impl Stager {
         }
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// Has the CPU fetch the index's nodes for the next writes.
+    fn prefetch(&self) {
+        let calls = self.arrivals.calls.borrow();
+        let next = calls.iter().take(LOOKUPS).filter(|_| calls.len() > 1);
+        let keys = next.filter_map(|it| scan::first_key(it.head.method, &it.message));
+        self.tasks.api.core.writes.prefetch(keys);
     }
 
     /// Returns whether the write has got a task.
