@@ -38,6 +38,7 @@ use super::checksum;
 use super::fault::Fault;
 use super::identity::Identity;
 use super::raw::{put, u16_at, u32_at, u64_at};
+use crate::env::prefetch::prefetch;
 use crate::ids::{ShardId, StoreId};
 use crate::limits::{BLOCK_BYTES, PAGE_BYTES, PAGE_BYTES_MIN};
 use crate::memory::segments::{Segments, Usage};
@@ -417,6 +418,13 @@ impl Page {
     #[inline]
     pub fn keep(&self, value: &[u8]) -> Bytes {
         self.image.slice_ref(value)
+    }
+
+    /// Begins to fetch where the value of record `slot` lies.
+    #[inline]
+    pub fn prefetch_record(&self, slot: u32) {
+        let record = self.body().get(slot as usize);
+        record.inspect(|it| prefetch(&it.value));
     }
 
     #[inline]

@@ -1,18 +1,21 @@
 //! KV: reads, writes, transactions, compaction.
 
 use bytes::Bytes;
+use engine::auth::PermissionKind::Read;
 use engine::env::activity::Activity;
 use engine::env::turn;
 use engine::error::Error;
 use engine::limits::RETRIES_MAX;
 use engine::node::frontend::range_stream::RangeStream;
+use engine::node::frontend::reads::Reads;
 use engine::request::budget::Admitted;
 use engine::request::{Order, RangeReply, RangeRequest, SortTarget, check};
+use futures::FutureExt;
 use proto::etcdserverpb as pb;
 
 use super::long_caller::LongCaller;
 use super::{Api, classify, convert, decode};
-use crate::grpc::{Code, Inbound, Metadata, Outbound, Reply, Status, wire};
+use crate::grpc::{Code, Get, Inbound, Metadata, Outbound, Reply, Status, wire};
 
 /// Size of etcd's proposal envelope, which counts towards the request size limit.
 const ENVELOPE_BYTES: usize = 18;
@@ -24,17 +27,45 @@ const PART_BYTES_MAX: usize = (4 << 20) - 1024;
 
 impl Api {
     pub(super) async fn range(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {
-        let request = {
-            let decoded: pb::RangeRequest = decode(message)?;
-            if !decoded.serializable {
-                self.check_not_learner()?;
-            }
-            convert::range(decoded)?
-        };
+        let mut request = self.range_request(message)?;
+        request.serializable |= meta.is_confirmed;
         let store = self.store(meta).await?;
         let reply = store.range(&request).await?;
         self.recheck_token(&store, meta)?;
         Ok(wire::range(self.header(reply.revision), reply))
+    }
+
+    fn range_request(&self, message: Bytes) -> Result<RangeRequest, Status> {
+        let decoded: pb::RangeRequest = decode(message)?;
+        if !decoded.serializable {
+            self.check_not_learner()?;
+        }
+        Ok(convert::range(decoded)?)
+    }
+
+    /// `None` for any other range, and for a get that may be refused.
+    pub(super) fn allowed_get(&self, message: &Bytes, meta: &Metadata) -> Option<Get> {
+        let request = self.range_request(message.clone()).ok();
+        let request = request.filter(|it| Reads::is_get(it) && !self.lacks_leader(meta))?;
+        let version = self.core.context().guard.published().version();
+        let allowed = self.permit(meta)?.check(Read, &request.range);
+        allowed.is_ok().then_some(Get { request, version })
+    }
+
+    /// After a change of users or roles it answers none, so that each is authorized again.
+    pub(super) fn read_gets<'a>(
+        &'a self,
+        gets: &[&Get],
+        current: i64,
+    ) -> impl Future<Output = Vec<Option<Reply>>> + use<'a> {
+        let oldest = gets.iter().map(|it| it.version).min();
+        let requests = Vec::from_iter(gets.iter().map(|it| &it.request));
+        (self.core.reads.get_each(&requests, current)).map(move |replies| {
+            let holds = oldest == Some(self.core.context().guard.published().version());
+            let encode = |reply| wire::range(self.header(current), reply);
+            let replies = replies.into_iter();
+            replies.map(|it| it.filter(|_| holds).map(encode)).collect()
+        })
     }
 
     pub(super) async fn put(&self, message: Bytes, meta: &Metadata) -> Result<Reply, Status> {

@@ -47,6 +47,7 @@ use engine::node::frontend::leader::CallFailure;
 use engine::node::frontend::writes::Staged;
 use engine::node::resources::in_flight::Load;
 use engine::request::wait::Wait;
+use futures::future::LocalBoxFuture;
 use futures::lock::Mutex;
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -57,7 +58,7 @@ use crate::admission::{CallKind, Cluster};
 use crate::auth::Authenticator;
 use crate::grpc::status::UNDECODABLE;
 use crate::grpc::wire::{Header, HeaderBase};
-use crate::grpc::{Code, Inbound, Metadata, Method, Outbound, Reply, Service, Status};
+use crate::grpc::{Code, Get, Inbound, Metadata, Method, Outbound, Reply, Service, Status};
 use crate::metrics::CoreMetrics;
 use crate::peer::dial::Paths;
 use crate::rpc::method::Audit;
@@ -299,6 +300,18 @@ impl Service for Api {
 
     fn is_leader_missing(&self) -> bool {
         self.leader_watch.is_missing(&self.core)
+    }
+
+    fn as_get(&self, message: &Bytes, meta: &Metadata) -> Option<Get> {
+        self.allowed_get(message, meta)
+    }
+
+    async fn confirm_gets(&self) -> Result<i64, Status> {
+        Ok(self.core.reads.confirm().await?)
+    }
+
+    fn get_each(&self, gets: &[&Get], current: i64) -> LocalBoxFuture<'_, Vec<Option<Reply>>> {
+        Box::pin(self.read_gets(gets, current))
     }
 
     async fn unary(

@@ -31,6 +31,7 @@ use super::writes::{self, Queued, unless_refused};
 use crate::admission::account::{Class, Need};
 use crate::admission::limits::SMALL_BYTES_MAX;
 use crate::admission::{CallKind, Returns};
+use crate::metrics::grpc::Begun;
 
 pub(super) async fn run<S: Service, T: Time>(context: Rc<Context<S, T>>, id: u32, head: Head) {
     let (method, mut meta) = match head {
@@ -51,13 +52,13 @@ pub(super) async fn run<S: Service, T: Time>(context: Rc<Context<S, T>>, id: u32
             return;
         }
     };
-    meta.from = context.client.address;
-    meta.certified.clone_from(&context.client.certified);
-    let counters = &context.node.counters;
-    let begun = counters.begin(method);
-    counters.called_by(meta.client_api_version.as_deref(), method.kind());
+    context.identify(&mut meta);
+    let begun = context.count(method, &meta);
     let code = match method.kind() {
-        Kind::Unary => unary(&context, method, &meta, id).await,
+        Kind::Unary => {
+            let (mut request, phases) = (Request::default(), Phases::new(context.deadlines.now()));
+            unary(&context, method, &meta, id, (&mut request, &phases)).await
+        }
         // Boxed, so that the future of a unary call stays small.
         Kind::ServerStream | Kind::Bidi => Box::pin(streaming(&context, method, &meta, id)).await,
     };
@@ -74,6 +75,19 @@ pub fn call_bytes<S: Service, T: Time>() -> usize {
 }
 
 impl<S, T: Time> Context<S, T> {
+    /// Adds what the connection knows of the caller.
+    pub(super) fn identify(&self, meta: &mut Metadata) {
+        meta.from = self.client.address;
+        meta.certified.clone_from(&self.client.certified);
+    }
+
+    /// Counts a call that begins.
+    pub(super) fn count(&self, method: Method, meta: &Metadata) -> Begun<'_> {
+        let counters = &self.node.counters;
+        counters.called_by(meta.client_api_version.as_deref(), method.kind());
+        counters.begin(method)
+    }
+
     pub(super) fn check_deadline(&self, meta: &Metadata) -> Result<(), Status> {
         match meta.deadline_ns {
             Some(end_ns) if end_ns <= self.deadlines.now() => Err(deadline_exceeded()),
@@ -126,21 +140,29 @@ const DROPPED: &str =
     "grpc: request was executed, but its response was dropped: too many unread responses";
 
 #[derive(Default)]
-struct Request {
-    message: Bytes,
-    kind: CallKind,
+pub(super) struct Request {
+    pub message: Bytes,
+    pub kind: CallKind,
 }
 
-async fn unary<S: Service, T: Time>(
+impl Request {
+    pub fn new(message: Bytes) -> Self {
+        let kind = CallKind::default();
+        Self { message, kind }
+    }
+}
+
+/// The `request` has its message already if the call [is confirmed](Metadata::is_confirmed).
+pub(super) async fn unary<S: Service, T: Time>(
     context: &Context<S, T>,
     method: Method,
     meta: &Metadata,
     id: u32,
+    call: (&mut Request, &Phases),
 ) -> Code {
-    let (mut request, phases) = (Request::default(), Phases::new(context.deadlines.now()));
     let answered = {
-        let mut answer = pin!(answer(context, method, meta, id, &mut request, &phases));
-        let phases = &phases;
+        let phases = call.1;
+        let mut answer = pin!(answer(context, method, meta, id, call.0, phases));
         let answered = {
             let mut answer = answer.as_mut();
             let timed = pin!(poll_fn(move |cx| {
@@ -160,6 +182,20 @@ async fn unary<S: Service, T: Time>(
             answered => answered,
         }
     };
+    let (now_ns, request) = (|| context.node.time.now_ns(), (&*call.0, call.1));
+    let code = respond(context, (method, meta, id), request, answered, now_ns);
+    context.link.turn.look();
+    code
+}
+
+/// Sends the response or the error of a unary call, and accounts for the call.
+pub(super) fn respond<S: Service, T>(
+    context: &Context<S, T>,
+    (method, meta, id): (Method, &Metadata, u32),
+    (request, phases): (&Request, &Phases),
+    answered: Result<(Reply, Option<Reserved>), Status>,
+    now_ns: impl FnOnce() -> u64,
+) -> Code {
     let (node, link) = (&context.node, &context.link);
     let checked = answered.and_then(|(reply, promise)| {
         reply.check()?;
@@ -188,8 +224,6 @@ async fn unary<S: Service, T: Time>(
             (status.code, 0)
         }
     };
-    let now_ns = node.time.now_ns();
-    link.turn.look();
     let answered = Answered {
         method,
         meta,
@@ -197,8 +231,8 @@ async fn unary<S: Service, T: Time>(
         is_read: request.kind.is_read,
         code,
         response_bytes,
-        phases: &phases,
-        now_ns,
+        phases,
+        now_ns: now_ns(),
     };
     answered.record(node);
     code
@@ -216,7 +250,9 @@ async fn answer<S: Service, T: Time>(
 ) -> Result<(Reply, Option<Reserved>), Status> {
     // A variable that outlives two waits would take room in every call's future.
     context.link.turn.begun();
-    request.message = stream::only(|cx| context.link.poll_message(id, cx)).await?;
+    if !meta.is_confirmed {
+        request.message = stream::only(|cx| context.link.poll_message(id, cx)).await?;
+    }
     request.kind = context.node.service.classify(method, &request.message);
     let need = match request.kind.returns {
         Returns::Nothing | Returns::Found => Need::Room(Class::Small),
@@ -233,7 +269,9 @@ async fn answer<S: Service, T: Time>(
         context.link.keep_request(id, request.message.len())?;
     }
     context.node.counters.method(method).received.inc();
-    phases.restart(context.deadlines.now());
+    if !meta.is_confirmed {
+        phases.restart(context.deadlines.now());
+    }
     context.check_deadline(meta)?;
     let mut ticket = (request.kind.write_operations)
         .map(|it| writes::enter(context, meta, request.message.len(), it));

@@ -3,15 +3,17 @@
 use std::cell::RefCell;
 use std::future::{Future, poll_fn};
 use std::io;
+use std::mem::take;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
 use engine::env::prefetch::prefetched;
+use engine::env::task::boxed;
 use engine::env::turn;
 use engine::request::meter::Meter;
-use futures::future::join;
+use futures::future::{Either, join};
 use futures::stream::{FuturesUnordered, StreamExt};
 use http2::{Code as H2Code, Connection, ConnectionError, poll_send_paced};
 use runtime::seam::{Time, ns};
@@ -24,7 +26,7 @@ use super::liveness::{Liveness, Pings};
 use super::receiving::{Head, Incoming, Receiving, set_waker};
 use super::service::Service;
 use super::transport::Transport;
-use super::{call, large_requests};
+use super::{call, gets, large_requests};
 use crate::admission::Output;
 use crate::admission::limits::{Limits, STALLED_WRITE_TIMEOUT};
 use crate::net::drain::{Drain, Watch};
@@ -69,7 +71,10 @@ pub async fn serve<S: Service, T: Time, IO: AsyncRead + AsyncWrite + Unpin>(
         client,
         pages,
     });
-    let begin = |id, head| prefetched(|| call::run(context.clone(), id, head));
+    let begin = |work| match work {
+        Work::Call(id, head) => Either::Left(prefetched(|| call::run(context.clone(), id, head))),
+        Work::Gets(rows) => Either::Right(boxed(|| gets::run(&context, rows))),
+    };
     let mut pace = Pace::new(&context.node.kept);
     pace.keep(begun);
     let mut driver = Driver {
@@ -149,6 +154,12 @@ fn receive_in_steps(
     }
 }
 
+/// What has a future of its own.
+enum Work<'a> {
+    Call(u32, Head),
+    Gets(Vec<gets::Row<'a>>),
+}
+
 struct Driver<'a, S, T: Time, IO, F, B> {
     context: &'a Rc<Context<S, T>>,
     limits: &'a Limits,
@@ -166,13 +177,13 @@ struct Driver<'a, S, T: Time, IO, F, B> {
     io: IO,
 }
 
-impl<S, T, IO, F, B> Driver<'_, S, T, IO, F, B>
+impl<'a, S, T, IO, F, B> Driver<'a, S, T, IO, F, B>
 where
     S: Service,
     T: Time,
     IO: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = ()>,
-    B: Fn(u32, Head) -> F,
+    B: Fn(Work<'a>) -> F,
 {
     fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<io::Result<()>> {
         let link = self.context.link.clone();
@@ -206,10 +217,7 @@ where
         };
         // The client may have opened its window.
         link.account.wake_waiting();
-        link.turn.unbegun.update(|calls| calls + self.opened.len());
-        for (id, head) in self.opened.drain(..) {
-            self.calls.push((self.begin)(id, head));
-        }
+        self.begin_opened();
         if read.is_pending() {
             while let Poll::Ready(Some(())) = self.calls.poll_next_unpin(cx) {
                 if link.turn.is_over() {
@@ -239,6 +247,34 @@ where
                 }
                 self.poll_timers(now, cx)
             }
+        }
+    }
+
+    /// Makes a future for each call that was opened, or for each batch of them.
+    fn begin_opened(&mut self) {
+        let (context, mut rows) = (&**self.context, Vec::new());
+        let has_gets = gets::are_among(context, &self.opened);
+        let begin = |work| {
+            context.link.turn.unbegun.update(|calls| calls + 1);
+            self.calls.push((self.begin)(work));
+        };
+        let mut opened = self.opened.drain(..);
+        while let Some((id, head)) = opened.next() {
+            if !has_gets {
+                begin(Work::Call(id, head));
+                continue;
+            }
+            if rows.capacity() == 0 {
+                rows.reserve_exact(gets::ROWS_MAX.min(opened.len() + 1));
+            }
+            match gets::add(context, &mut rows, (id, head)) {
+                Some(head) => begin(Work::Call(id, head)),
+                None if rows.len() == gets::ROWS_MAX => begin(Work::Gets(take(&mut rows))),
+                None => {}
+            }
+        }
+        if !rows.is_empty() {
+            begin(Work::Gets(rows));
         }
     }
 

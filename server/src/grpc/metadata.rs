@@ -39,6 +39,8 @@ pub struct Metadata {
     pub client_api_version: Option<Box<str>>,
     /// Whether requests may be gzip-compressed and responses should be.
     pub gzip: bool,
+    /// The call is a get that has left its batch, which has confirmed the leader for it.
+    pub is_confirmed: bool,
     /// The call's deadline, in the node's monotonic nanoseconds.
     pub deadline_ns: Option<u64>,
     /// How long before that its headers came. It is narrow, because each call's future holds it.

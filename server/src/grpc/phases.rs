@@ -20,7 +20,7 @@ const NAMES: [(Wait, &str); 10] = [
     (Wait::Store, "store"),
 ];
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Phases {
     begun_ns: Cell<u64>,
     /// Microseconds by [`Wait`]. Narrow, because every call's future holds them.

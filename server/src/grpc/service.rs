@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::request::RangeRequest;
+use futures::future::LocalBoxFuture;
 
 use super::message::Reply;
 use super::metadata::Metadata;
@@ -13,6 +15,13 @@ use super::method::Method;
 use super::status::Status;
 use super::stream::{Inbound, Outbound};
 use crate::admission::{CallKind, Cluster};
+
+/// A linearizable read of one key, which its caller may make.
+pub struct Get {
+    pub request: RangeRequest,
+    /// The version of the users and roles that allowed it.
+    pub version: u64,
+}
 
 /// Handles calls. There is one instance per core, shared by all of its connections.
 ///
@@ -56,6 +65,21 @@ pub trait Service: Cluster + 'static {
     /// The name of the caller, if it has proved one.
     fn user(&self, meta: &Metadata) -> Option<Arc<str>> {
         meta.certified_user().cloned()
+    }
+
+    /// The get that the `message` of a range asks for, if it may be answered in a batch.
+    fn as_get(&self, _message: &Bytes, _meta: &Metadata) -> Option<Get> {
+        None
+    }
+
+    /// The current revision for the gets that have arrived so far.
+    fn confirm_gets(&self) -> impl Future<Output = Result<i64, Status>> {
+        std::future::ready(Ok(0))
+    }
+
+    /// The response to each of `gets`, or `None` for one that needs [`Service::unary`].
+    fn get_each(&self, _gets: &[&Get], _current: i64) -> LocalBoxFuture<'_, Vec<Option<Reply>>> {
+        Box::pin(std::future::ready(Vec::new()))
     }
 
     /// Handles a [`super::Kind::Unary`] call. `message` is the encoded request, without its prefix.

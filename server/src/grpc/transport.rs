@@ -30,7 +30,7 @@ const CODED_BYTES_MAX: usize = 1 << 20;
 
 /// A waiting call's uncompressed request is not charged up to this size. The limit on open calls
 /// bounds such requests, and an eviction leaves ordinary lock waiters in their queues.
-const UNCHARGED_BYTES_MAX: usize = 1 << 10;
+pub(super) const UNCHARGED_BYTES_MAX: usize = 1 << 10;
 
 /// Response body for a request that is not a gRPC call.
 const NO_GRPC: &[u8] = b"This port serves gRPC: a call is a POST whose content-type begins with \
@@ -161,6 +161,27 @@ impl Transport {
             return Poll::Ready(Ok(None));
         }
         Poll::Ready(Err(Status::new(Code::Internal, "unexpected EOF")))
+    }
+
+    /// Takes the call's only message, if that is complete, not compressed, and `accept` takes it.
+    pub fn take_request_if<R>(
+        &self,
+        id: u32,
+        accept: impl FnOnce(&Bytes) -> Option<R>,
+    ) -> Option<(Bytes, R)> {
+        let accepted = {
+            let h2 = &mut *self.h2.borrow_mut();
+            let call = h2.stream(id)?;
+            let is_whole = call.ended && call.failed.is_none() && call.decoder.at_boundary();
+            match call.messages.front() {
+                Some((only, false)) if is_whole && call.messages.len() == 1 => accept(only)?,
+                _ => return None,
+            }
+        };
+        match self.poll_message(id, &Context::from_waker(Waker::noop())) {
+            Poll::Ready(Ok(Some(message))) => Some((message, accepted)),
+            _ => unreachable!("the message is queued"),
+        }
     }
 
     /// Decompresses a message. An error also fails the call.

@@ -344,7 +344,13 @@ impl PagesView<'_> {
         self.cache.get(id, self.access)
     }
 
-    /// Its second half.
+    /// The same without noting a use of the page.
+    #[inline(always)]
+    pub fn page_uncounted(&self, id: PageId) -> Option<&Page> {
+        self.cache.peek(id)
+    }
+
+    /// The second half of [`Self::find`].
     #[inline(always)]
     pub fn value_in<'a>(&self, page: &'a Page, slot: &PageSlot) -> Option<&'a [u8]> {
         let value = slot.value_in(page);

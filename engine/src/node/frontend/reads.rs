@@ -5,6 +5,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures::FutureExt;
+
 use super::range_stream::RangeStream;
 use crate::env::task::boxed;
 use crate::error::Error;
@@ -15,7 +17,7 @@ use crate::mvcc::pages::HeldPages;
 use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::{GetInShard, ShardRun, size};
 use crate::node::execution::read::txn::TxnRead;
-use crate::node::execution::read::{Found, RangeRead, reply};
+use crate::node::execution::read::{Found, RangeRead, gets, reply};
 use crate::node::execution::shards::Shards;
 use crate::node::frontend::heavy::{self, with_permit};
 use crate::node::shard::read;
@@ -51,7 +53,7 @@ impl Reads {
     pub async fn range(self: &Rc<Self>, request: &RangeRequest) -> Result<RangeReply, Error> {
         check::range(request)?;
         counts::add(&self.context.counts.ranges, 1);
-        if let (KeyRange::One(key), ReadStrategy::ByKey) = (&request.range, request.way()) {
+        if let Some(key) = key_of_get(request) {
             let (shard, _counted) = (
                 shard_of(key, self.context.shards),
                 self.gets.as_ref().map(CallCount::enter),
@@ -70,6 +72,45 @@ impl Reads {
         }
         // Boxed, so that the future of a call that only reads a key stays small.
         Box::pin(self.list(request.clone(), request.serializable)).await
+    }
+
+    /// Whether `request` is a linearizable get, which [`Self::get_each`] takes.
+    pub fn is_get(request: &RangeRequest) -> bool {
+        key_of_get(request).is_some()
+            && !request.serializable
+            && !is_probe(request)
+            && check::range(request).is_ok()
+    }
+
+    /// The current revision for the linearizable reads that have arrived so far.
+    ///
+    /// # Errors
+    /// As for [`Self::range`].
+    pub async fn confirm(&self) -> Result<i64, Error> {
+        self.context.check_running()?;
+        let current = self.newest(false).await?;
+        self.check_readable(false).map(|()| current)
+    }
+
+    /// Reads keys together, for `requests` that came before `current` was confirmed and have an
+    /// allowance each. A request without a reply needs [`Self::range`], as a serializable one.
+    pub fn get_each<'a>(
+        &'a self,
+        requests: &[&RangeRequest],
+        current: i64,
+    ) -> impl Future<Output = Vec<Option<RangeReply>>> + use<'a> {
+        let mut gets = requests.iter().map(|&request| {
+            Some(GetInShard {
+                at: self.read_revision(request, current).ok()?,
+                request: request.clone(),
+                bytes_max: GET_ALLOWANCE_BYTES,
+            })
+        });
+        let replies = gets::read(&self.shards, &mut gets, current);
+        replies.inspect(|replies| {
+            let answered = replies.iter().flatten().count();
+            counts::add(&self.context.counts.ranges, answered as u64);
+        })
     }
 
     async fn list(
@@ -283,6 +324,13 @@ impl Reads {
             true => Ok(self.context.order.settled()),
             false => self.shards.confirmation.revision().await,
         }
+    }
+}
+
+fn key_of_get(request: &RangeRequest) -> Option<&[u8]> {
+    match (&request.range, request.way()) {
+        (KeyRange::One(key), ReadStrategy::ByKey) => Some(key),
+        _ => None,
     }
 }
 

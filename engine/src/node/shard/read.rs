@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::error::{Class, Error};
 use crate::mvcc::pages::{Access, Pages, Pinned};
 use crate::mvcc::read::{ENTRY_BYTES, Run, listed};
-use crate::mvcc::{PageId, Value};
+use crate::mvcc::{PageId, Value, Version};
 use crate::node::cores::message::{GetInShard, ShardRun};
 use crate::node::shard::data::ShardData;
 use crate::request::RangeRequest;
@@ -45,15 +45,23 @@ fn try_get(
     at: i64,
     bytes_max: usize,
 ) -> Result<Result<ShardRun, PageId>, Error> {
+    let store = shard.store.borrow();
+    let version = store.index.at(request.range.start(), at);
+    encode_pair(shard, (request, at, bytes_max), version.as_deref())
+}
+
+/// The rest of a get, once the index has found its `version`.
+pub(crate) fn encode_pair(
+    shard: &ShardData,
+    (request, at, bytes_max): (&RangeRequest, i64, usize),
+    version: Option<&Version>,
+) -> Result<Result<ShardRun, PageId>, Error> {
     let (store, key) = (shard.store.borrow(), request.range.start());
     if store.index.compacted() > at {
         return Err(Error::Compacted);
     }
-    let (version, mut run) = (store.index.at(key, at), Run::default());
-    if let Some(version) = version
-        .as_ref()
-        .filter(|it| !request.count_only && request.filter().admits(it))
-    {
+    let mut run = Run::default();
+    if let Some(version) = version.filter(|it| !request.count_only && request.filter().admits(it)) {
         let bytes = key.len() + usize::from(!request.keys_only) * version.value_len();
         if bytes > bytes_max || !shard.context.memory.fits(bytes as u64) {
             return Err(Error::NoMemoryToRead);

@@ -26,6 +26,7 @@ mod checkpoints;
 mod damage;
 mod fail_over;
 mod forced;
+mod gets;
 mod hangs;
 mod healing;
 mod lease_checkpoints;

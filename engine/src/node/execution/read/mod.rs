@@ -7,6 +7,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod cursor;
+pub(crate) mod gets;
 pub(crate) mod own;
 pub(crate) mod shares;
 mod sort;

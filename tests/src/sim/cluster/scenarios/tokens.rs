@@ -3,6 +3,7 @@
 use engine::error::AuthError;
 use engine::keys::KeyRange;
 use engine::request::RangeRequest;
+use futures::future::join_all;
 use server::rpc::Method;
 use testkit::client::pb;
 
@@ -13,6 +14,15 @@ use crate::sim::store::Store;
 
 #[test]
 fn read_that_catches_up_with_a_new_password_refuses_the_old_token() {
+    refuses_the_old_token(1);
+}
+
+#[test]
+fn batch_of_gets_that_catches_up_with_a_new_password_refuses_the_old_token() {
+    refuses_the_old_token(3);
+}
+
+fn refuses_the_old_token(gets: usize) {
     scenario(3, |cluster| {
         let [leader, lagging] = cluster.started();
         let mut client = cluster.balancer(0, 0);
@@ -34,17 +44,16 @@ fn read_that_catches_up_with_a_new_password_refuses_the_old_token() {
             };
             operator
                 .call::<()>(Method::UserChangePassword, &change)
-                .await?;
-            reader
-                .range(&RangeRequest::all(KeyRange::One("k".into())))
                 .await
-                .map(drop)
+                .unwrap();
+            let request = RangeRequest::all(KeyRange::One("k".into()));
+            join_all((0..gets).map(async |_| reader.range(&request).await.map(drop))).await
         });
         cluster.wait(1);
         cluster.net.drops.take();
         assert_eq!(
             cluster.drive("the read", read),
-            Ok(Err(AuthError::InvalidToken.into()))
+            Ok(vec![Err(AuthError::InvalidToken.into()); gets])
         );
     });
 }
