@@ -253,7 +253,7 @@ where
     /// Makes a future for each call that was opened, or for each batch of them.
     fn begin_opened(&mut self) {
         let (context, mut rows) = (&**self.context, Vec::new());
-        let has_gets = gets::are_among(context, &self.opened);
+        let has_gets = gets::are_among(&self.opened);
         let begin = |work| {
             context.link.turn.unbegun.update(|calls| calls + 1);
             self.calls.push((self.begin)(work));

@@ -21,7 +21,7 @@ use super::receiving::Head;
 use super::service::{Get, Service};
 use super::transport::{Gone, UNCHARGED_BYTES_MAX};
 use super::{Metadata, Method, Reply, Status};
-use crate::admission::account::{Class, Need};
+use crate::admission::account::Need;
 use crate::metrics::grpc::Begun;
 
 const METHOD: Method = Method::KvRange;
@@ -35,18 +35,15 @@ pub(super) struct Row<'a> {
     meta: Metadata,
     message: Bytes,
     get: Get,
-    /// The number of its reply, once the batch is being read.
-    place: usize,
+    /// The number of its reply, once it is being read.
+    place: Option<usize>,
     begun: Begun<'a>,
 }
 
 /// Whether the calls that were just `opened` may have gets to batch. A lone get shares nothing.
-pub(super) fn are_among<S, T>(context: &Context<S, T>, opened: &[(u32, Head)]) -> bool {
+pub(super) fn are_among(opened: &[(u32, Head)]) -> bool {
     let mut ranges = (opened.iter()).filter(|(_, head)| matches!(head, Head::Call(METHOD, _)));
-    ranges.nth(1).is_some_and(|(id, _)| {
-        let account = &context.link.account;
-        account.is_met(Need::Room(Class::Small), *id)
-    })
+    ranges.nth(1).is_some()
 }
 
 /// Adds the call `id` to `rows` if it is a get whose request is complete. Returns any other.
@@ -72,7 +69,7 @@ pub(super) fn add<'a, S: Service, T: Time>(
         meta,
         message,
         get,
-        place: 0,
+        place: None,
     });
     None
 }
@@ -85,10 +82,17 @@ pub(super) async fn run<'a, S: Service, T: Time>(context: &'a Context<S, T>, row
     let mut batch = Batch {
         context,
         rows,
+        left: Vec::new(),
         phases,
     };
-    let left = batch.answer().await;
-    let phases = &batch.phases;
+    batch.answer().await;
+    let Batch {
+        rows,
+        mut left,
+        phases,
+        ..
+    } = batch;
+    left.extend(rows);
     context.link.turn.unbegun.update(|calls| calls + left.len());
     let go_on = async |mut row: Row<'a>| {
         row.meta.is_confirmed = true;
@@ -103,35 +107,61 @@ pub(super) async fn run<'a, S: Service, T: Time>(context: &'a Context<S, T>, row
 
 struct Batch<'a, S, T> {
     context: &'a Context<S, T>,
-    /// The gets that have not ended.
+    /// The gets that it may still answer.
     rows: Vec<Row<'a>>,
+    /// The gets that it has looked for in vain.
+    left: Vec<Row<'a>>,
     phases: Phases,
 }
 
-impl<'a, S: Service, T: Time> Batch<'a, S, T> {
-    /// Ends all gets but those that have to go on alone, and returns those.
-    async fn answer(&mut self) -> Vec<Row<'a>> {
-        let (service, account) = (&self.context.node.service, &self.context.link.account);
-        let first = self.rows[0].id;
-        let confirmed = pin!(async {
-            let current = service.confirm_gets().await?;
-            account.wait(Need::Allowance, first, 0).await?;
-            Ok::<_, Status>(current)
-        });
-        let current = match self.wait_for(confirmed).await {
-            Some(Ok(current)) => current,
-            Some(Err(status)) => return self.end_all(|_| Some(Err(status.clone()))),
-            None => return Vec::new(),
+impl<S: Service, T: Time> Batch<'_, S, T> {
+    /// The gets that remain afterwards have to go on alone.
+    async fn answer(&mut self) -> Option<()> {
+        let (context, confirmed) = (self.context, self.context.node.service.confirm_gets());
+        let current = match self.wait_for(pin!(confirmed)).await? {
+            Ok(current) => current,
+            Err(status) => {
+                let times = (&self.phases, context.node.time.now_ns());
+                let fail = |row: Row<'_>| row.end(context, Err(status.clone()), times);
+                self.rows.drain(..).for_each(fail);
+                return None;
+            }
         };
+        // Nothing watches the deadlines of the gets that are left until they go on alone.
+        while self.left.is_empty() {
+            let first = self.rows.first()?.id;
+            let room = context.link.account.wait(Need::Allowance, first, 0);
+            self.wait_for(pin!(room)).await?.ok()?;
+            self.answer_admitted(current).await?;
+        }
+        None
+    }
+
+    /// Reads as many of the next gets as the connection has room for. `None` if that is none.
+    async fn answer_admitted(&mut self, current: i64) -> Option<()> {
+        let context = self.context;
+        let admit = |row: &Row<'_>| context.link.account.try_admit(row.id, GET_ALLOWANCE_BYTES);
         let mut allowances = Vec::with_capacity(self.rows.len());
-        let admit = |row: &Row<'_>| account.try_admit(row.id, GET_ALLOWANCE_BYTES);
         allowances.extend(self.rows.iter().map_while(admit));
-        (0..).zip(&mut self.rows).for_each(|(at, it)| it.place = at);
-        let admitted = self.rows[..allowances.len()].iter().map(|row| &row.get);
-        let read = pin!(service.get_each(&Vec::from_iter(admitted), current));
-        let mut replies = self.wait_for(read).await.unwrap_or_default();
+        allowances.first()?;
+        let admitted = self.rows[..allowances.len()].iter_mut().enumerate();
+        let gets = Vec::from_iter(admitted.map(|(place, row)| {
+            row.place = Some(place);
+            &row.get
+        }));
+        let read = context.node.service.get_each(&gets, current);
+        let mut replies = self.wait_for(pin!(read)).await?;
         drop(allowances);
-        self.end_all(|row| replies.get_mut(row.place)?.take().map(Ok))
+        let times = (&self.phases, context.node.time.now_ns());
+        let asked = self.rows.partition_point(|row| row.place.is_some());
+        for row in self.rows.drain(..asked) {
+            match row.place.and_then(|place| replies[place].take()) {
+                Some(reply) => row.end(context, Ok(reply), times),
+                None => self.left.push(row),
+            }
+        }
+        context.link.turn.look();
+        Some(())
     }
 
     /// Meanwhile ends each get whose client has left or whose deadline has passed. `None` once that
@@ -165,22 +195,6 @@ impl<'a, S: Service, T: Time> Batch<'a, S, T> {
             Poll::Pending
         })
         .await
-    }
-
-    /// Ends each get that has an `outcome`, and returns the others.
-    fn end_all(
-        &mut self,
-        mut outcome: impl FnMut(&Row<'_>) -> Option<Result<Reply, Status>>,
-    ) -> Vec<Row<'a>> {
-        let (times, mut left) = ((&self.phases, self.context.node.time.now_ns()), Vec::new());
-        for row in std::mem::take(&mut self.rows) {
-            match outcome(&row) {
-                Some(answered) => row.end(self.context, answered, times),
-                None => left.push(row),
-            }
-        }
-        self.context.link.turn.look();
-        left
     }
 }
 

@@ -78,8 +78,8 @@ pub trait Service: Cluster + 'static {
     }
 
     /// The response to each of `gets`, or `None` for one that needs [`Service::unary`].
-    fn get_each(&self, _gets: &[&Get], _current: i64) -> LocalBoxFuture<'_, Vec<Option<Reply>>> {
-        Box::pin(std::future::ready(Vec::new()))
+    fn get_each(&self, gets: &[&Get], _current: i64) -> LocalBoxFuture<'_, Vec<Option<Reply>>> {
+        Box::pin(std::future::ready(gets.iter().map(|_| None).collect()))
     }
 
     /// Handles a [`super::Kind::Unary`] call. `message` is the encoded request, without its prefix.
