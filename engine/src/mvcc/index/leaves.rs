@@ -33,6 +33,12 @@ impl Leaf {
         &self.ids[..self.keys.len()]
     }
 
+    /// The id of the entry of `key`, if it is in this leaf.
+    #[inline]
+    pub fn id_of(&self, key: &[u8]) -> Option<u32> {
+        Some(self.ids()[self.keys.search(key).ok()?])
+    }
+
     /// Begins to fetch the id at `place` and the bounds of its key. Returns `place`.
     #[inline]
     pub fn prefetch_place(&self, place: usize) -> usize {

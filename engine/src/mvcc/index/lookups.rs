@@ -17,23 +17,21 @@ pub const LOOKUPS: usize = 16;
 /// One value for each lookup.
 pub type Each<T> = SmallVec<T, LOOKUPS>;
 
-impl Index {
-    /// [`Index::at`] for each index, key and revision.
-    pub fn at_each<'a>(lookups: &[(&'a Self, &[u8], i64)]) -> Each<Option<Cow<'a, Version>>> {
-        let keys = Each::from_iter(lookups.iter().map(|(index, key, _)| (*index, *key)));
-        let entries = find_each(&keys).into_iter().zip(lookups);
-        entries.map(|(it, (.., rev))| it?.at(*rev)).collect()
-    }
+/// [`Index::at`] for each index, key and revision.
+pub fn at_each<'a>(lookups: &[(&'a Index, &[u8], i64)]) -> Each<Option<Cow<'a, Version>>> {
+    let keys = Each::from_iter(lookups.iter().map(|(index, key, _)| (*index, *key)));
+    let entries = find_each(&keys).into_iter().zip(lookups);
+    entries.map(|(it, (.., rev))| it?.at(*rev)).collect()
+}
 
-    /// Brings what a change of each key reads into the CPU's cache. A lone key would gain nothing.
-    pub fn prefetch_each(lookups: &[(&Self, &[u8])]) {
-        if lookups.len() < 2 {
-            return;
-        }
-        for entry in find_each(lookups).into_iter().flatten() {
-            let staged = entry.versions().last().and_then(|it| it.boxed());
-            staged.into_iter().for_each(prefetch);
-        }
+/// Brings what a change of each key reads into the CPU's cache. A lone key would gain nothing.
+pub fn prefetch_each(lookups: &[(&Index, &[u8])]) {
+    if lookups.len() < 2 {
+        return;
+    }
+    for entry in find_each(lookups).into_iter().flatten() {
+        let staged = entry.versions().last().and_then(|it| it.boxed());
+        staged.into_iter().for_each(prefetch);
     }
 }
 
@@ -50,8 +48,7 @@ fn find_each<'a>(lookups: &[(&'a Index, &[u8])]) -> Each<Option<&'a Entry>> {
     for (leaf, place) in leaves.iter().zip(places) {
         leaf.keys.prefetch_key(place);
     }
-    let search = |(leaf, key): (&&Leaf, _)| Some(leaf.ids()[leaf.keys.search(key).ok()?]);
-    let ids = Each::from_iter(leaves.iter().zip(keys()).map(search));
+    let ids = Each::from_iter(leaves.iter().zip(keys()).map(|(leaf, key)| leaf.id_of(key)));
     let entries: Each<_> = (arenas().zip(ids))
         .map(|(it, id)| it.entries.get(id?))
         .collect();

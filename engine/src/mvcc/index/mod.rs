@@ -38,7 +38,7 @@ pub use self::count::Counter;
 use self::count::RecentCounts;
 use self::entry::Entry;
 pub use self::key_map::KeyMap;
-pub use self::lookups::{Each, LOOKUPS};
+pub use self::lookups::{Each, LOOKUPS, at_each, prefetch_each};
 use self::save::Saved;
 pub use self::save::Saver;
 use self::sizes::Sizes;

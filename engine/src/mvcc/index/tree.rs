@@ -52,8 +52,7 @@ impl Tree {
     }
 
     pub fn find(&self, key: &[u8]) -> Option<(u32, &Entry)> {
-        let leaf = self.leaves.get(self.leaf_of(key));
-        let id = leaf.ids()[leaf.keys.search(key).ok()?];
+        let id = self.leaves.get(self.leaf_of(key)).id_of(key)?;
         Some((id, &self.leaves.entries[id]))
     }
 

@@ -12,7 +12,7 @@ use crate::ids::Epoch;
 use crate::keys::KeyRange;
 use crate::limits::WRITE_ATTEMPTS_MAX;
 use crate::memory::Charge;
-use crate::mvcc::index::{Each, Index, LOOKUPS};
+use crate::mvcc::index::{Each, LOOKUPS, prefetch_each};
 use crate::node::cores::context::mailbox::Receiver;
 use crate::node::cores::context::{CoreContext, counts};
 use crate::node::cores::message::{Reply, Responder, RunTxn, WaitForRoom, Written, size};
@@ -184,7 +184,7 @@ impl Writes {
         });
         let own = Each::from_iter(own.take(LOOKUPS));
         let lookups = own.iter().map(|(store, key)| (&store.index, *key));
-        Index::prefetch_each(&Each::from_iter(lookups));
+        prefetch_each(&Each::from_iter(lookups));
     }
 
     /// Begins a put within this call. `None` if it needs [`Writes::put`], and then nothing has

@@ -11,7 +11,7 @@ use crate::format::rope::Rope;
 use crate::group::types::LogId;
 use crate::ids::{Epoch, ShardId};
 use crate::memory::Pressure;
-use crate::mvcc::index::{Each, Index, LOOKUPS};
+use crate::mvcc::index::{Each, LOOKUPS, prefetch_each};
 use crate::node::cores::message::{NodeEvent, PendingMeta, ShardWait};
 use crate::node::shard::admission::needs_memory;
 use crate::node::shard::data::ShardData;
@@ -254,7 +254,7 @@ impl Applier {
             Record::Changes { changes, .. } => Some((index, &changes.first()?.key[..])),
             _ => None,
         });
-        Index::prefetch_each(&Each::from_iter(keys));
+        prefetch_each(&Each::from_iter(keys));
     }
 
     /// Whether the batch can be applied now. If not, schedules a retry.

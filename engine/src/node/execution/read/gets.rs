@@ -5,8 +5,7 @@ use futures::future::join_all;
 use super::reply;
 use crate::env::prefetch::prefetch_start;
 use crate::ids::ShardId;
-use crate::mvcc::Index;
-use crate::mvcc::index::{Each, LOOKUPS};
+use crate::mvcc::index::{Each, LOOKUPS, at_each};
 use crate::mvcc::pages::Access;
 use crate::node::cores::message::{GetInShard, ShardRun};
 use crate::node::execution::shards::Shards;
@@ -58,7 +57,7 @@ fn read_own(shards: &Shards, gets: &[Numbered]) -> Vec<(usize, ShardRun)> {
         let stores = Each::from_iter(group.iter().map(|it| shards.own(it.1).store.borrow()));
         let lookups = (stores.iter().zip(group))
             .map(|(store, (.., get))| (&store.index, &get.request.range.start()[..], get.at));
-        let versions = Index::at_each(&Each::from_iter(lookups));
+        let versions = at_each(&Each::from_iter(lookups));
         let views = Each::from_iter(stores.iter().map(|it| it.pages.view(Access::Get)));
         let pages = views.iter().zip(&versions).filter_map(|(view, version)| {
             let slot = version.as_ref()?.slot()?;

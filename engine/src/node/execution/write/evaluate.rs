@@ -262,7 +262,7 @@ fn evaluate(
 fn admit_deletes(shard: &Shard, ops: &[(usize, &FlatOp)], limits: WriteLimits) -> Result<(), Stop> {
     let (reserved, base) = (limits.reserved, limits.replays_at.unwrap_or(HEAD));
     let (context, index, mut keys) = (&shard.context, &shard.store.borrow().index, 0);
-    // The keys that a replay finds are no longer live.
+    // A replay reads a past revision, so it may find keys that are deleted at the head.
     let most = match limits.replays_at {
         Some(_) => index.stats().keys,
         None => index.stats().live_keys,
